@@ -7,75 +7,95 @@ the changed lines. It prints each mistake that they let pass, for you to judge: 
 from __future__ import annotations
 
 import argparse
-import json
 import sys
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from hashlib import sha256
+from contextlib import ExitStack
+from itertools import accumulate
 from pathlib import Path
 from queue import SimpleQueue
+from random import Random
 from tempfile import TemporaryDirectory
 
 from tests.mutants.copies import Copy
-from tests.mutants.mistakes import Mistake, draw
-from tests.mutants.plugin import CHOSEN
+from tests.mutants.mistakes import Mistake, draw, mistakes_in, statements
 from tests.mutants.reach import Reach, measure
+from tests.mutants.trials import Trials, trials
 
 TOP = Path(__file__).parents[2]
 KEPT = TOP / ".mutants"
+RIGHTS = ("proxy/auth.py", "proxy/handshake.py", "proxy/reql/permissions.py", "proxy/reql/terms/grant.py")
+GROUPS = {"rights": (*RIGHTS, "server/system_tables")}
+CRITICAL = ("wal", "consensus", "storage", "backup", "server/backups", "rights")
+"""Where a mistake loses data, or shows them to the wrong user."""
 
 
 def main(arguments: list[str]) -> int:
+    options = _options(arguments)
+    places = options.places or CRITICAL
+    paths = sorted({path for place in places for path in _files(place, "*.py")})
+    tests = options.tests or (sorted({_tests_of(path) for path in paths}) if options.places else ["tests"])
+    test_files = sorted({file for place in tests for file in _files(place, "test_*.py")})
+    with TemporaryDirectory(prefix="mutants-") as folder, ExitStack() as stack:
+        copies = [Copy(TOP, Path(folder) / str(number)) for number in range(options.jobs)]
+        drawn = {place: list(_mistakes(copies[0].root, place, options.count, options.seed)) for place in places}
+        reach = measure(copies[0], paths, test_files, KEPT, options.jobs)
+        chosen = {each: _chosen(reach, each, options.seconds) for mistakes in drawn.values() for each in mistakes}
+        needed = sorted({test.partition("::")[0] for tests in chosen.values() for test in tests})
+        pool = stack.enter_context(ThreadPoolExecutor(options.jobs))
+        idle: SimpleQueue[Trials] = SimpleQueue()
+        for started in pool.map(lambda copy: stack.enter_context(trials(copy, reach, needed or test_files)), copies):
+            idle.put(started)
+
+        def noticing(mistake: Mistake) -> str | None:
+            own = idle.get()
+            try:
+                return own.noticing(mistake, chosen[mistake])
+            finally:
+                idle.put(own)
+
+        passed = dict.fromkeys(drawn, 0)
+        results = {place: pool.map(noticing, mistakes) for place, mistakes in drawn.items()}
+        stack.callback(pool.shutdown, wait=False, cancel_futures=True)
+        for place, mistakes in drawn.items():
+            for mistake, test in zip(mistakes, results[place], strict=True):
+                if test is None:
+                    passed[place] += 1
+                    able = len(reach.tests_of(mistake.path, mistake.first, mistake.last))
+                    _show(mistake, f"passes {len(chosen[mistake])} of {able} tests" if able else "no test runs it")
+                elif options.all:
+                    _show(mistake, f"is noticed by {test}")
+    sys.stdout.write("\n")
+    for place, mistakes in drawn.items():
+        count = len(mistakes)
+        sys.stdout.write(f"{place}: {count} mistakes, {count - passed[place]} noticed, {passed[place]} not\n")
+    return 0
+
+
+def _options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description="Would the tests notice a mistake?")
-    parser.add_argument("places", nargs="+", help="folders or files that get mistakes, such as wal or wal/writer.py")
-    parser.add_argument("--count", type=int, default=20, help="how many mistakes (20)")
+    parser.add_argument(
+        "places",
+        nargs="*",
+        help="folders or files that get mistakes, such as wal or wal/writer.py. A line, such as wal/writer.py:183, "
+        f"gets all that it can have ({', '.join(CRITICAL)}, with all tests)",
+    )
+    parser.add_argument("--count", type=int, default=20, help="how many mistakes in each place (20)")
     parser.add_argument("--seed", type=int, default=1, help="another seed draws other mistakes (1)")
     parser.add_argument("--tests", nargs="+", help="folders or files of tests (those of the same folders)")
     parser.add_argument("--seconds", type=float, default=120, help="for how long tests run for each mistake (120)")
     parser.add_argument("--jobs", type=int, default=1, help="how many processes test (1)")
-    options = parser.parse_args(arguments)
-    paths = _files(options.places, "*.py")
-    test_files = _files(options.tests or sorted({_tests_of(place) for place in options.places}), "test_*.py")
-    mistakes = draw(TOP, paths, options.count, options.seed)
-    with TemporaryDirectory(prefix="mutants-") as folder:
-        copies: SimpleQueue[Copy] = SimpleQueue()
-        for number in range(options.jobs):
-            copies.put(Copy(TOP, Path(folder) / str(number)))
-        first = copies.get()
-        reach = measure(first, paths, test_files, KEPT / _kept_name(options.places), options.jobs)
-        copies.put(first)
-
-        def tried(mistake: Mistake) -> str:
-            copy = copies.get()
-            try:
-                return _try(copy, reach, mistake, options.seconds)
-            finally:
-                copies.put(copy)
-
-        with ThreadPoolExecutor(options.jobs) as pool:
-            passed = 0
-            for mistake, why in zip(mistakes, pool.map(tried, mistakes), strict=True):
-                if why:
-                    passed += 1
-                    sys.stdout.write(f"\n{mistake.path}:{mistake.first} {why}\n{mistake.text}\n")
-                    sys.stdout.flush()
-    sys.stdout.write(f"\n{len(mistakes)} mistakes: {len(mistakes) - passed} noticed, {passed} not\n")
-    return 0
+    parser.add_argument("--all", action="store_true", help="also print what is noticed, and by which test")
+    return parser.parse_args(arguments)
 
 
-def _kept_name(places: list[str]) -> str:
-    """The name of a file for these places; many of them would make one that is too long."""
-    name = "+".join(places).replace("/", ".")
-    return f"{name if len(name) < 100 else sha256(name.encode()).hexdigest()}.json"
-
-
-def _files(places: list[str], pattern: str) -> list[str]:
-    found = []
-    for place in places:
-        path = TOP / place
+def _files(place: str, pattern: str) -> Iterator[str]:
+    for name in GROUPS.get(place, [place.partition(":")[0]]):
+        path = TOP / name
         if not path.exists():
-            raise SystemExit(f"{place} is not there. Name folders or files from the top of the project.")
-        found += sorted(path.rglob(pattern)) if path.is_dir() else [path]
-    return [str(path.relative_to(TOP)) for path in found]
+            raise SystemExit(f"{name} is not there. Name folders or files from the top of the project.")
+        for file in sorted(path.rglob(pattern)) if path.is_dir() else [path]:
+            yield str(file.relative_to(TOP))
 
 
 def _tests_of(place: str) -> str:
@@ -86,24 +106,25 @@ def _tests_of(place: str) -> str:
     return str(path)
 
 
-def _try(copy: Copy, reach: Reach, mistake: Mistake, seconds: float) -> str:
-    """Nothing if a test notices the mistake; otherwise what was tried."""
+def _mistakes(root: Path, place: str, count: int, seed: int) -> Iterator[Mistake]:
+    path, has_line, line = place.partition(":")
+    if not has_line:
+        return draw(root, _files(place, "*.py"), count, seed)
+    for statement in statements(root, path):
+        if line.isdecimal() and statement.first <= int(line) <= statement.last:
+            return mistakes_in(root, statement, Random(seed))
+    raise SystemExit(f"{place} is no line of a statement in a function.")
+
+
+def _chosen(reach: Reach, mistake: Mistake, seconds: float) -> Sequence[str]:
+    """As many of the tests that reach a mistake as fit into the time, at least one."""
     able = reach.tests_of(mistake.path, mistake.first, mistake.last)
-    chosen, expected = [], 0.0
-    for test in able:
-        if expected + reach.seconds[test] <= seconds or not chosen:
-            chosen.append(test)
-            expected += reach.seconds[test]
-    if not chosen:
-        return "no test runs it"
-    names = copy.folder / "chosen"
-    names.write_text(json.dumps(chosen), "utf-8")
-    files = sorted({test.partition("::")[0] for test in chosen})
-    with copy.changed(mistake):
-        status, output = copy.run_tests([*files, "-x"], {CHOSEN: str(names)}, timeout=60 + 5 * expected)
-    if status == 5:
-        raise RuntimeError(f"pytest found no test:\n{output}")
-    return f"passes {len(chosen)} of {len(able)} tests" if status == 0 else ""
+    return able[: max(1, sum(spent <= seconds for spent in accumulate(map(reach.seconds.__getitem__, able))))]
+
+
+def _show(mistake: Mistake, outcome: str) -> None:
+    sys.stdout.write(f"\n{mistake.path}:{mistake.first} {outcome}\n{mistake.text}\n")
+    sys.stdout.flush()
 
 
 if __name__ == "__main__":

@@ -20,13 +20,14 @@ class Copy:
     def __init__(self, top: Path, folder: Path) -> None:
         self.folder = folder
         self.root = folder / "tree"
+        self.scratch = folder / "tmp"
         self._changes = 0
         listed = subprocess.run(["git", "ls-files", "-zco", "--exclude-standard"], cwd=top, stdout=-1, check=True)
         for name in filter(None, listed.stdout.decode().split("\0")):
             if (top / name).is_symlink() or (top / name).exists():  # not one that is deleted, but not yet for git
                 (self.root / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(top / name, self.root / name, follow_symlinks=False)
-        (folder / "tmp").mkdir()
+        self.scratch.mkdir()
 
     @contextmanager
     def changed(self, mistake: Mistake) -> Iterator[None]:
@@ -44,32 +45,37 @@ class Copy:
             path.write_bytes(before)
             os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
 
-    def run_tests(
-        self, arguments: Sequence[str], variables: Mapping[str, str], timeout: float | None = None
-    ) -> tuple[int | None, str]:
-        """pytest's exit status, None if it took too long, and the end of what it printed."""
+    @contextmanager
+    def pytest(
+        self, arguments: Sequence[str], variables: Mapping[str, str], inherited: Sequence[int] = ()
+    ) -> Iterator[subprocess.Popen[bytes]]:
+        """pytest, running in the copy. inherited: file descriptors that it gets."""
         environment = {
             **os.environ,
             "PYTHONPATH": f"{self.root / 'src'}{os.pathsep}{self.root}",
-            "HYPOTHESIS_PROFILE": "quick",
-            "TMPDIR": str(self.folder / "tmp"),
+            "PYTHONDONTWRITEBYTECODE": "",  # or each process that a test starts would compile everything
+            "HYPOTHESIS_PROFILE": "mutants",
+            "TMPDIR": str(self.scratch),
             **variables,
         }
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin", "-p", "no:cacheprovider"]
-        process = subprocess.Popen(
-            [*command, "-m", "not slow", *arguments],
-            cwd=self.root,
-            env=environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,
-        )
+        with (self.folder / "output").open("wb") as output:
+            process = subprocess.Popen(
+                [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not slow", *arguments],
+                cwd=self.root,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                pass_fds=inherited,
+                start_new_session=True,
+            )
         try:
-            output, _ = process.communicate(timeout=timeout)
-        except subprocess.TimeoutExpired:
-            return None, ""
+            yield process
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # with what the tests started and left
             process.wait()
-        return process.returncode, output.decode(errors="replace")[-5000:]
+
+    def output(self) -> str:
+        """The end of what pytest has printed."""
+        return (self.folder / "output").read_text("utf-8", errors="replace")[-5000:]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -19,6 +20,7 @@ from cosmic_ray.operators.operator import Example, Operator
 from cosmic_ray.plugins import get_operator
 
 Span = tuple[tuple[int, int], tuple[int, int]]
+_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
 def _replaced(node: Any, code: str) -> Any:
@@ -145,43 +147,57 @@ class Mistake:
     """The lines that differ, as `diff` shows them."""
 
 
-def draw(root: Path, paths: Iterable[str], count: int, seed: int) -> list[Mistake]:
-    """So many mistakes, each in another line; fewer if there are not as many lines."""
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """A statement in a function, or the head of a block."""
+
+    path: str
+    first: int
+    last: int
+    function: range
+    """The lines of the outermost function around it."""
+
+
+def statements(root: Path, path: str) -> list[Statement]:
+    """Those of a file, without texts that explain."""
+    found: dict[int, Statement] = {}
+    for function in ast.walk(ast.parse((root / path).read_text("utf-8"))):  # outer ones come first
+        if not isinstance(function, _FUNCTIONS):
+            continue
+        lines = range(function.lineno, (function.end_lineno or function.lineno) + 1)
+        for node in (inner for statement in function.body for inner in ast.walk(statement)):
+            is_text = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+            if isinstance(node, ast.stmt) and not is_text and not isinstance(node, _FUNCTIONS):
+                body = getattr(node, "body", None)
+                last = (body[0].lineno - 1 if body else node.end_lineno) or node.lineno
+                found.setdefault(node.lineno, Statement(path, node.lineno, max(node.lineno, last), lines))
+    return [found[line] for line in sorted(found)]
+
+
+def draw(root: Path, paths: Iterable[str], count: int, seed: int) -> Iterator[Mistake]:
+    """So many mistakes, each in another statement; fewer if there are not as many statements."""
     random = Random(seed)
-    lines = [(path, *statement) for path in paths for statement in _statements((root / path).read_text("utf-8"))]
-    random.shuffle(lines)
-    found: list[Mistake] = []
-    for path, first, last in lines:
-        if len(found) == count:
-            break
-        mistake = _mistake(random, path, (root / path).read_text("utf-8"), first, last)
-        if mistake is not None:
-            found.append(mistake)
-    return found
+    places = [statement for path in paths for statement in statements(root, path)]
+    random.shuffle(places)
+    return islice((mistake for place in places for mistake in islice(mistakes_in(root, place, random), 1)), count)
 
 
-def _statements(source: str) -> Iterator[tuple[int, int]]:
-    """The first and last line of each statement in a function, for a block of its head; no texts that explain."""
-    functions = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.FunctionDef)]
-    found = {}
-    for node in (inner for function in functions for statement in function.body for inner in ast.walk(statement)):
-        is_text = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
-        if isinstance(node, ast.stmt) and not is_text and not isinstance(node, ast.FunctionDef):
-            body = getattr(node, "body", None)
-            found[node.lineno] = (body[0].lineno - 1 if body else node.end_lineno) or node.lineno
-    yield from sorted((first, max(first, last)) for first, last in found.items())
-
-
-def _mistake(random: Random, path: str, source: str, first: int, last: int) -> Mistake | None:
-    """One of those that this statement can have, each operator as likely as another."""
-    nodes = list(ast_nodes(get_ast(source)))
+def mistakes_in(root: Path, statement: Statement, random: Random) -> Iterator[Mistake]:
+    """All that a statement can have. Each operator is as likely as another to give the first one."""
+    source = (root / statement.path).read_text("utf-8")
+    lines, function = source.split("\n"), statement.function
+    # Only the function is parsed, which is much quicker. A line before it makes up for its indentation.
+    head = "if head:\n" if lines[function.start - 1].startswith(" ") else "\n"
+    part = head + "\n".join(lines[function.start - 1 : function.stop - 1]) + "\n"
+    nodes = list(ast_nodes(get_ast(part)))
     for operator in random.sample(OPERATORS, len(OPERATORS)):
-        places = [start for node in nodes for start, _ in operator.mutation_positions(node)]
-        here = [at for at, (line, _) in enumerate(places) if first <= line <= last]
-        code = mutate_code(source, operator, random.choice(here)) if here else None
-        if code is not None and _is_another_program(source, code):
-            return Mistake(path, first, last, code, _difference(source, code))
-    return None
+        places = [function.start + start[0] - 2 for node in nodes for start, _ in operator.mutation_positions(node)]
+        here = [at for at, line in enumerate(places) if statement.first <= line <= statement.last]
+        for at in random.sample(here, len(here)):
+            changed = mutate_code(part, operator, at)
+            if changed is not None and changed.startswith(head) and _is_another_program(part, changed):
+                code = "\n".join([*lines[: function.start - 1], changed[len(head) : -1], *lines[function.stop - 1 :]])
+                yield Mistake(statement.path, statement.first, statement.last, code, _difference(part, changed))
 
 
 def _is_another_program(source: str, code: str) -> bool:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
+from random import Random
 
 import pytest
 from cosmic_ray.mutating import mutate_code
 from cosmic_ray.operators.operator import Operator
 
 from tests.mutants.copies import Copy
-from tests.mutants.mistakes import OWN, draw
+from tests.mutants.mistakes import OWN, draw, mistakes_in, statements
 
 SOURCE = '''"""A module."""
 LIMIT = 5
@@ -34,9 +35,9 @@ def test_each_kind_of_mistake(operator: type[Operator]) -> None:
 def test_mistakes_are_in_what_functions_do(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text(SOURCE, "utf-8")
     for seed in range(30):
-        mistakes = draw(tmp_path, ["a.py"], 10, seed)
+        mistakes = list(draw(tmp_path, ["a.py"], 10, seed))
         assert sorted(mistake.first for mistake in mistakes) == [7, 8, 9]
-        assert mistakes == draw(tmp_path, ["a.py"], 10, seed)
+        assert mistakes == list(draw(tmp_path, ["a.py"], 10, seed))
         for mistake in mistakes:
             changed = [
                 at
@@ -44,7 +45,15 @@ def test_mistakes_are_in_what_functions_do(tmp_path: Path) -> None:
                 if pair[0] != pair[1]
             ]
             assert changed == [mistake.first]
-    assert len({draw(tmp_path, ["a.py"], 1, seed)[0].code for seed in range(30)}) > 5
+    assert len({next(draw(tmp_path, ["a.py"], 1, seed)).code for seed in range(30)}) > 5
+
+
+def test_all_mistakes_of_a_statement_in_a_method(tmp_path: Path) -> None:
+    before, after = "class A:\n    async def f(self, a):\n        def g():\n            ", "\n\n        return g\n"
+    (tmp_path / "a.py").write_text(f"{before}del a[0]{after}", "utf-8")
+    statement, _ = statements(tmp_path, "a.py")
+    made = {mistake.code for mistake in mistakes_in(tmp_path, statement, Random(1))}
+    assert made == {f"{before}{line}{after}" for line in ("pass", "del a[ 1]", "del a[ -1]")}
 
 
 def test_a_mistake_is_made_in_a_copy_and_taken_back(tmp_path: Path) -> None:

@@ -1,0 +1,117 @@
+"""A pytest that collects the tests once, and then runs chosen ones on request, each time in a fork of itself.
+
+To start and to collect takes seconds, a test most often milliseconds. One rule: only forks run tests or get mistakes.
+
+`-p tests.mutants.forking` loads it; an environment variable names the connection on which requests come.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import resource
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import Any, NoReturn
+
+import pytest
+
+CONNECTION = "MUTANTS_CONNECTION"
+MEMORY_BYTES = 6 << 30
+"""Of addresses. A mistake may ask for more and more."""
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session: Any) -> bool:
+    """Answers each request with the number of tests that passed before one failed."""
+    if session.testsfailed:
+        raise session.Interrupted("Tests cannot be collected.")
+    items = {item.nodeid: item for item in session.items}
+    functions: dict[Path, list[FunctionType]] = {}
+    by_name: dict[str, list[FunctionType]] = {}
+    for function in gc.get_objects():
+        if type(function) is FunctionType:
+            by_name.setdefault(function.__code__.co_filename, []).append(function)
+    for name, loaded in by_name.items():
+        functions.setdefault(Path(name).resolve(), []).extend(loaded)
+    gc.freeze()  # or each fork would copy all memory at its first collection
+    requests = Connection(int(os.environ.pop(CONNECTION)))
+    while True:
+        changed, limits = requests.recv()
+        reading, writing = Pipe(duplex=False)
+        if (fork := os.fork()) == 0:
+            requests.close()
+            _run(session, [items[name] for name in limits], changed, functions, writing)
+        writing.close()
+        with reading:
+            passed = _count(reading, limits)
+        with suppress(ProcessLookupError):
+            os.killpg(fork, signal.SIGKILL)  # with what the tests started and left
+        os.kill(fork, signal.SIGKILL)
+        os.waitpid(fork, 0)
+        requests.send(passed)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(call: Any) -> None:
+    if call.excinfo is not None:
+        os._exit(1)  # to describe the failure would take longer than the test
+
+
+def _count(fork: Connection, limits: Mapping[str, float]) -> int:
+    """How many tests pass, each within its seconds."""
+    passed = 0
+    with suppress(EOFError):
+        for seconds in limits.values():
+            if not fork.poll(seconds):
+                break
+            fork.recv_bytes()
+            passed += 1
+    return passed
+
+
+def _run(
+    session: Any,
+    items: Sequence[Any],
+    changed: tuple[Path, int] | None,
+    functions: Mapping[Path, Sequence[FunctionType]],
+    parent: Connection,
+) -> NoReturn:
+    """changed: the file that has a mistake, and the line."""
+    try:
+        os.setpgid(0, 0)
+        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+        if changed is not None:
+            load_again(functions.get(changed[0].resolve(), ()), *changed)
+        # The session is not ended after the last test: all forks share what its reactor listens with.
+        for item, following in zip(items, [*items[1:], session], strict=False):
+            item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
+            parent.send_bytes(b"passed")
+    finally:
+        os._exit(0)
+
+
+def load_again(functions: Sequence[FunctionType], path: Path, line: int) -> None:
+    """Gives the functions of a module that is loaded the code that its file has, where that has changed in a line."""
+    codes = {
+        (code.co_qualname, code.co_firstlineno): code
+        for code in _codes(compile(path.read_text("utf-8"), path, "exec", dont_inherit=True))
+        if code.co_firstlineno <= line and code.co_name != "<lambda>"
+    }
+    for function in functions:
+        old = function.__code__
+        new = codes.get((old.co_qualname, old.co_firstlineno))
+        # A closure that an import has made keeps its code if the new one needs other variables: the mistake passes.
+        if new is not None and new.co_freevars == old.co_freevars:
+            function.__code__ = new.replace(co_filename=old.co_filename)
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _codes(constant)
