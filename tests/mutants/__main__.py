@@ -61,7 +61,7 @@ def main(arguments: list[str]) -> int:
             for mistake, test in zip(mistakes, results[place], strict=True):
                 if test is None:
                     passed[place] += 1
-                    able = len(reach.tests_of(mistake.path, mistake.first, mistake.last))
+                    able = len(reach.tests_of(mistake.path, mistake.first))
                     _show(mistake, f"passes {len(chosen[mistake])} of {able} tests" if able else "no test runs it")
                 elif options.all:
                     _show(mistake, f"is noticed by {test}")
@@ -118,7 +118,7 @@ def _mistakes(root: Path, place: str, count: int, seed: int) -> Iterator[Mistake
 
 def _chosen(reach: Reach, mistake: Mistake, seconds: float) -> Sequence[str]:
     """As many of the tests that reach a mistake as fit into the time, at least one."""
-    able = reach.tests_of(mistake.path, mistake.first, mistake.last)
+    able = reach.tests_of(mistake.path, mistake.first)
     return able[: max(1, sum(spent <= seconds for spent in accumulate(map(reach.seconds.__getitem__, able))))]
 
 

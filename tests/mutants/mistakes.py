@@ -139,8 +139,7 @@ class Mistake:
     path: str
     """From the top of the project."""
     first: int
-    last: int
-    """The lines of the statement that it changes, or of its head."""
+    """The first line of the statement that it changes."""
     code: str
     """The whole file with the mistake."""
     text: str
@@ -197,7 +196,7 @@ def mistakes_in(root: Path, statement: Statement, random: Random) -> Iterator[Mi
             changed = mutate_code(part, operator, at)
             if changed is not None and changed.startswith(head) and _is_another_program(part, changed):
                 code = "\n".join([*lines[: function.start - 1], changed[len(head) : -1], *lines[function.stop - 1 :]])
-                yield Mistake(statement.path, statement.first, statement.last, code, _difference(part, changed))
+                yield Mistake(statement.path, statement.first, code, _difference(part, changed))
 
 
 def _is_another_program(source: str, code: str) -> bool:

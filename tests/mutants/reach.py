@@ -1,7 +1,7 @@
 """Which tests run which lines of the files that get mistakes.
 
-Coverage.py says so, test by test. That takes several times as long as the tests, so the answer is kept. One rule: a
-file of tests is measured again when it, or a file that it ran, has changed.
+All tests have to run for that, so the answer is kept. One rule: a file of tests is measured again when it, or a file
+that it ran, has changed.
 """
 
 from __future__ import annotations
@@ -14,12 +14,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
-from coverage import CoverageData
-
 from tests.mutants.copies import Copy
-from tests.mutants.timing import SECONDS
+from tests.mutants.recording import FOLDER
 
 
 @dataclass(slots=True)
@@ -30,10 +29,9 @@ class Reach:
     tests: dict[str, dict[int, list[str]]] = field(default_factory=dict)
     """By file and line."""
 
-    def tests_of(self, path: str, first: int, last: int) -> list[str]:
-        """The tests that run one of these lines. Those come first that are likely to notice a mistake soon."""
-        by_line = self.tests.get(path, {})
-        found = sorted({test for line in range(first, last + 1) for test in by_line.get(line, ())})
+    def tests_of(self, path: str, line: int) -> list[str]:
+        """The tests that run the statement of a line. Those come first that are likely to notice a mistake soon."""
+        found = sorted(self.tests[path].get(line, ()))
         spent: Counter[str] = Counter()
         cost = {}
         for test in sorted(found, key=self.seconds.__getitem__):
@@ -49,11 +47,11 @@ def measure(copy: Copy, paths: Sequence[str], test_files: Iterable[str], kept: P
     digests = {name: sha256((copy.root / name).read_bytes()).hexdigest() for name in [*paths, *files]}
     known = {name: json.loads(file.read_text("utf-8")) for name, file in files.items() if file.exists()}
     if missing := [name for name in files if name not in known or not _holds(known[name], name, paths, digests)]:
-        seconds, lines = _run(copy, paths, missing, jobs)
+        recorded = _run(copy, paths, missing, jobs)
         kept.mkdir(exist_ok=True)
         for name in missing:
-            own = {test: took for test, took in seconds.items() if test.startswith(f"{name}::")}
-            passed = {test: [took, lines.get(test, {})] for test, took in own.items() if took is not None}
+            own = {test: record for test, record in recorded.items() if test.startswith(f"{name}::")}
+            passed = {test: record for test, record in own.items() if record[0] is not None}
             known[name] = {"digests": {path: digests[path] for path in [name, *paths]}, "tests": passed}
             if len(passed) == len(own):
                 unfinished = files[name].with_suffix(f".{os.getpid()}")
@@ -77,27 +75,16 @@ def _holds(known: dict[str, Any], name: str, paths: Sequence[str], digests: dict
     )
 
 
-def _run(
-    copy: Copy, paths: Sequence[str], test_files: Sequence[str], jobs: int
-) -> tuple[dict[str, float | None], dict[str, dict[str, list[int]]]]:
-    measured, seconds, settings = (copy.folder / name for name in ("coverage", "seconds", "settings.ini"))
-    include = "\n ".join(str(copy.root / path) for path in paths)
-    settings.write_text(
-        f"[run]\nconcurrency = thread,greenlet\ndata_file = {measured}\ninclude =\n {include}\n", "utf-8"
-    )
-    options = ["-p", "tests.mutants.timing", "--cov", f"--cov-config={settings}", "--cov-context=test", "--cov-report="]
-    options += [f"-n{jobs}", "--dist=worksteal"] if jobs > 1 else []
-    with copy.pytest([*test_files, *options], {SECONDS: str(seconds)}) as process:
-        if process.wait() not in (0, 1):
-            raise SystemExit(f"The tests cannot be run:\n{copy.output()}")
-    took = json.loads(seconds.read_text("utf-8"))
-    if failed := [test for test, each in took.items() if each is None]:
+def _run(copy: Copy, paths: Sequence[str], test_files: Sequence[str], jobs: int) -> dict[str, list[Any]]:
+    """For each test its seconds, or None if it fails, and its lines by file."""
+    options = ["-p", "tests.mutants.recording", *([f"-n{jobs}", "--dist=worksteal"] if jobs > 1 else [])]
+    with TemporaryDirectory(dir=copy.folder) as folder:
+        Path(folder, "paths").write_text(json.dumps(paths), "utf-8")
+        with copy.pytest([*test_files, *options], {FOLDER: folder}) as process:
+            if process.wait() not in (0, 1):
+                raise SystemExit(f"The tests cannot be run:\n{copy.output()}")
+        lines = (line for file in Path(folder).glob("*.jsonl") for line in file.read_text("utf-8").splitlines())
+        recorded = {test: record for test, *record in map(json.loads, lines)}
+    if failed := [test for test, (seconds, _) in recorded.items() if seconds is None]:
         sys.stdout.write("These tests fail without a mistake, and are left out:\n  " + "\n  ".join(failed) + "\n")
-    data = CoverageData(str(measured))
-    data.read()
-    lines: dict[str, dict[str, list[int]]] = {}
-    for path in paths:
-        for line, contexts in data.contexts_by_lineno(str(copy.root / path)).items():
-            for test in {context.rpartition("|")[0] for context in contexts if context}:
-                lines.setdefault(test, {}).setdefault(path, []).append(line)
-    return took, lines
+    return recorded

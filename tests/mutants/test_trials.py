@@ -52,7 +52,7 @@ NOTHING, THREE, IN_A_PROCESS, BROKEN, FAILS_ONCE, AFTERWARDS = (f"test_counter.p
 
 
 def step(line: str) -> Mistake:
-    return Mistake("counter.py", 6, 6, SOURCE.replace("number += 1", line), "")
+    return Mistake("counter.py", 6, SOURCE.replace("number += 1", line), "")
 
 
 def copy_in(folder: Path) -> Copy:
@@ -95,7 +95,7 @@ def test_the_reach_is_measured_again_only_after_a_change(tmp_path: Path) -> None
     copy, kept = copy_in(tmp_path), tmp_path / "kept"
     (copy.root / "test_counter.py").write_text(TESTS[: TESTS.index("def test_in_a_process")], "utf-8")
     reach = measure(copy, ["counter.py"], ["test_counter.py"], kept, 1)
-    assert (set(reach.tests_of("counter.py", 4, 5)), reach.tests_of("counter.py", 6, 6)) == ({NOTHING, THREE}, [THREE])
+    assert (set(reach.tests_of("counter.py", 4)), reach.tests_of("counter.py", 6)) == ({NOTHING, THREE}, [THREE])
     assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1) == reach  # with the very same seconds
     (copy.root / "counter.py").write_text(f"\n{SOURCE}", "utf-8")
-    assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1).tests_of("counter.py", 7, 7) == [THREE]
+    assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1).tests_of("counter.py", 7) == [THREE]

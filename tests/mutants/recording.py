@@ -1,0 +1,91 @@
+"""Records how long each test takes, and which statements it runs.
+
+As a module is imported, each statement of its functions gets one before it that notes its line. Coverage.py cannot do
+this here: under its trace function, tests with greenlets hang for good on Python 3.11.
+
+`-p tests.mutants.recording` loads it. An environment variable names a folder. Its file `paths` lists the files to
+watch, and each process writes a line for each of its tests into a file of its own there.
+"""
+
+from __future__ import annotations
+
+import ast
+import json
+import os
+import sys
+from collections.abc import Iterator
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from pathlib import Path
+from types import CodeType, ModuleType
+from typing import Any
+
+import pytest
+
+FOLDER = "MUTANTS_RECORDS"
+_NOTES = "__lines_run__"
+
+_lines: dict[str, dict[int, bool]] = {}
+"""By watched file: the lines that the current test has run."""
+_reports: list[Any] = []
+
+
+class _Finder:
+    """Gives watched files to the loader that makes them take notes."""
+
+    def __init__(self, paths: list[str]) -> None:
+        self._paths = {Path(path).resolve(): path for path in paths}
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path)
+        if spec is None or spec.origin is None or (watched := self._paths.get(Path(spec.origin).resolve())) is None:
+            return None
+        spec.loader = _Loader(name, spec.origin, _lines.setdefault(watched, {}))
+        return spec
+
+
+class _Loader(SourceFileLoader):
+    def __init__(self, name: str, path: str, lines: dict[int, bool]) -> None:
+        super().__init__(name, path)
+        self._lines = lines
+
+    def get_code(self, fullname: str) -> CodeType:
+        tree = ast.parse(self.get_data(self.path))
+        functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+        for node in {inner for function in functions for inner in ast.walk(function)}:
+            for name in ("body", "orelse", "finalbody"):
+                if isinstance(block := getattr(node, name, None), list):
+                    block[:] = [each for statement in block for each in _noted(statement)]
+        return compile(ast.fix_missing_locations(tree), self.path, "exec", dont_inherit=True)
+
+    def exec_module(self, module: ModuleType) -> None:
+        setattr(module, _NOTES, self._lines)
+        super().exec_module(module)
+
+
+def _noted(statement: ast.stmt) -> Iterator[ast.stmt]:
+    if not (isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)):  # docstrings stay first
+        place = ast.Subscript(ast.Name(_NOTES, ast.Load()), ast.Constant(statement.lineno), ast.Store())
+        yield ast.copy_location(ast.Assign([place], ast.Constant(True)), statement)
+    yield statement
+
+
+def pytest_load_initial_conftests() -> None:
+    sys.meta_path.insert(0, _Finder(json.loads(Path(os.environ[FOLDER], "paths").read_text("utf-8"))))
+
+
+def pytest_runtest_logreport(report: Any) -> None:
+    _reports.append(report)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: Any) -> Iterator[None]:
+    """A test that fails without a mistake has no time: it could notice none."""
+    _reports.clear()
+    for lines in _lines.values():
+        lines.clear()
+    result = yield
+    seconds = None if any(report.failed for report in _reports) else sum(report.duration for report in _reports)
+    ran = {path: list(lines) for path, lines in list(_lines.items()) if lines}
+    with Path(os.environ[FOLDER], f"{os.getpid()}.jsonl").open("a", encoding="utf-8") as records:
+        records.write(json.dumps([item.nodeid, seconds, ran]) + "\n")
+    return result
