@@ -54,6 +54,7 @@ def test_a_reader_gives_long_scans_to_the_server_if_another_one_is_kept_for_them
     world.make_table("t", [{"id": number} for number in range(2000)])
     for gives_scans in (False, True):
         world.evaluator = ReaderEvaluator(world, world.data, lambda: None, gives_scans, list)
+        world.evaluator.worked_s = lambda: 0.0
         assert world.run(TABLE.sum("id")) == 1999000
         world.evaluator.worked_s = itertools.count(0, 0.002).__next__
         assert len(world.run(TABLE.filter(r.row["id"] >= 0))) == 2000  # whose rows are answered bit by bit
