@@ -351,3 +351,26 @@ def test_what_a_vault_has_is_noted_now_and_then_for_the_other_members(world):
 def test_an_impossible_vault_is_never_made(world):
     with pytest.raises(ReqlOpFailedError, match="URL"):
         world.add("x", url="nowhere")
+
+
+@pytest.mark.parametrize(
+    ("shipped", "fields", "is_followed"),
+    [
+        (19, {}, True),
+        (18, {}, False),
+        (25, {"missing": [3, 5]}, False),
+        (None, {"noted_index": 10}, True),
+        (None, {"pause": True, "noted_index": 19}, True),
+        (None, {"pause": True, "noted_index": 18}, False),
+        (19, {"pause": True, "noted_index": 10}, True),
+    ],
+)
+def test_whether_a_log_that_begins_at_20_goes_on_where_a_vault_ends(world, shipped, fields, is_followed):
+    """In doubt it does."""
+    world.state.first_index, world.state.archivable_index = 20, 30
+    assert world.archiver.is_followed("a")
+    if shipped is not None:
+        world.ready("a", shipped)
+    world.amend("a", fields)
+    world.tick()
+    assert world.archiver.is_followed("a") == is_followed

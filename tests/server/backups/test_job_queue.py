@@ -6,11 +6,11 @@ import pytest
 from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import NotLeader, RewindError
+from rewinddb.model.errors import NotLeader, Overloaded, RewindError
 from rewinddb.server.backups.alarms import Alarms, Thresholds
 from rewinddb.server.backups.archiver import OK, Shipping
 from rewinddb.server.backups.images.image_work import told_backup
-from rewinddb.server.backups.job_queue import LOST_LEAD, ORPHANED, JobGone, JobQueue
+from rewinddb.server.backups.job_queue import LOST_LEAD, ORPHANED, TELL_EVERY_S, JobGone, JobQueue
 from rewinddb.server.backups.records import KEPT_JOBS, KEPT_LOG_ROWS, BackupRecords, delete_effect
 from rewinddb.server.backups.rows import (
     BACKUPS,
@@ -44,6 +44,8 @@ class World:
         self.catalog = Catalog()
         self.now_ms = 1_000_000_000_000
         self.leads = True
+        self.is_full = False
+        self.proposed = 0
         self.records = BackupRecords(
             lambda: self.catalog, self.propose, lambda: self.leads, lambda: self.now_ms, self.poke
         )
@@ -52,6 +54,9 @@ class World:
     def propose(self, effects):
         if not self.leads:
             raise NotLeader("no")
+        if self.is_full:
+            raise Overloaded("the log is full")
+        self.proposed += 1
         for effect in effects:
             self.catalog.apply(effect)
         return succeed(None)
@@ -312,6 +317,154 @@ def test_a_job_that_can_go_on_does_so_as_far_as_the_log_has_it(world, work):
     assert len(work.begun) == 3, "it may be what ends the servers"
     assert (world.rows(UNDOS)["u"]["state"], world.rows(UNDOS)["u"]["error"]) == (FAILED, ORPHANED)
     assert world.log() == ["undo failed"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_job_that_can_go_on_does_not_if_it_is_deleted_meanwhile(world, work, caplog, is_deleted):
+    """Or is about to be."""
+    job_queue = JobQueue(UNDOS, world.records, lambda: 0.0, work, told_undo, can_go_on=True)
+    world.put(UNDOS, undo("u"))
+    job_queue.tick()
+    world.leads = False
+    job_queue.tick()
+    world.leads = True
+    job_queue.tick()
+    if is_deleted:
+        world.propose([delete_effect(UNDOS, "u")])
+    else:
+        job_queue.forget("u")
+    proposed = world.proposed
+    work.begun[0][1].errback(RewindError("killed"))
+    assert (world.proposed, len(work.begun), job_queue.running, caplog.messages) == (proposed, 1, None, [])
+
+
+def test_a_job_goes_on_later_if_the_log_takes_nothing_at_first(world, work):
+    job_queue = JobQueue(UNDOS, world.records, lambda: 0.0, work, told_undo, can_go_on=True)
+    world.put(UNDOS, {**undo("u"), "state": RUNNING})
+    world.is_full = True
+    job_queue.tick()
+    assert not work.begun
+    world.is_full = False
+    job_queue.tick()
+    assert [job.row["attempt"] for job, _ in work.begun] == [2]
+
+
+def test_a_job_whose_end_the_log_does_not_take_does_not_run_for_ever(world, job_queue, work):
+    world.put(BACKUPS, backup("a"))
+    heard = []
+    job_queue.when_done("a", lambda error, row=None: heard.append(str(error)))
+    world.is_full = True
+    work.begun[0][1].callback({"rows": 1})
+    assert heard == ["the log is full"] and world.rows(BACKUPS)["a"]["state"] == RUNNING
+    world.is_full = False
+    job_queue.tick()
+    assert (world.rows(BACKUPS)["a"]["error"], len(work.begun)) == (ORPHANED, 1)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "end", "level"),
+    [
+        ({"rows": 100}, {"state": SUCCESSFUL, "percent": 100, "rows": 100, "rows_per_s": 25}, "INFO"),
+        (RewindError("it is full"), {"state": FAILED, "error": "it is full", "rows_per_s": 5}, "ERROR"),
+    ],
+)
+def test_the_row_of_a_job_from_its_start_to_its_end(world, job_queue, work, caplog, outcome, end, level):
+    """One of a schedule is not done again, whichever end it finds by itself."""
+    caplog.set_level("INFO", "rewinddb.backup")
+    asked = {**backup("a"), "schedule": "s"}
+    world.put(BACKUPS, asked)
+    job_queue.tick()
+    started = {**asked, "state": RUNNING, "started": time_at(world.now_ms)}
+    assert job_queue.rows() == [started] == list(world.rows(BACKUPS).values())
+    [(job, done)] = work.begun
+    world.now_ms += 2000
+    job.progress(33.333, 20, 700)
+    running = {**started, "percent": 33.3, "rows": 20, "bytes": 700, "rows_per_s": 10}
+    assert job_queue.rows() == [running]
+    world.now_ms += 2000
+    done.errback(outcome) if isinstance(outcome, Exception) else done.callback(outcome)
+    assert job_queue.rows() == [{**running, "seconds": 4, "finished": time_at(world.now_ms), **end}]
+    [event] = world.rows(LOG).values()
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [(level, event["message"])]
+
+
+def test_changefeeds_hear_of_the_start_the_end_and_not_too_much_between(world, job_queue, work):
+    world.put(BACKUPS, backup("a"))
+    job_queue.tick()
+    assert world.pokes == 1
+    [(job, done)] = work.begun
+    for rows in range(30):
+        world.now_ms += round(1000 * TELL_EVERY_S * 0.4)
+        job.progress(1, rows, 1)
+    assert world.pokes == 1 + 10
+    done.callback({})
+    assert world.pokes == 1 + 10 + 1
+
+
+def test_a_server_that_stops_ends_its_job_and_neither_writes_nor_starts_anything(world, job_queue, work):
+    world.put(BACKUPS, backup("a", at_ms=1))
+    world.put(BACKUPS, backup("b", at_ms=2))
+    job_queue.tick()
+    [(job, done)] = work.begun
+    job.on_cancel = lambda why: done.errback(RewindError(why))
+    proposed = world.proposed
+    job_queue.stop()
+    assert (job.cancelled, job_queue.running) == ("The server was stopped.", None)
+    job_queue.tick()
+    assert (world.proposed, len(work.begun)) == (proposed, 1)
+
+
+def test_who_leads_again_fails_what_the_leader_between_left_while_its_own_job_still_ends(world, job_queue, work):
+    world.put(BACKUPS, backup("own"))
+    job_queue.tick()
+    world.leads = False
+    job_queue.tick()
+    world.leads = True
+    world.put(BACKUPS, backup("other", RUNNING))
+    job_queue.tick()
+    assert {key: row["state"] for key, row in world.rows(BACKUPS).items()} == {"own": RUNNING, "other": FAILED}
+
+
+def test_the_key_of_a_job_that_was_deleted_while_it_ran_can_be_used_again(world, job_queue, work):
+    world.put(BACKUPS, backup("a"))
+    job_queue.tick()
+    job_queue.forget("a")
+    world.propose([delete_effect(BACKUPS, "a")])
+    job_queue.cancel("a", "enough")
+    work.begun[0][1].errback(RewindError("killed"))
+    world.put(BACKUPS, backup("a"))
+    job_queue.tick()
+    work.begun[1][1].callback({})
+    assert world.rows(BACKUPS)["a"]["state"] == SUCCESSFUL
+
+
+def test_the_jobs_that_were_asked_for_first_go_when_another_ends_and_never_one_that_waits(
+    world, job_queue, work, monkeypatch
+):
+    monkeypatch.setattr("rewinddb.server.backups.records.KEPT_JOBS", 3)
+    for name, state, at_ms in (
+        ("a", SUCCESSFUL, 30),
+        ("b", FAILED, 10),
+        ("c", SUCCESSFUL, world.now_ms + HOUR_MS),
+        ("d", FAILED, 40),
+        ("e", SUCCESSFUL, 20),
+        ("runs", QUEUED, 1),
+        ("waits", QUEUED, 2),
+    ):
+        world.put(BACKUPS, backup(name, state, at_ms))
+    job_queue.tick()
+    work.begun[0][1].callback({})
+    assert sorted(world.rows(BACKUPS)) == ["a", "d", "runs", "waits"]
+
+
+def test_a_document_is_amended_only_where_that_changes_it(world):
+    """Each entry has to be shipped, which may be what is noted next."""
+    world.put(VAULTS, {"id": "v", "a": 1, "b": 2})
+    for key, changes in (("v", {}), ("v", {"a": 1}), ("gone", {"a": 5})):
+        world.records.amend(VAULTS, key, changes)
+    assert world.proposed == 1
+    world.records.amend(VAULTS, "v", {"a": 1, "c": 3})
+    assert world.rows(VAULTS) == {"v": {"id": "v", "a": 1, "b": 2, "c": 3}}
 
 
 # -- schedules
@@ -627,3 +780,60 @@ def test_what_failed_in_a_vault_that_was_replaced_since_is_no_alarm(world):
     assert kinds(world) == ["backup_verify_failed"]
     world.records.amend(VAULTS, "main", {"added": time_at(world.now_ms + 1)})
     assert "backup_verify_failed" not in kinds(world)
+
+
+@pytest.mark.parametrize(
+    ("shipped", "pause", "told"),
+    [
+        (7, False, "Vault main lacks the changes of the last 61 s."),
+        (None, False, "Vault main has not said for 61 s what it holds: the log does not get there."),
+        (
+            7,
+            True,
+            "Vault main lacks the changes of the last 61 s: it is paused. `rewinddb vault resume main` ships them.",
+        ),
+        (
+            None,
+            True,
+            "Vault main lacks the changes of the last 61 s: it is paused. `rewinddb vault resume main` ships them.",
+        ),
+    ],
+)
+def test_a_gap_is_told_with_what_is_known_of_it(world, shipped, pause, told):
+    schedule(world)
+    shipping = Shipping({**world.rows(VAULTS)["main"], "pause": pause}, 0.0)
+    shipping.shipped_index = shipped
+    [issue] = issues(world, age_s=0, archiver=Vaults(shipping, gap_s=61.04))
+    assert (issue.about, issue.description) == ("main", told)
+    assert issue.info == {"vault": "main", "url": "file:///x", "gap": 61.0, "error": None}
+
+
+@pytest.mark.parametrize(
+    ("ranges", "last_index", "missing", "told"),
+    [
+        ([40, 90], 90, None, []),
+        ([20, 40], 90, None, ["backup_lost"]),
+        ([40], None, None, []),
+        ([], 90, None, []),
+        ([40], 90, [41, 50], ["backup_vault_broken"]),
+    ],
+)
+def test_log_is_lost_only_behind_the_last_part_that_can_be_restored(world, ranges, last_index, missing, told):
+    """Entries that had to be released have an alarm of their own."""
+    schedule(world)
+    shipping = Shipping({**world.rows(VAULTS)["main"], "missing": missing}, 0.0)
+    parts = [{"last_index": last} for last in ranges]
+    seen = {"images": [], "ranges": parts, "log": {"last_index": last_index}, "seen": time_at(world.now_ms)}
+    assert [issue.kind for issue in issues(world, 0, Vaults(shipping), {"main": seen})] == told
+
+
+def test_a_failure_counts_while_the_next_job_is_not_finished(world):
+    schedule(world)
+    failed = {"state": FAILED, "finished": time_at(world.now_ms), "error": "full"}
+    for state in (failed, {"state": RUNNING}, {"state": QUEUED}):
+        world.put(BACKUPS, {**backup(state["state"]), **state})
+        world.put(TASKS, {**new_task("verify", ["main"], 0, "admin"), "id": state["state"], **state})
+    assert [issue.info for issue in issues(world, age_s=0)] == [
+        {"task": FAILED, "vaults": ["main"], "error": "full"},
+        {"backup": FAILED, "name": FAILED, "error": "full"},
+    ]

@@ -97,6 +97,7 @@ def test_a_member_that_cannot_reach_a_vault_is_told_of_everywhere(members):
     leader.add_vault("far")
     assert leader.vault("far")["servers"] == {"beta": "checking"}
     leader.pass_time(70)
+    assert leader.vault("far")["servers"] == {"beta": "It did not answer for 60 seconds."}
     for member in (leader, beta):
         [issue] = [issue for issue in member.service.issues() if issue.kind == "backup_vault_not_shared"]
         assert issue.about == "far beta" and "did not answer for 60 seconds" in issue.description

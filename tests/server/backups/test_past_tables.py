@@ -1,9 +1,11 @@
 """Questions about the past as rows: versions, differences, activity, and what a vault holds now."""
 
+from types import SimpleNamespace
+
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError
 from rewinddb.server.backups import past_tables
 from tests.server.backups.world import SYSTEM
 
@@ -116,3 +118,50 @@ def test_only_admin_asks(source, table, key):
     source.ask(SYSTEM.table(table).grant("ann", {"read": True}))
     with pytest.raises(ReqlPermissionError):
         source.ask(SYSTEM.table(table).get(key), user="ann")
+
+
+def asked(table, key):
+    """What the past is asked for a key, an hour after 1970 began."""
+    echo = lambda *arguments: {"asked": arguments}  # noqa: E731
+    past = SimpleNamespace(versions=echo, differences=echo, activity=echo, writes=None, now_ms=lambda: 3_600_000)
+    [found] = [one for one in past_tables.past_tables(past) if one.name == table]
+    return found.row(SimpleNamespace(fibers=SimpleNamespace(wait=dict)), key, "name")["asked"]
+
+
+@pytest.mark.parametrize(
+    ("table", "key", "question"),
+    [
+        ("history", ["a", "b", [1, "x"]], ("a.b", [1, "x"])),
+        ("differences", ["x", "y"], ("x", "y", [], 1000, 0, False)),
+        ("differences", ["x", "y", ["a"], {"rows": True}], ("x", "y", ["a"], 200, 0, True)),
+        ("differences", ["x", "y", [], {"skip": 7, "limit": 0}], ("x", "y", [], 0, 7, False)),
+        ("activity", ["-10m", "latest"], (3_000_000, 3_600_000, 60_000)),
+        ("activity", ["-10m", "-1m", 5], (3_000_000, 3_540_000, 5_000)),
+    ],
+)
+def test_a_key_is_asked_as_it_is_with_the_defaults_of_what_it_leaves_out(table, key, question):
+    assert asked(table, key) == question
+
+
+@pytest.mark.parametrize(
+    ("table", "key", "why"),
+    [
+        *(
+            (table, key, "is asked for with get")
+            for table in ("history", "differences", "activity")
+            for key in (5, "abc")
+        ),
+        ("history", ["a", "b", {}], "Primary keys must be"),
+        ("history", ["a", "b.c", 1], "Invalid db or db"),
+        ("history", ["a", "b", 1, 2], "is asked for with get"),
+        ("differences", ["x", 5], "is asked for with get"),
+        ("differences", [5, "y"], "is asked for with get"),
+        ("differences", ["x", "y", [], {"limit": 1.5}], "`limit` one from 0 to 1000"),
+        ("differences", ["x", "y", [], {"limit": "5"}], "`limit` one from 0 to 1000"),
+        ("activity", ["-10m", "latest", 60, 1], "is asked for with get"),
+        ("activity", ["-10m", "index:5"], "is two times"),
+    ],
+)
+def test_a_key_that_cannot_be_meant_is_refused_before_the_past_is_asked(table, key, why):
+    with pytest.raises(ReqlError, match=why):
+        asked(table, key)

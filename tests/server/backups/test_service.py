@@ -12,7 +12,9 @@ from rewinddb.model.errors import Overloaded
 from rewinddb.model.scratch import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from rewinddb.server.backups.metrics import BackupCollector
 from rewinddb.server.backups.reach import reach_table
-from rewinddb.server.backups.rows import BACKUPS, TASKS, VAULTS
+from rewinddb.server.backups.records import put_effect
+from rewinddb.server.backups.rows import BACKUPS, TASKS, VAULTS, job_fields, vault_document
+from rewinddb.server.backups.service import LOOK_AGAIN_S, LOOK_EVERY_S
 from rewinddb.server.backups.summary import decode_summary, encode_summary
 from tests.server.backups.world import SYSTEM, Line
 
@@ -320,12 +322,13 @@ def test_a_server_that_does_not_lead_any_more_ends_its_children(filled):
     world.until(lambda: world.vault()["state"] == "ok")
 
 
-def test_a_server_that_stops_ends_its_children(filled):
+def test_a_server_that_stops_ends_its_children(filled, caplog):
     world = filled
     running = [child for child in world.children.started if not child.is_over]
     assert running
     world.service.stop()
     assert all(child.is_killed for child in running)
+    assert "ERROR" not in caplog.text, "no vault has failed"
 
 
 def test_what_a_crash_left_on_the_disk_goes_at_the_next_start(world):
@@ -492,3 +495,115 @@ def test_a_restore_that_is_cancelled_asks_no_other_vault(filled):
         world.turn()
     assert len(world.children.of("bring_back")) == 1
     assert len(world.rows("t")) == 5
+
+
+# -- with children that do what the test says
+
+READY = {"event": "ready", "index": 1000}
+LOST = {"event": "error", "message": "no route"}
+
+
+def add_vaults(world, **vaults):
+    """By name the fields of its document. Nothing is heard of them."""
+    world.children.hanging |= {"ship", "look", "delete", "synthesise", "expire", "bring_back", "read_changes"}
+    for name, fields in vaults.items():
+        document = {**vault_document(name, {"url": world.url(name)}, 0), "claimed": True, **fields}
+        world.propose([put_effect(VAULTS, name, document)])
+    world.turn(0)
+
+
+def ship(world, name, event):
+    [child] = [child for child in world.children.of("ship") if child.job["vault"]["name"] == name]
+    child.say(event)
+
+
+def listed(world, seconds, last_index=None, images=()):
+    """The vaults that are listed after so many seconds. They have the log up to an entry, and images at these."""
+    world.turn(0, seconds)
+    looks = [child for child in world.children.of("look") if not child.is_over]
+    found = [{"image": str(index), "log_index": index, "selection": [], "time_ms": 0} for index in images]
+    for child in looks:
+        child.answer({"images": found, "log": {"last_index": last_index}})
+    world.clock.advance(0.1)
+    return [child.job["vault"]["name"] for child in looks]
+
+
+def test_a_vault_is_listed_when_its_state_changes_and_else_seldom(world):
+    """Not one that never was this server's, nor one that is being entered."""
+    add_vaults(world, foreign={"claimed": False}, starting={}, main={}, paused={"pause": True})
+    assert listed(world, 1) == ["paused"]
+    ship(world, "foreign", LOST)
+    for event in (READY, LOST, READY):
+        ship(world, "main", event)
+        assert (listed(world, 1), listed(world, 1)) == (["main"], [])
+    world.ask(SYSTEM.table("vaults").get("starting").delete())
+    assert listed(world, LOOK_EVERY_S - 20) == []
+    assert listed(world, 20) == ["main", "paused"]
+
+
+@pytest.mark.parametrize(
+    ("last_index", "images", "shipped", "is_listed"),
+    [
+        (None, [20], 20, True),
+        (19, [10, 20], 30, True),
+        (20, [10, 20], 30, False),
+        (15, [10, 20], 19, False),
+        (15, [], 30, False),
+    ],
+)
+def test_a_vault_is_listed_soon_only_if_it_has_got_the_log_up_to_its_newest_image_since(
+    world, last_index, images, shipped, is_listed
+):
+    add_vaults(world, main={})
+    ship(world, "main", {**READY, "index": shipped})
+    assert listed(world, 1, last_index, images) == ["main"]
+    assert listed(world, LOOK_AGAIN_S - 2) == []
+    assert listed(world, 2) == ["main"] * is_listed
+
+
+def test_other_members_can_be_told_of_a_vault_that_has_said_nothing_yet(world):
+    add_vaults(world, main={})
+    [vault] = decode_summary(encode_summary(world.service.own_summary())).vaults
+    assert (vault.state, vault.is_up, vault.shipped_index, vault.images) == ("starting", True, 0, None)
+
+
+def do_task(world, task, outcome, **fields):
+    world.ask(SYSTEM.table(TASKS).insert({"id": task, "task": task, **fields}))
+    [child] = world.children.of(task)
+    child.answer(outcome)
+    for _ in range(3):
+        listed(world, 0.1)
+    assert world.service.records.documents(TASKS)[task]["state"] == "successful"
+
+
+@pytest.mark.parametrize("task", ["expire", "delete"])
+def test_an_image_counts_as_expired_only_in_the_vault_that_it_was_deleted_from(world, task):
+    add_vaults(world, main={}, far={})
+    images = [{"vault": vault, "url": "", "image": image} for vault in ("main", "far") for image in ("old", "new")]
+    world.propose(
+        [put_effect(BACKUPS, "b", {**job_fields("b", "b", 0, "admin"), "state": "successful", "images": images})]
+    )
+    do_task(world, task, {"images": ["old"], "dry_run": False}, vault="far", images=["old"] * (task == "delete"))
+    images[2] = {**images[2], "expired": True}
+    assert world.service.records.documents(BACKUPS)["b"]["images"] == images
+
+
+def test_the_retention_works_after_a_synthesised_image_too(world):
+    add_vaults(world, main={"retention": {"keep_images": 1}})
+    do_task(world, "synthesise", {})
+    [child] = world.children.of("expire")
+    assert (child.job["vault"]["name"], child.job["retention"]) == ("main", {"keep_images": 1})
+
+
+@pytest.mark.parametrize(
+    ("table", "row"), [("restores", {"to": "latest", "table": "test.t"}), ("undos", {"queries": ["1"]})]
+)
+def test_a_job_that_is_cancelled_while_it_waits_for_a_vault_reads_nothing(world, table, row):
+    add_vaults(world, main={})
+    world.ask(SYSTEM.table(table).insert({"id": "j", **row}))
+    assert world.service.job_queues[table].running is not None
+    world.ask(SYSTEM.table(table).get("j").delete())
+    for _ in range(5):
+        world.turn(0, 1)
+    assert world.service.job_queues[table].running is None
+    assert [child.job["job"] for child in world.children.started] == ["ship"]

@@ -174,3 +174,27 @@ def test_what_is_deleted_is_old_by_a_time_that_was_confirmed(server):
         ("delete", 3),
         ("verify", 500),
     ]
+
+
+@pytest.mark.parametrize(
+    ("asked", "error"),
+    [(["a", "b"], None), (["c", "a", "d"], "There is no image c, d in any of the vaults main, far.")],
+)
+def test_each_image_that_is_named_has_to_be_in_one_of_the_vaults(server, asked, error):
+    _, done = server.task("hold", "main", "far", images=asked)
+    for images in (["a"], [], ["b"], []):  # each vault is listed after its task
+        server.started[-1].done.callback({"images": images})
+        server.pass_time(1)
+    done.addCallbacks(lambda fields: None, lambda failure: str(failure.value))
+    assert done.result == error
+
+
+def test_a_task_that_is_cancelled_between_two_vaults_does_nothing_in_the_second(server):
+    job, done = server.task("expire", "main", "far")
+    server.started[0].done.callback({"images": []})
+    server.pass_time(1)
+    job.cancel("enough")
+    server.started[1].done.callback({"images": []})
+    server.pass_time(1)
+    done.addErrback(lambda failure: str(failure.value))
+    assert done.result == "enough" and all(child.done.called for child in server.started)

@@ -116,6 +116,10 @@ class Child:
         text = json.dumps(event)
         self._children.said.put(lambda: self._heard(json.loads(text)))
 
+    def answer(self, outcome: Any) -> None:
+        """Ends one that hangs, with a result or a ChildFailed."""
+        self.end(lambda: self.done.errback(outcome) if isinstance(outcome, Exception) else self.done.callback(outcome))
+
     def _heard(self, event: Any) -> None:
         self.heard_s = self._children.seconds()
         if not self.is_killed:

@@ -40,6 +40,7 @@ class KeptServer:
         self.began_ms = 0  # when the data began
         self.ahead_ms = 0  # how much of that the log's clock does not believe yet
         self.free_bytes, self.disk_bytes = 50 * GIB, 100 * GIB
+        self.in_thread = maybeDeferred
         self.start(limits)
 
     def start(self, limits: Limits = A_DAY) -> None:
@@ -64,7 +65,7 @@ class KeptServer:
             clocks,
             limits,
             lambda: (self.free_bytes, self.disk_bytes),
-            maybeDeferred,
+            lambda call, *arguments: self.in_thread(call, *arguments),
         )
 
     def end(self) -> None:

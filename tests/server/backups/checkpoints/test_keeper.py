@@ -4,11 +4,12 @@ import errno
 import os
 
 import pytest
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 
 from rewinddb.backup.past.checkpoints import lock
+from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.backups.checkpoints import policy
-from rewinddb.server.backups.checkpoints.keeper import Limits
+from rewinddb.server.backups.checkpoints.keeper import LOOK_S, RETRY_S, Limits
 from rewinddb.storage.image import Image
 from tests.server.backups.checkpoints.kit import DAY_MS, GIB, KeptServer
 
@@ -19,6 +20,18 @@ def server(tmp_path):
     made.create_table()
     yield made
     made.end()
+
+
+def next_file(server):
+    """The log goes on in another file, with an entry of another leader; gives that one."""
+    server.store.roll()
+    server.settle()
+    return server.put(1)
+
+
+def an_hour(server):
+    """Until a checkpoint is taken, and no longer."""
+    server.pass_time(3600, every_s=3600)
 
 
 def test_a_new_server_needs_no_checkpoint_to_go_back_to_its_beginning(server):
@@ -51,20 +64,20 @@ def test_one_has_the_time_of_its_last_entry(server):
 
 
 def test_one_is_made_at_a_time_however_long_it_takes(server, monkeypatch):
-    begun, in_thread = [], server.checkpoints._in_thread
+    begun, in_thread = [], server.in_thread
 
     def slowly(call, *arguments):
         begun.append((Deferred(), call, arguments))
         return begun[-1][0]
 
-    monkeypatch.setattr(server.checkpoints, "_in_thread", slowly)
+    monkeypatch.setattr(server, "in_thread", slowly)
     server.put(1)
     server.pass_time(3700)
     assert len(begun) == 1
     server.put(2)
     server.pass_time(7200)
     assert len(begun) == 1
-    monkeypatch.setattr(server.checkpoints, "_in_thread", in_thread)
+    monkeypatch.setattr(server, "in_thread", in_thread)
     done, call, arguments = begun[0]
     done.callback(call(*arguments))
     server.pass_time(60)
@@ -271,6 +284,10 @@ def test_there_are_none_if_the_setting_says_so(tmp_path):
     server.create_table()
     server.pass_time(7200)
     assert server.folder.checkpoints() == []
+    assert (server.checkpoints.oldest, server.checkpoints.since_ms) == (None, None)
+    next_file(server)
+    server.release_log()
+    assert server.store.first_index() > 1 and server.folder.log_files() == ()
     server.end()
 
 
@@ -311,3 +328,178 @@ def test_rows_that_cannot_be_linked_are_not_copied(server, monkeypatch):
     server.checkpoints.link_rows(server.path / "branch").addErrback(failed.append)
     assert "cannot be linked" in failed[0].getErrorMessage()
     assert not (server.path / "branch").exists()
+
+
+def told_terms(server):
+    """The term of each entry that a child process is told it can read."""
+    told = server.checkpoints.as_plain()
+    entries = range(told["first_index"], server.store.last_index() + 1)
+    return {index: max(run for run in told["terms"] if run[0] <= index)[1] for index in entries}
+
+
+def test_a_child_process_is_told_all_that_is_kept_up_to_the_newest_entry(server):
+    """Also of files that the log has released, whether or not the server was started again since they were begun."""
+    terms = {1: 1}
+    for step in (server.again, server.release_log, server.again, lambda: an_hour(server), server.release_log):
+        index = next_file(server)
+        terms[index] = server.raft_term
+        assert told_terms(server) == terms
+        step()
+        assert told_terms(server) == terms
+    server.pass_time(LOOK_S)
+    assert server.kept == [0, 5] and server.store.first_index() == 6 and told_terms(server) == terms
+    [checkpoint] = server.folder.checkpoints()
+    assert server.checkpoints.as_plain()["checkpoints"] == {
+        "folder": str(server.path / "checkpoints"),
+        "names": [checkpoint.name],
+    }
+
+
+def test_the_past_begins_with_the_oldest_one_that_stays(server):
+    """The log and the terms before it go, and those behind it stay."""
+    server.began_ms = server.now_ms - 5
+    server.again()
+    assert server.checkpoints.since_ms == server.began_ms
+    terms, times = {}, {}
+    for _ in range(4):
+        index = next_file(server)
+        terms[index], times[index] = server.raft_term, server.now_ms
+        an_hour(server)
+    next_file(server)
+    server.release_log()
+    server.ahead_ms = server.now_ms - (times[3] + DAY_MS)  # entry 3 is just old enough
+    server.pass_time(LOOK_S, every_s=LOOK_S)
+    assert server.kept == [one.log_index for one in server.folder.checkpoints()] == [3, 4, 5]
+    assert (server.checkpoints.oldest.log_index, server.checkpoints.since_ms) == (3, times[3])
+    assert [file.first_index for file in server.folder.log_files()] == [4, 5]
+    assert told_terms(server) == {4: terms[4], 5: terms[5], 6: terms[5] + 1}
+    assert server.checkpoints.as_plain()["terms"][0] == (3, terms[3])
+
+
+def test_the_work_since_one_in_the_middle_of_a_file_counts_from_there(server, monkeypatch):
+    monkeypatch.setattr(policy, "ENTRY_S", 0)
+    monkeypatch.setattr(policy, "WORK_S", 20_000 * policy.BYTE_S)
+    for entries, kept in ((4, [0, 5]), (2, [0, 5]), (4, [0, 5, 11])):
+        for _ in range(entries):
+            server.put(*range(5))
+        server.pass_time(60)
+        assert server.kept == kept and len(server.store.segments) == 1
+
+
+@pytest.mark.parametrize(("disk_gib", "left_gib"), [(20, 1), (1000, 4)])
+def test_a_twentieth_of_the_disk_is_left_to_others_but_no_more_than_4_gib(server, disk_gib, left_gib):
+    """Neither rows nor log are kept without that, and what was kept goes within a second."""
+    server.disk_bytes, server.free_bytes = disk_gib * GIB, left_gib * GIB + (1 << 20)
+    next_file(server)
+    an_hour(server)
+    server.release_log()
+    server.pass_time(LOOK_S, every_s=LOOK_S)
+    assert server.kept == [0, 2] and len(server.folder.log_files()) == 1
+    server.free_bytes -= 10 << 20
+    server.pass_time(1, every_s=1)
+    assert (server.kept, server.folder.checkpoints(), server.folder.log_files()) == ([], [], ())
+    assert (server.checkpoints.oldest, server.checkpoints.since_ms) == (None, None)
+    next_file(server)
+    server.release_log()
+    an_hour(server)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
+
+
+def test_no_log_is_taken_over_while_the_disk_is_short(server):
+    server.free_bytes = 0
+    server.pass_time(1, every_s=1)
+    next_file(server)
+    server.release_log()
+    assert server.kept == [0] and server.store.first_index() == 2 and server.folder.log_files() == ()
+
+
+@pytest.mark.parametrize("limit", ["share", "free space"])
+def test_only_so_many_go_that_the_others_fit(server, limit):
+    for _ in range(4):
+        server.put(*range(50))
+        next_file(server)
+        an_hour(server)
+    server.release_log()
+    held = server.folder.measure(server.checkpoints.kept).size
+    if limit == "share":
+        server.disk_bytes = 5 * (held - 1)
+    else:
+        server.free_bytes = 4 * GIB - 1
+    server.pass_time(LOOK_S, every_s=LOOK_S)
+    assert held / 2 < server.folder.measure(server.checkpoints.kept).size < held
+    assert server.kept[-1] == server.machine.applied_index
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_what_they_take_is_measured_only_now_and_then(server, is_full):
+    """It looks at each file. On a full disk, too, once there is nothing to let go."""
+    if is_full:
+        server.free_bytes = 0
+        server.install_snapshot(500)
+        server.pass_time(1, every_s=1)
+    calls = []
+    server.in_thread = lambda call, *arguments: calls.append(call) or maybeDeferred(call, *arguments)
+    server.pass_time(3 * LOOK_S, every_s=1)
+    assert len(calls) == 3
+
+
+@pytest.mark.parametrize(
+    ("error", "rest_s", "told"),
+    [(Overloaded("it is behind"), policy.LEAST_APART_S, []), (RewindError("it broke"), RETRY_S, ["it broke"])],
+)
+def test_one_that_cannot_be_taken_is_tried_again_after_a_rest(server, monkeypatch, caplog, error, rest_s, told):
+    """An engine that is behind is no failure."""
+
+    def checkpoint(folder):
+        raise error
+
+    monkeypatch.setattr(policy, "WORK_S", 0)
+    with monkeypatch.context() as patches:
+        patches.setattr(server.machine, "checkpoint", checkpoint)
+        server.pass_time(policy.LEAST_APART_S, every_s=1)
+    errors = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+    assert errors == [f"checkpoints cannot be kept: {why}" for why in told]
+    server.pass_time(rest_s - 2, every_s=2)
+    assert server.kept == [0]
+    server.pass_time(3, every_s=1)
+    assert server.kept == [0, 1]
+
+
+def test_what_fails_since_the_server_stops_is_no_error(server, caplog):
+    under_way = Deferred()
+    server.in_thread = lambda call, *arguments: under_way
+    an_hour(server)
+    server.checkpoints.stop()
+    under_way.errback(RewindError("the rows are closed"))
+    assert "ERROR" not in caplog.text
+
+
+def test_after_a_snapshot_the_past_begins_anew_at_once(server):
+    """No entry tells of its time. The file of the log that has both histories is not kept."""
+    an_hour(server)
+    server.pass_time(1, every_s=1)
+    assert server.kept == [0, 1]
+    server.install_snapshot(500)
+    server.pass_time(2, every_s=1)
+    assert [one.log_index for one in server.folder.checkpoints()] == server.kept == [500]
+    assert server.checkpoints.since_ms == server.now_ms - 1000
+    server.put(1)
+    assert told_terms(server) == {501: server.raft_term}
+    for _ in range(2):
+        next_file(server)
+    server.release_log()
+    assert [file.first_index for file in server.folder.log_files()] == [502]
+
+
+def test_one_that_was_under_way_when_a_snapshot_came_is_not_kept(server):
+    under_way = []
+    server.in_thread = lambda call: under_way.append((Deferred(), call())) or under_way[0][0]
+    an_hour(server)
+    server.in_thread = maybeDeferred
+    server.install_snapshot(500)
+    [(done, log_index)] = under_way
+    done.callback(log_index)
+    assert server.folder.checkpoints() == []
+    server.pass_time(RETRY_S + 20)
+    assert [path.name for path in server.folder.path.iterdir()] == [server.checkpoints.oldest.name]
+    assert server.kept == [500]

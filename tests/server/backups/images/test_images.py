@@ -615,3 +615,30 @@ def test_a_server_that_is_overloaded_for_long_takes_no_image_of_nothing(tmp_path
         assert outcome == [100] and len(server.checkpoints) == 1
     else:
         assert isinstance(outcome[0].value, Overloaded) and server.checkpoints == []
+
+
+def test_here_tells_the_rows_of_all_vaults_and_those_of_the_furthest(clock, leader):
+    place, told = LocalImageServer("s1", leader.server.taker, lambda name, label: None), []
+    ensureDeferred(place.prepare(asked_for("main", "other")))
+    ensureDeferred(place.take_image("i", 1, lambda *figures: told.append(figures)))
+    for child, rows in zip(leader.server.started, (20, 30), strict=True):
+        child.progress(rows)
+    clock.advance(0.25)
+    assert told == [(50, 30, 300)]
+
+
+def test_a_member_gets_each_order_at_once_then_once_a_second_and_is_told_of_the_end(clock):
+    sent = []
+    there = RemoteImageServer("s2", lambda order: sent.append((clock.seconds(), order)), Pauses(clock), clock.seconds)
+    ensureDeferred(there.prepare(asked_for()))
+    there.on_progress(ImageProgress("another attempt", "ready"))
+    clock.pump([0.25] * 9)
+    there.on_progress(ImageProgress(there.attempt, "ready"))
+    clock.advance(0.25)
+    ensureDeferred(there.take_image("i", 5, lambda *figures: None))
+    ensureDeferred(there.end())
+    assert sent == [
+        *((second, ImageRequest(there.attempt, asked_for())) for second in range(3)),
+        (2.5, ImageRequest(there.attempt, image="i", time_ms=5)),
+        (2.5, ImageRequest(there.attempt, is_over=True)),
+    ]

@@ -286,3 +286,13 @@ def test_who_waits_before_the_work_is_done_is_told_when_it_is():
         assert told == [outcome] * 2
         if outcome == "rows":
             assert once.wait(fibers) == "rows"
+
+
+def test_of_its_own_moments_at_rest_a_user_loses_the_one_that_was_not_read_for_longest(bench):
+    """Not one of somebody who has fewer, however long that is at rest."""
+    for user, number in [("ann", 100), *(("greedy", number) for number in range(OF_ONE_USER)), ("greedy", 0)]:
+        bench.data(f"index:{number}", user)
+        bench.now_s += 1
+    for number in (50, 51):
+        bench.data(f"index:{number}", "greedy")
+    assert bench.removed == ["past-3", "past-4"]

@@ -195,3 +195,8 @@ def test_a_time_that_the_clock_has_shown_twice_is_refused(server):
     server.check_time = check
     failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:00.004Z"}).result
     assert str(failed.value) == "4 came twice"
+
+
+def test_no_other_source_stands_in_for_a_chosen_vault_that_was_removed(server):
+    with pytest.raises(BadSetting, match="Vault `old` does not exist any more"):
+        server.past.sources(["latest"], "old").send(None)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.task import Clock
 
 from rewinddb.backup.past.handover import file_of
 from rewinddb.model.errors import RewindError
 from rewinddb.model.packed_rows import pack_rows, plain_rows
-from rewinddb.server.backups.restores.past_reader import ReceivedRows
+from rewinddb.server.backups.children import ChildFailed
+from rewinddb.server.backups.job_queue import Job
+from rewinddb.server.backups.restores.past_reader import WATCH_S, PastReader, ReceivedRows, RestorePorts
 from rewinddb.server.backups.restores.writing import ReceivedChunk
 
 
@@ -74,3 +79,59 @@ def test_a_file_that_is_too_short_is_refused(tmp_path: Path) -> None:
     with pytest.raises(RewindError, match="shorter"):
         arrivals.next_chunk()
     assert not counts
+
+
+def test_a_piece_is_taken_as_soon_as_it_has_arrived(tmp_path: Path) -> None:
+    """The child waits for that before it hands over more."""
+    arrivals = ReceivedRows(tmp_path, Script(lambda: arrivals.arrived(put(tmp_path, 0))), lambda count: None)
+    assert arrivals.next_chunk() == piece(0) and not arrivals.is_awaited
+
+
+class Reading:
+    """A job's reader, and its child."""
+
+    def __init__(self, folder: Path) -> None:
+        self.clock, self.done, self.heard_s = Clock(), Deferred(), 0.0
+        self.job = Job({}, None, 0.0)
+        children = SimpleNamespace(start=self.start, seconds=self.clock.seconds, call_later=self.clock.callLater)
+        self.reader = PastReader(RestorePorts(None, None, children, None, None, 60.0), self.job, folder, print)
+        self.surveyed = outcomes(self.reader.survey({}))
+
+    def start(self, order, hear):
+        self.say = hear
+        return self
+
+    def kill(self, why, is_of_source=False):
+        self.done.errback(ChildFailed(why))
+
+
+def outcomes(work) -> list[object]:
+    """Gets the result, or the text of the error."""
+    found: list[object] = []
+    ensureDeferred(work).addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
+    return found
+
+
+@pytest.mark.parametrize("has_surveyed", [False, True])
+@pytest.mark.parametrize(
+    ("end", "result", "early"),
+    [
+        (
+            lambda it: it.done.callback({"rows": 1}),
+            {"rows": 1},
+            "The child process ended before it had looked at the past.",
+        ),
+        (lambda it: it.done.errback(ChildFailed("damaged")), "damaged", None),
+        (lambda it: it.job.cancel("enough"), "enough", None),
+        (lambda it: outcomes(it.reader.close()), "Its result is not needed any more.", None),
+    ],
+)
+def test_however_the_child_ends_all_are_told_and_nothing_waits_any_more(tmp_path, has_surveyed, end, result, early):
+    reading, survey = Reading(tmp_path), {"event": "surveyed"}
+    if has_surveyed:
+        reading.say(survey)
+    end(reading)
+    assert reading.surveyed == [survey if has_surveyed else early or result]
+    assert outcomes(reading.reader.result()) == [result] and outcomes(reading.reader.close()) == [None]
+    reading.clock.advance(WATCH_S)
+    assert (reading.job.on_cancel, reading.clock.getDelayedCalls()) == (None, [])

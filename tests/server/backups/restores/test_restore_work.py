@@ -15,7 +15,7 @@ from rewinddb.backup.past.handover import hand_over
 from rewinddb.backup.past.row_chunks import RowChunk
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.packed_rows import pack_rows, plain_rows
 from rewinddb.proxy.answers import WaitTimeout
 from rewinddb.proxy.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
@@ -117,7 +117,7 @@ class Server:
         raise WaitTimeout
 
     def run_task(self, work):
-        self.written = work.__self__
+        self.written = getattr(work, "__self__", None)
         return self.writing
 
     def hold(self):
@@ -272,3 +272,34 @@ def test_time_in_which_a_child_waited_for_the_server_is_not_its_own(server: Serv
     assert not hasattr(server, "killed")
     server.clock.pump([1.0] * 3)
     assert "seems to hang" in server.killed and {"taken": 1} in server.asked
+
+
+def test_an_image_is_looked_for_in_the_vaults_alone(server: Server) -> None:
+    """The server's own checkpoints would give the moment, and prove nothing of the image."""
+    add_vaults(server)
+    server.oldest = SimpleNamespace(log_index=0, time_ms=0)
+    ended = server.begin(vault=None, image="i1")
+    for name in ("v1", "v2"):
+        assert (server.job["vault"]["name"], server.job["image"]) == (name, "i1")
+        server.done.errback(ChildFailed(f"{name} lacks it", is_of_source=True))
+    assert str(ended[0]) == "v1 lacks it"
+
+
+DOCUMENTS = [{"key": 1, "row": '{"id":1}'}, {"key": 2, "row": None}]
+
+
+def test_a_dry_run_of_single_documents_counts_only_these(server: Server) -> None:
+    ended = server.begin(keys=[1, 2], dry_run=True)
+    server.survey()
+    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    counts = {"rows": 1, "inserted": 1, "changed": 0, "deleted": 0}
+    assert ended[0]["effects"] == [{"table": "shop.orders", "from": "shop.orders", **counts}]
+    assert not hasattr(server, "written")
+
+
+def test_single_documents_that_cannot_be_written_fail_the_restore(server: Server) -> None:
+    ended = server.begin(keys=[1, 2])
+    server.survey()
+    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    server.writing.errback(ReqlOpFailedError("The disk is full."))
+    assert (type(ended[0]), str(ended[0])) == (RewindError, "The disk is full.")

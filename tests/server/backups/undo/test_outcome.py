@@ -33,11 +33,11 @@ def test_all_values_are_counted_and_the_first_are_listed():
 
 def test_many_fields_are_counted_together():
     outcome = Outcome(NOT_BEGUN)
-    for number in range(MAX_FIELDS + 5):
+    for number in [*range(MAX_FIELDS + 5), 1]:
         outcome.show("shop.items", KEY, row(**{f"f{number}": 0}), row(**{f"f{number}": 1}))
         outcome.note("shop.items", KEY, Conflict((f"f{number}",), 1, 2, 3))
     for counts in (outcome.as_plain()["fields"], outcome.as_plain()["in_conflict"]):
-        assert len(counts) == MAX_FIELDS + 1 and counts[OTHERS] == 5 and counts["f0"] == 1
+        assert len(counts) == MAX_FIELDS + 1 and counts[OTHERS] == 5 and (counts["f0"], counts["f1"]) == (1, 2)
 
 
 def test_conflicts_are_listed_of_several_fields():

@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.backup.past import meant_queries, query_changes
 from rewinddb.model.effect import PUT_ROW, Kind
-from rewinddb.model.errors import Overloaded, ReqlPermissionError
+from rewinddb.model.errors import Overloaded, ReqlPermissionError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.undo import writing
@@ -235,6 +235,29 @@ def test_a_cancelled_undo_stays_half_done_and_the_next_does_the_rest(shop):
     assert states(shop) == [] and 0 < shop.ask(ITEMS.filter({"price": 0}).count()) < ROWS
     undo(shop, shop.wrong)
     assert shop.rows("items") == right(shop)
+
+
+def test_an_undo_writes_nothing_more_once_its_deletion_is_on_its_way(shop):
+    """Its row goes with each entry, and would come back."""
+    begin(shop, shop.wrong)
+    job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
+    left = shop.ask(ITEMS.filter({"price": 0}).count())
+    assert shop.log.applied_index == index
+    job_queue.forget("u")
+    shop.until(lambda: job_queue.running is None)
+    assert shop.ask(ITEMS.filter({"price": 0}).count()) == left > 0
+
+
+def test_an_undo_that_fails_at_its_first_rows_says_of_none_that_they_stay(shop):
+    commit = shop.data.commit
+
+    def refusing(effects, *more):
+        if effects[0][0] == PUT_ROW:
+            raise RewindError("The disk is full.")
+        return commit(effects, *more)
+
+    shop.data.commit = refusing
+    assert undo(shop, shop.wrong) == "undo failed: The disk is full."
 
 
 def test_an_undo_that_fails_says_what_it_has_done(shop):

@@ -1,0 +1,45 @@
+"""An undo and the child process that reads for it: whatever either does, nothing of the child stays."""
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.server.backups.children import ChildFailed
+from tests.server.backups.world import SYSTEM
+
+UNDOS = SYSTEM.table("undos")
+QUERIES = [{"query": "1", "user": "bob", "text": "r.table('secrets').delete()"}]
+
+
+def surveyed(world, user):
+    """The child of an undo, which has found a query of bob's that changed nothing."""
+    world.ask(SYSTEM.table("users").insert({"id": "anna", "password": False}))
+    world.children.hanging.add("read_changes")
+    world.ask(UNDOS.insert({"id": "u", "queries": ["1"]}), user)
+    [child] = world.until(lambda: world.children.of("read_changes"))
+    Path(child.job["scratch"]).mkdir(parents=True)
+    child.say(
+        {"event": "surveyed", "tables": {}, "users": ["bob"], "queries": QUERIES, "more_queries": 2, "changes": 0}
+    )
+    world.turn(0)
+    return child
+
+
+@pytest.mark.parametrize(("outcome", "error"), [({}, None), (ChildFailed("it is damaged"), "it is damaged")])
+def test_an_undo_ends_as_its_child_does(world, outcome, error):
+    child = surveyed(world, "admin")
+    assert world.ask(UNDOS.get("u"))["state"] == "running"
+    child.answer(outcome)
+    row = world.ask(UNDOS.get("u"))
+    assert (row["state"], row["error"]) == ("failed" if error else "successful", error)
+    assert (row["taken_back"], row["more_queries"]) == (QUERIES, 2)
+    assert not Path(child.job["scratch"]).exists()
+    [told] = world.ask(SYSTEM.table("backup_log").coerce_to("array"))
+    assert (told["undo"], told["query"], told["error"]) == ("u", None, error)
+
+
+def test_who_may_not_take_a_query_back_learns_nothing_of_it(world):
+    child = surveyed(world, "anna")
+    row = world.ask(UNDOS.get("u"), "anna")
+    assert (row["error"], row["taken_back"]) == ("Only `admin` may take back queries of others.", [])
+    assert child.is_killed and not Path(child.job["scratch"]).exists()
