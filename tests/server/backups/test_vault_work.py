@@ -1,5 +1,7 @@
 """Tasks on vaults: what their rows show while they run, and what ends them."""
 
+from pathlib import Path
+
 import pytest
 from twisted.internet.defer import Deferred, ensureDeferred, succeed
 from twisted.internet.task import Clock
@@ -7,9 +9,10 @@ from twisted.internet.task import Clock
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
+from rewinddb.server.backups.children import ChildFailed
 from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.records import BackupRecords
-from rewinddb.server.backups.rows import BACKUPS, VAULTS, new_task, time_at, vault_document
+from rewinddb.server.backups.rows import BACKUPS, VAULTS, new_task, place_of, time_at, vault_document
 from rewinddb.server.backups.service import Pauses
 from rewinddb.server.backups.vault_work import BackupWork
 
@@ -37,7 +40,8 @@ class Server:
             self.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
         self.now_ms = 5
         self.aged_ms = None
-        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: self.now_ms, lambda: None)
+        self.changes = 0
+        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: self.now_ms, self.changed)
         in_thread = lambda call, *args: succeed(call(*args))  # noqa: E731
         self.work = BackupWork(
             records, self, Pauses(self.clock), in_thread, folder, "c", "1.0", 60.0, lambda: self.aged_ms or self.now_ms
@@ -46,6 +50,9 @@ class Server:
     def start(self, job, hear):
         self.started.append(Child(job, hear))
         return self.started[-1]
+
+    def changed(self):
+        self.changes += 1
 
     def wake_feeds(self):
         pass
@@ -198,3 +205,65 @@ def test_a_task_that_is_cancelled_between_two_vaults_does_nothing_in_the_second(
     server.pass_time(1)
     done.addErrback(lambda failure: str(failure.value))
     assert done.result == "enough" and all(child.done.called for child in server.started)
+
+
+@pytest.mark.parametrize("vaults", [["main"], ["main", "far"]])
+def test_a_child_is_told_all_that_the_task_and_its_vault_say(server, tmp_path, vaults):
+    asked = {"depth": "rows", "part": [1, 2], "dry_run": True, "images": ["i"]}
+    server.task("sync", *vaults, to="far", **asked)
+    [child] = server.started
+    assert Path(child.job.pop("scratch")).parent == tmp_path / "backup" and (tmp_path / "backup").is_dir()
+    assert child.job == {
+        "job": "sync",
+        **asked,
+        **place_of(server.work.vault("main")),
+        "to": place_of(server.work.vault("far")),
+        "is_one_of_several": len(vaults) > 1,
+        "data_dir": str(tmp_path),
+        "now_ms": 5,
+        "running_since_ms": None,
+        "retention": {},
+        "cluster_id": "c",
+        "version": "1.0",
+    }
+
+
+@pytest.mark.parametrize("end", ["done", "failed", "cancelled"])
+def test_however_a_task_ends_no_rows_stay_on_the_disk(server, end):
+    job, done = server.task("drill", "main")
+    [child] = server.started
+    scratch = Path(child.job["scratch"])
+    (scratch / "rows").mkdir(parents=True)
+    child.hear({"event": "progress", "what": "shop.orders", "rows": 3, "bytes": 30})
+    child.hear({"event": "entered"})
+    assert (job.row["phase"], job.row["percent"], job.row["rows"], job.row["bytes"]) == (None, 0, 3, 30)
+    if end == "done":
+        child.done.callback({})
+    else:
+        (child.kill if end == "failed" else job.cancel)("enough")
+    server.pass_time(1)
+    assert not scratch.exists() and job.on_cancel is None
+    done.addErrback(lambda failure: None)
+
+
+def test_what_the_task_look_finds_is_known_from_then_on(server):
+    _, done = server.task("look", "main")
+    server.now_ms = 900
+    server.started[0].done.callback({"images": ["i"]})
+    server.pass_time(1)
+    assert done.result["result"] == {"main": {"images": ["i"]}} and len(server.started) == 1
+    assert server.work.inventories == {"main": {"images": ["i"], "seen": time_at(5)}}
+
+
+@pytest.mark.parametrize(
+    ("error", "images"),
+    [(ChildFailed("no route"), ["i"]), (ChildFailed("it is empty", kind="PlaceLost"), []), (OSError("odd"), ["i"])],
+)
+def test_the_last_listing_stays_unless_the_vault_is_not_in_its_place(server, error, images):
+    """Changefeeds hear of each look."""
+    for end in (lambda done: done.callback({"images": ["i"]}), lambda done: done.errback(error)):
+        looking = ensureDeferred(server.work.look(server.work.vault("main")))
+        end(server.started[-1].done)
+        server.pass_time(1)
+        assert looking.result is None
+    assert (server.work.inventories["main"]["images"], server.changes) == (images, 2)

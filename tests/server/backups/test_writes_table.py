@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.server.backups.writes_table import writes_table
 from tests.server.backups.world import SYSTEM
 
 T, U = r.table("t"), r.table("u")
@@ -83,7 +86,8 @@ def test_what_was_dropped_comes_with_what_brings_it_back(written):
     written.ask(T.index_create("n.m", r.row["a"]["b"], multi=True))
     written.ask(T.index_drop("n.m"))
     written.ask(r.table_drop("u"))
-    table, index = writes(written, limit=2)
+    table, index, made = writes(written, limit=3)
+    assert [(change["change"], change["bring_back"]) for change in made["changes"]] == [("created", None)]
     assert [change["bring_back"] for change in table["changes"]] == ["rewinddb undrop test.u"]
     assert index["changes"][0]["name"] == "test.t.n.m"
     assert index["changes"][0]["bring_back"].startswith('r.db("test").table("t").indexCreate(\'n.m\', function(')
@@ -117,3 +121,33 @@ def test_it_can_be_asked_for_by_user_table_and_document(written):
 def test_what_makes_no_sense_is_refused(written, key, why):
     with pytest.raises(ReqlOpFailedError, match=why):
         written.ask(SYSTEM.table("writes").get(key))
+
+
+def order_for(key):
+    """What a child is asked for a key, a minute after 1970 began."""
+    table = writes_table(dict, lambda: 60_000, lambda env, key, ask: {"order": ask(), "writes": []})
+    return table.row(SimpleNamespace(permissions=None), key, "name")["order"]
+
+
+def test_each_field_is_asked_as_it_was_given_or_has_its_default():
+    usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "ids": None, "tables": [], "user": None}
+    usual |= {"address": None, "key": None, "each": False, "largest": False, "limit": 1000}
+    more = {"tables": ["a.b"], "user": "ann", "address": "10.0.0.7", "each": True, "largest": True, "limit": 1}
+    assert order_for(["-10s", "latest"]) == usual
+    assert order_for(["-10s", "-10s", {**more, "key": 0}]) == {**usual, **more, "key": [0], "to_ms": 50_000}
+
+
+@pytest.mark.parametrize(
+    ("key", "why"),
+    [
+        (5, "is asked for with get"),
+        ("ab", "is asked for with get"),
+        (["-1s", "latest", {}, 1], "is asked for with get"),
+        (["-1s", "latest", {"table": "a.b", "key": {}}], "Primary keys must be"),
+        (["-1s", "latest", {"tables": ["a.b", "a.c"], "key": 1}], "name that table alone"),
+        (["-1s", "index:5"], "between two times"),
+    ],
+)
+def test_no_child_is_asked_what_cannot_be_meant(key, why):
+    with pytest.raises(ReqlError, match=why):
+        order_for(key)

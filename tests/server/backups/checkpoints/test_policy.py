@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from rewinddb.backup.past.checkpoints import Checkpoint
 from rewinddb.server.backups.checkpoints.policy import (
+    ENTRY_S,
     LEAST_APART_S,
     MOST_APART_S,
     MOST_WORK_S,
@@ -33,6 +34,7 @@ def test_one_is_due_after_much_work_or_after_an_hour_and_never_without_a_write()
     assert not is_due(last, little, MOST_APART_S - 1)
     assert is_due(last, little, MOST_APART_S)
     assert not is_due(last, last.position, 100 * MOST_APART_S)
+    assert is_due(None, little, LEAST_APART_S) and not is_due(None, much, LEAST_APART_S - 1)
 
 
 def test_one_between_two_that_are_close_together_goes_first():
@@ -41,6 +43,14 @@ def test_one_between_two_that_are_close_together_goes_first():
     assert there.index(left[1]) in (1, 2)
     assert len(left) == 4
     assert left[0] is there[0]
+
+
+def test_the_past_gets_shorter_rather_than_that_a_moment_takes_too_long():
+    """It is the work between the two neighbours of one that counts, not that on either side of it."""
+    for share, gone in ((0.45, 1), (0.55, 0)):
+        there = [kept(round(at * share * MOST_WORK_S / ENTRY_S), 3 - at, size=0) for at in range(3)]
+        left = remaining(there, NOW_MS, 24 * HOUR_MS, 2, lambda some: Held(len(some), 0))
+        assert left == there[:gone] + there[gone + 1 :]
 
 
 def test_older_ones_are_further_apart():

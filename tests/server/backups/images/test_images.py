@@ -9,7 +9,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.backups.images.image_servers import LOST_S, ImageServerLost, LocalImageServer, RemoteImageServer
-from rewinddb.server.backups.images.image_work import LABEL_PATIENCE_S, ImageWork
+from rewinddb.server.backups.images.image_work import LABEL_PATIENCE_S, ImageWork, told_backup
 from rewinddb.server.backups.images.messages import (
     ORDER,
     REPORT,
@@ -541,6 +541,7 @@ def test_a_vault_that_fails_a_member_in_the_middle_fails_the_backup(leader):
     failure = outcome_of(leader.run())
     assert str(failure.value) == "in vault main: the vault is full"
     assert not leader.server.started and leader.job.row["images"] == []
+    assert (leader.job.row["log_index"], leader.job.on_cancel) == (120, None)
 
 
 def test_a_backup_that_failed_in_one_vault_says_where_it_is_whole(leader):
@@ -610,7 +611,9 @@ def test_a_server_that_is_overloaded_for_long_takes_no_image_of_nothing(tmp_path
     taking = server.taker.begin(ImageVault([], [], 0, False, 0))
     outcome = []
     ensureDeferred(taking.checkpoint()).addBoth(outcome.append)
-    server.clock.pump([LOOK_AGAIN_S] * (CHECKPOINT_ATTEMPTS + 5))
+    server.clock.pump([LOOK_AGAIN_S] * (CHECKPOINT_ATTEMPTS - 5))
+    assert outcome == [], "the store has had no time"
+    server.clock.pump([LOOK_AGAIN_S] * 10)
     if overloaded < CHECKPOINT_ATTEMPTS:
         assert outcome == [100] and len(server.checkpoints) == 1
     else:
@@ -642,3 +645,65 @@ def test_a_member_gets_each_order_at_once_then_once_a_second_and_is_told_of_the_
         (2.5, ImageRequest(there.attempt, image="i", time_ms=5)),
         (2.5, ImageRequest(there.attempt, is_over=True)),
     ]
+
+
+def test_the_time_until_the_checkpoint_is_there_is_not_one_in_which_a_vault_hangs(clock, leader):
+    place = LocalImageServer("s1", leader.server.taker, lambda name, label: None)
+    ensureDeferred(place.prepare(asked_for()))
+    clock.advance(100)
+    taken = ensureDeferred(place.take_image("i", 1, lambda *figures: None))
+    clock.pump([1] * 59)
+    assert not taken.called
+
+
+def test_no_label_is_waited_for_of_a_vault_that_is_paused(leader):
+    leader.labels.clear()
+    leader.records.amend(VAULTS, "main", {"pause": True})
+    leader.others = [Remote("s2", AssertionError("is not asked"))]
+    leader.run()
+    assert leader.job.row["server"] == "s1" and len(leader.server.started) == 1
+
+
+@pytest.mark.parametrize(
+    ("required", "full", "error", "warnings"),
+    [
+        ([], ["far", "main"], "in vault far: it is full; in vault main: it is full", None),
+        (["main"], ["far", "main"], "in vault main: it is full", None),
+        (["main"], ["main"], "in vault main: it is full (It is whole in vault far.)", None),
+        (["main"], ["far"], None, ["in vault far: it is full"]),
+        ([], ["main"], None, ["in vault main: it is full"]),
+    ],
+)
+def test_a_backup_has_to_be_in_each_vault_that_is_required_and_in_one_at_least(leader, required, full, error, warnings):
+    leader.job.row["vaults"] = names = ["far", "main"]
+    for name in names:
+        leader.records.put(
+            VAULTS, name, vault_document(name, {"url": f"file:///{name}", "required": name in required}, 0)
+        )
+        leader.labels[name] = LABEL
+    leader.others = [Remote("s2", 120, [Outcome("it is full") if name in full else WHOLE[0] for name in names])]
+    outcome = outcome_of(leader.run())
+    if error:
+        assert str(outcome.value) == error
+    else:
+        assert (outcome["warnings"], outcome["rows"], outcome["tables_done"]) == (warnings, 5, ["a.b"])
+    images = [(image["vault"], image["url"], image["bytes"]) for image in leader.job.row["images"]]
+    assert images == [(name, f"file:///{name}", 20) for name in names if name not in full]
+
+
+@pytest.mark.parametrize(
+    ("end", "event", "message"),
+    [
+        (
+            {"state": "successful", "server": "s2", "error": None},
+            "backup successful",
+            "n of database shop, table a.b: 5 rows, 50 bytes at log index 9 in 2 s by server s2, in main (file:///v)",
+        ),
+        ({"state": "failed", "error": "it is full"}, "backup failed", "n of database shop, table a.b: it is full"),
+    ],
+)
+def test_what_the_log_of_backups_says_of_one(end, event, message):
+    same = {"name": "n", "databases": ["shop"], "tables": ["a.b"], "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2}
+    images = [{"vault": "main", "url": "file:///v"}]
+    fields = {**same, "backup": "b", "where": images, "error": end["error"], "server": end.get("server")}
+    assert told_backup({"id": "b", **same, "images": images, **end}) == (event, f"{event}: {message}", fields)

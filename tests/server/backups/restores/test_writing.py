@@ -15,7 +15,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch import scratch_databases
 from rewinddb.proxy.answers import WaitTimeout
-from rewinddb.proxy.reql.dropped_rights import Place, may_in_past, with_rights
+from rewinddb.proxy.reql.dropped_rights import DROPPED, Place, may_in_past, with_rights
 from rewinddb.proxy.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
 from rewinddb.proxy.reql.index_functions import index_function
 from rewinddb.proxy.reql.permissions import Rights, with_scope
@@ -466,6 +466,7 @@ def test_what_was_granted_on_a_dropped_table_comes_back_with_it(data: DirectData
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("eve", "bob", "kim")] == [["read", "config"], ["config"], []]
     assert restoring.opened == []
+    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED), "it is not gone any more"
 
 
 def test_what_was_taken_away_since_a_restore_does_not_come_back_with_the_next_one(data: DirectData) -> None:
@@ -521,6 +522,14 @@ def test_who_may_read_a_copy_but_not_its_original_is_told(data: DirectData) -> N
     told = "User `eve` may read open.orders, but not private.orders, where its rows come from."
     assert restoring.opened == [told]
     assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [told]
+
+
+def test_nothing_is_told_of_an_original_that_this_server_never_had(data: DirectData) -> None:
+    """It comes from another cluster's vault."""
+    put_user(data, "eve", databases={"d1": {"read": True}})
+    restoring = Restoring(data, [target(9, "foreign.notes", "shop.notes")])
+    restoring.run()
+    assert may(data, "eve", "shop.notes") == ["read"] and restoring.opened == []
 
 
 def test_single_documents(data: DirectData) -> None:
