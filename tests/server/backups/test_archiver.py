@@ -7,8 +7,19 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.server.backups.alarms import Alarms
-from rewinddb.server.backups.archiver import BROKEN, OK, REFUSED, RESTART_S, STARTING, UNAVAILABLE, Archiver, vault_rows
-from rewinddb.server.backups.rows import vault_document
+from rewinddb.server.backups.archiver import (
+    BROKEN,
+    NOTE_BYTES,
+    NOTE_ENTRIES,
+    OK,
+    REFUSED,
+    RESTART_S,
+    STARTING,
+    UNAVAILABLE,
+    Archiver,
+    vault_rows,
+)
+from rewinddb.server.backups.rows import place_of, time_at, vault_document
 
 
 class Clock:
@@ -374,3 +385,162 @@ def test_whether_a_log_that_begins_at_20_goes_on_where_a_vault_ends(world, shipp
     world.amend("a", fields)
     world.tick()
     assert world.archiver.is_followed("a") == is_followed
+
+
+def test_a_child_is_told_of_its_vault_the_log_and_the_places_of_older_vaults(world):
+    """Of two that were added at once the one with the lower key is older, and one of an earlier version is."""
+    for name, added_ms in (("b", 5), ("c", 5), ("d", 1), ("e", None), ("unread", 1)):
+        world.add(name)
+        world.amend(name, {"label": None if name == "unread" else {"id": name}})
+        if added_ms:
+            world.amend(name, {"added": time_at(added_ms)})
+    world.tick()
+    assert [sorted(world.child(name).job["others"]) for name in "bcde"] == [["d", "e"], ["b", "d", "e"], ["e"], []]
+    told = {"job": "ship", "log": "/log", "cluster_id": "c1", "start_after": 10, "others": {"e": {"id": "e"}}}
+    assert world.child("d").job == {**told, **place_of(world.documents["d"])}
+    world.state.first_index, world.state.is_quiet = 4, False
+    world.tick(entries=2)
+    assert world.child("d").orders == [{"first_index": 4, "last_index": 12, "terms": [(4, 1)], "quiet_ms": None}]
+
+
+def test_the_row_of_a_vault_before_and_after_it_has_said_something(world):
+    settings = {
+        name: value for name, value in world.documents["a"].items() if not name.endswith(("index", "claimed", "label"))
+    }
+    unknown = {"state": STARTING, "error": None, "gap": None, "shipped_index": None, "inventory": None}
+    assert world.row("a") == {**settings, **unknown}
+    for _ in range(3):
+        world.tick()
+    assert world.row("a") == {**settings, **unknown, "gap": 2}
+    world.child("a").hear({"event": "ready", "index": 8, "label": {"id": "place"}, "warning": "it is open"})
+    for index in (9, 10):
+        world.ship("a", index)
+    [row] = vault_rows(world.archiver, world.documents, {"a": {"images": []}})
+    assert row == {**settings, **unknown, "state": OK, "gap": 0, "shipped_index": 10, "inventory": {"images": []}}
+    shipping = world.archiver.shippings["a"]
+    assert (shipping.bytes, shipping.warning, shipping.label) == (14, "it is open", {"id": "place"})
+    assert world.documents["a"]["label"] == {"id": "place"}
+
+
+def test_each_trouble_and_its_end_are_in_the_servers_log_once(world, caplog):
+    caplog.set_level("INFO", "rewinddb.backup")
+    world.ready("a")
+    for event in (
+        {"event": "error", "message": "no route"},
+        {"event": "ready", "index": 10, "warning": "it is open"},
+        {"event": "ready", "index": 10, "warning": ""},
+        {"event": "others_write", "message": "it may write", "is_seen": False},
+        {"event": "others_write", "message": "it writes", "is_seen": True},
+        {"event": "ready", "index": 10},
+    ):
+        for _ in range(2):
+            world.child("a").hear(event)
+    for why in ("damaged", "damaged", "gone"):
+        world.child("a").done.errback(RewindError(why))
+        world.clock.s += RESTART_S
+        world.tick()
+    world.archiver.stop()
+    assert caplog.messages == [
+        "vault a: no route",
+        "vault a is back",
+        "vault a: it is open",
+        "vault a: it is no longer open to others",
+        "the log is not shipped to vault a: it writes",
+        "vault a is back",
+        "the log is no longer shipped to vault a: damaged",
+        "the log is no longer shipped to vault a: gone",
+    ]
+
+
+def test_a_sign_is_worth_nothing_once_another_server_writes(world):
+    world.ready("a")
+    world.child("a").hear({"event": "sign", "key": "k", "sign": "writers/1"})
+    world.child("a").hear({"event": "others_write", "message": "it writes", "is_seen": True})
+    assert (world.archiver.sign("a"), world.archiver.sign("gone")) == ("", "")
+
+
+def test_a_vault_that_was_refused_is_tried_at_once_when_it_is_changed(world):
+    world.ready("a")
+    world.child("a").done.errback(RewindError("another cluster's vault"))
+    world.amend("a", {"url": "file:///elsewhere"})
+    world.tick()
+    assert (world.row("a")["state"], world.row("a")["error"], len(world.children.started)) == (STARTING, None, 2)
+    del world.documents["a"]
+    world.tick()
+    assert world.child("a").is_killed
+
+
+@pytest.mark.parametrize("catches_up", [False, True])
+def test_the_patience_with_a_vault_begins_anew(world, catches_up):
+    """When it falls behind again, and for the child that follows one that hung."""
+    world.ready("a", 9)
+    for _ in range(50 if catches_up else 62):
+        world.tick()
+    if catches_up:
+        world.ship("a", 10)
+    else:
+        assert world.row("a")["state"] == UNAVAILABLE
+    world.tick()
+    child = world.child("a")
+    for _ in range(60):
+        world.tick(entries=1)
+    assert not child.is_killed
+
+
+def test_a_gap_is_counted_by_the_clock_however_long_the_log_was_quiet(monkeypatch):
+    monkeypatch.setattr("rewinddb.server.backups.archiver.KEPT_SAMPLES", 5)
+    world = World()
+    world.add("a")
+    world.ready("a")
+    world.tick(entries=1)
+    for _ in range(20):
+        world.tick()
+    assert world.row("a")["gap"] == 21
+
+
+def test_the_gap_of_a_vault_that_catches_up_with_a_new_leader_shrinks(world):
+    """The log is read once for each entry that the vault ends with. A time that is yet to come is no gap."""
+    now_ms = world.clock.ms() + 1000
+    world.state.changes = {4: now_ms - 9000, 7: now_ms - 5000, 10: now_ms + 5000}
+    world.ready("a", 3)
+    assert world.row("a")["gap"] == 9
+    del world.state.changes[4]
+    assert world.row("a")["gap"] == 9
+    for shipped, gap_s in ((6, 5), (9, 0)):
+        world.ship("a", shipped)
+        assert world.row("a")["gap"] == gap_s
+
+
+def test_only_required_vaults_that_are_behind_hold_log_and_lose_it(world, caplog):
+    for name in ("behind", "complete", "optional"):
+        world.add(name, required=name != "optional")
+    world.tick(entries=30)
+    for name, index in (("behind", 35), ("complete", 40), ("optional", 12)):
+        world.ship(name, index)
+    shippings = world.archiver.shippings.values()
+    assert [world.archiver.held_bytes(shipping) for shipping in shippings] == [30_000, 5_000, 0, 0]
+    assert world.archiver.keep_from() == 11 and not any(shipping.is_let_go for shipping in shippings)
+    world.max_log_bytes = 29_999
+    assert world.archiver.keep_from() is world.archiver.keep_from() is None
+    assert [shipping.is_let_go for shipping in shippings] == [True, True, False, False]
+    assert [message.split()[1] for message in caplog.messages] == ["a", "behind"]
+    world.child("a").hear({"event": "missed", "first": 11, "last": 20})
+    assert not world.archiver.shippings["a"].is_let_go and "vault a lacks the log entries 11 to 20" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("shipped", "log_bytes", "noted"),
+    [
+        (9 + NOTE_ENTRIES, NOTE_BYTES - 1, 10),
+        (10 + NOTE_ENTRIES, 0, 10 + NOTE_ENTRIES),
+        (11, NOTE_BYTES, 11),
+        (9, NOTE_BYTES, 10),
+    ],
+)
+def test_a_note_is_made_after_many_entries_or_many_bytes(world, shipped, log_bytes, noted):
+    """And nothing is written without news."""
+    world.ready("a")
+    before, world.state.bytes_from = world.documents["a"], {11: log_bytes}.get
+    world.tick()
+    world.ship("a", shipped)
+    assert world.documents["a"]["noted_index"] == noted and (world.documents["a"] is before) == (noted == 10)

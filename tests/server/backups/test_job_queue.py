@@ -686,6 +686,50 @@ def test_a_disabled_schedule_rests(world):
     assert row["next_run"] is None
 
 
+@pytest.mark.parametrize(
+    ("collection", "fields", "asked"),
+    [
+        (BACKUPS, {}, {"databases": [], "tables": [], "max_bytes_per_s": 0, "hold": False, "server": None}),
+        (
+            TASKS,
+            {"action": "sync", "to": "main", "depth": "rows"},
+            {
+                "task": "sync",
+                "to": "main",
+                "depth": "rows",
+                "part": None,
+                "dry_run": False,
+                "phase": None,
+                "result": None,
+            },
+        ),
+    ],
+)
+def test_the_job_of_a_schedule_is_what_it_asks_for_and_waits_for_no_other(world, collection, fields, asked):
+    schedules = schedule(world, **fields)
+    world.put(collection, backup("by hand", RUNNING))
+    world.put(collection, {**backup("of another"), "schedule": "t"})
+    world.now_ms += HOUR_MS
+    schedules.tick()
+    [job] = [row for row in world.rows(collection).values() if row.get("schedule") == "s"]
+    usual = {**job_fields(job["id"], job["name"], world.now_ms, "schedule"), "schedule": "s", "vaults": ["main"]}
+    assert job == {**usual, **asked, "images": []}
+    world.now_ms += HOUR_MS
+    schedules.tick()
+    assert world.log() == ["schedule skipped"] and len(world.rows(collection)) == 3
+    assert world.rows(SCHEDULES)["s"]["last_due_ms"] == world.now_ms
+
+
+def test_schedules_that_are_due_together_all_run(world):
+    schedules = schedule(world)
+    [row] = world.rows(SCHEDULES).values()
+    world.put(SCHEDULES, {**row, "id": "t", "name": "t"})
+    world.now_ms += HOUR_MS
+    for _ in range(3):
+        schedules.tick()
+    assert sorted(row["schedule"] for row in world.rows(BACKUPS).values()) == ["s", "t"]
+
+
 # -- alarms
 
 
@@ -837,3 +881,21 @@ def test_a_failure_counts_while_the_next_job_is_not_finished(world):
         {"task": FAILED, "vaults": ["main"], "error": "full"},
         {"backup": FAILED, "name": FAILED, "error": "full"},
     ]
+
+
+def test_the_last_job_of_each_kind_that_has_ended_tells_whether_there_is_an_alarm(world):
+    """Of one vault among several that is gone, too."""
+    schedule(world)
+    world.records.amend(VAULTS, "main", {"added": time_at(world.now_ms)})
+    for task, state, ago_ms in (
+        ("verify", SUCCESSFUL, 1),
+        ("verify", FAILED, 2),
+        ("drill", FAILED, 3),
+        ("drill", SUCCESSFUL, 4),
+        ("expire", FAILED, 0),
+    ):
+        row = {**new_task(task, ["main", "gone"], 0, "admin"), "state": state, "error": f"{ago_ms} ago"}
+        world.put(TASKS, {**row, "finished": time_at(world.now_ms - ago_ms)})
+    [issue] = issues(world, age_s=0)
+    assert (issue.kind, issue.about, issue.is_critical) == ("backup_drill_failed", "drill", True)
+    assert issue.description == "The last drill of backups failed: 3 ago"

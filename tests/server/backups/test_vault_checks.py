@@ -100,3 +100,25 @@ def test_a_summary_arrives_as_it_was_sent():
     summary = Summary([issue], None, told())
     assert decode_summary(encode_summary(summary)) == summary
     assert decode_summary(encode_summary(None)) is None
+
+
+def test_each_vault_that_both_know_is_checked_once_the_leader_has_read_its_label(checks, children, documents):
+    """The leader's word and the log may arrive in either order. One that rests keeps no other from its turn."""
+
+    def vault(key, label):
+        return VaultSummary(key, key, f"file:///{key}", "ok", True, 0.0, 1, 1, None, None, label)
+
+    checks.tick(told())
+    children.done.callback({})
+    documents |= {key: vault_document(key, {"url": f"file:///{key}"}, 0) for key in ("unread", "w")}
+    vaults = [*told(), vault("removed", {"id": 1}), vault("unread", None), vault("w", {"id": 2})]
+    checks.tick(vaults)
+    assert (len(children.started), children.job["vault"]["url"]) == (2, "file:///w")
+    documents["w"] = {**documents["w"], "url": "file:///moved"}
+    checks.tick(vaults)
+    assert (len(children.started), children.job["vault"]["url"]) == (3, "file:///moved")
+    last = children.done
+    children.now_s += AGAIN_S
+    checks.tick(told())
+    assert last.called and (len(children.started), children.job["vault"]["url"]) == (4, "file:///v")
+    assert checks.found() == {"v": ""}

@@ -97,3 +97,52 @@ def test_rows_of_backups_say_which_images_are_lost(world):
 def test_an_image_that_a_wrong_clock_dated_tells_nothing(world):
     world.look(("ahead", world.now_ms + 200_000_000), ("good", world.now_ms - 1000))
     assert world.vault_inventory.age_s() == 1.0
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"image": {"vault": "far"}}, {"image": {"url": "file:///old"}}, {"image": {"expired": True}}, {"finished": None}],
+)
+def test_what_is_not_in_this_place_neither_counts_nor_is_lost(world, fields):
+    world.back_up("a", **fields)
+    assert world.vault_inventory.age_s() is None
+    world.now_ms += 1000
+    world.look()
+    assert world.lost() == []
+
+
+@pytest.mark.parametrize("part", [{"databases": ["shop"]}, {"tables": ["shop.orders"]}])
+def test_an_image_of_a_part_is_none_of_the_whole_server(world, part):
+    world.back_up("a", **part)
+    assert world.vault_inventory.age_s() is None
+    world.now_ms += 1000
+    world.look(("b", world.now_ms))
+    world.inventories["main"]["images"][0]["selection"] = ["shop"]
+    assert world.vault_inventory.age_s() is None
+    assert world.lost() == ["a"] and not world.vault_inventory.has_lost_all(world.vault)
+
+
+def test_the_newest_image_of_all_vaults_counts_and_one_is_lost_only_where_it_is_gone(world):
+    world.records.put(VAULTS, "far", vault_document("far", {"url": "file:///far"}, 0))
+    images = [
+        {"vault": name, "url": url, "image": "a"} for name, url in (("far", "file:///far"), ("main", "file:///v"))
+    ]
+    world.back_up("a", images=images)
+    world.now_ms += 9000
+    world.look(("a", world.now_ms - 9000), ("b", world.now_ms - 4000))
+    world.inventories["far"] = world.inventories["main"]
+    world.look(("c", world.now_ms - 7000))
+    world.now_ms += 1
+    assert world.vault_inventory.age_s() == pytest.approx(4.001)
+    [row] = world.vault_inventory.backup_rows(world.records.documents(BACKUPS).values())
+    assert row["images"] == [images[0], {**images[1], "lost": True}]
+    world.look(("a little ahead", world.now_ms + 5000))
+    assert world.vault_inventory.age_s() == 0
+
+
+def test_a_backup_that_ended_after_a_listing_began_is_not_lost(world):
+    world.look()
+    for name in ("at once", "later"):
+        world.back_up(name)
+        world.now_ms += 1000
+    assert world.lost() == []

@@ -1,9 +1,10 @@
 """Questions about the past go to the vaults, the best one first, and then to the server's own log."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from twisted.internet.defer import fail, succeed
+from twisted.internet.defer import ensureDeferred, fail, succeed
 
 from rewinddb.backup.vaults.plan import EndsEarly
 from rewinddb.model.catalog import Catalog
@@ -11,7 +12,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.backups.children import ChildFailed
 from rewinddb.server.backups.records import BackupRecords
-from rewinddb.server.backups.restores.past import Past
+from rewinddb.server.backups.restores.past import SHIPPING_WAIT_S, Past
 from rewinddb.server.backups.rows import VAULTS, vault_document
 
 
@@ -199,4 +200,84 @@ def test_a_time_that_the_clock_has_shown_twice_is_refused(server):
 
 def test_no_other_source_stands_in_for_a_chosen_vault_that_was_removed(server):
     with pytest.raises(BadSetting, match="Vault `old` does not exist any more"):
-        server.past.sources(["latest"], "old").send(None)
+        sources(server, ["latest"], "old")
+
+
+def sources(server, moments, vault=None):
+    """By name the fields of each, the best first."""
+    found = []
+    ensureDeferred(server.past.sources(moments, vault)).addBoth(found.append)
+    return dict(found[0]) if isinstance(found[0], list) else found[0].raiseException()
+
+
+@pytest.mark.parametrize(
+    ("moments", "is_first"),
+    [
+        (["latest"], True),
+        (["before-drop:a.b"], True),
+        (["index:4"], True),
+        (["index:3"], False),
+        (["1970-01-01T00:00:00.002Z"], True),
+        (["1970-01-01T00:00:00.001Z"], False),
+        (["image:19700101T000000Z-5-abcd"], False),
+        (["index:3", "latest"], False),
+        ([], False),
+    ],
+)
+def test_this_server_is_asked_first_for_moments_that_its_checkpoints_lead_to(server, moments, is_first):
+    server.oldest = SimpleNamespace(log_index=4, time_ms=2)
+    vaults = ["vault far", "vault near", "vault new"]
+    assert list(sources(server, moments)) == (["this server", *vaults] if is_first else [*vaults, "this server"])
+
+
+@pytest.mark.parametrize(
+    ("moments", "oldest", "shipped"),
+    [
+        (["index:10"], None, 10),
+        (["index:99"], None, 12),
+        (["index:9", "index:11"], None, 11),
+        (["before-drop:a.b"], None, 12),
+        (["1970-01-01T00:00:00.002Z"], None, 8),
+        (["image:19700101T000000Z-5-abcd"], None, 8),
+        ([], None, 8),
+        (["latest"], SimpleNamespace(log_index=0, time_ms=0), 8),
+    ],
+)
+def test_a_vault_is_waited_for_until_it_has_what_is_needed_of_it(server, moments, oldest, shipped):
+    server.archivable_index, server.oldest = 12, oldest
+    sources(server, moments)
+    assert server.shippings["far"].shipped_index == shipped
+
+
+def test_a_chosen_vault_is_the_only_source_and_is_waited_for_only_so_long(server):
+    server.oldest = SimpleNamespace(log_index=0, time_ms=0)
+    [(name, source)] = sources(server, ["latest"], "near").items()
+    assert (name, source["vault"]["url"], source["is_chosen"]) == ("vault near", "file:///near", True)
+    assert server.now_s == pytest.approx(SHIPPING_WAIT_S, abs=0.1)
+    assert not any(source["is_chosen"] for source in sources(server, ["latest"]).values())
+
+
+def test_each_question_reaches_its_child_as_it_was_asked(server):
+    server.answers = Answers(lambda name: succeed({}))
+    past = server.past
+    for ask, order in (
+        (lambda: past.versions("a.b", 1), {"job": "find_versions", "table": "a.b", "key": 1}),
+        (
+            lambda: past.differences("index:1", "latest", ("a",), 7, 3, True),
+            {
+                "job": "compare_moments",
+                "from": "index:1",
+                "to": "latest",
+                "names": ["a"],
+                "most_keys": 7,
+                "skip": 3,
+                "rows": True,
+            },
+        ),
+        (
+            lambda: past.activity(1, 2, 3),
+            {"job": "find_activity", "from_ms": 1, "to_ms": 2, "step_ms": 3, "file": "/activity"},
+        ),
+    ):
+        ask()
+        assert server.asked[-1][1].items() >= {**order, "cluster_id": "c", "now_ms": 5, "without": []}.items()

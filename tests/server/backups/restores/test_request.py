@@ -12,6 +12,7 @@ from rewinddb.server.backups.restores.request import (
     Target,
     check_definitions,
     check_free,
+    checked_targets,
     query_of,
     restore_fields,
     targets_of,
@@ -70,6 +71,11 @@ def test_other_vaults_by_url_hold_no_secrets() -> None:
         ({"to": "latest", "key": 1}, "of one table"),
         ({"to": "latest", "tables": ["a.b", "a.c"], "key": 1}, "of one table"),
         ({"to": "latest", "table": "a.b", "keys": []}, "1 to 10000"),
+        ({"undrop": "a.b", "database": "c"}, "beside it"),
+        ({"to": "latest", "table": "a.b", "database": "c", "key": 1}, "of one table"),
+        ({"to": "latest", "table": "a.b", "keys": [1] * 10_001}, "1 to 10000"),
+        ({"to": "latest", "as": {"a": 5}}, "`as` is an object"),
+        ({"to": "latest", "vault": "mian"}, "Did you mean `main`"),
         ({"to": "latest", "replace": 1}, "true or false"),
         ({"to": "latest", "tabel": "a.b"}, "no field `tabel`"),
     ],
@@ -148,3 +154,46 @@ def test_how_the_log_names_a_restore() -> None:
     assert (query.client, query.text) == (("ann", ""), "restore of shop.a, shop.b, shop.c and 2 more to latest")
     query = query_of({**document, "requested_from": "10.0.0.7", "keys": [1, 2]}, targets[:1])
     assert (query.client, query.text) == (("ann", "10.0.0.7"), "restore of 2 rows of shop.a to latest")
+
+
+def test_each_field_is_as_it_was_given_or_has_its_default() -> None:
+    usual = {
+        "to": "latest",
+        "databases": [],
+        "tables": [],
+        "as": {},
+        "replace": False,
+        "dry_run": False,
+        "restored": [],
+    }
+    usual |= dict.fromkeys(("vault", "image", "history", "keys", "phase", "plan"))
+    affixes = {"db_prefix": "a", "db_suffix": "b", "table_prefix": "c", "table_suffix": "d"}
+    assert asked(to="latest") == {**usual, **dict.fromkeys(affixes, "")}
+    more = {
+        "vault": "far",
+        "image": "i",
+        "history": "h",
+        "tables": ["a.b"],
+        "as": {"a": "z"},
+        "keys": [0, ""],
+        **affixes,
+    }
+    more |= {"replace": True, "dry_run": True}
+    assert asked(to="latest", **more) == {**usual, **more}
+    assert asked(to="latest", table="a.b", keys="x", key=0)["keys"] == ["x", 0]
+
+
+def test_tables_that_are_there_are_in_the_way_only_of_whole_ones_that_replace_nothing() -> None:
+    catalog, tables = Catalog(), [source("shop.a"), source("shop.b")]
+    catalog.apply((int(Kind.CREATE_DATABASE), "d", "shop"))
+    for table_id, name in enumerate("ab", 1):
+        catalog.apply((int(Kind.CREATE_TABLE), table_id, name, "d", name, "id", {}))
+    with pytest.raises(BadSetting, match=r"Table shop\.a is there already, and 1 more\."):
+        checked_targets(asked(to="latest"), tables, catalog)
+    for fields in ({"replace": True}, {"table": "shop.a", "key": 1}):
+        assert len(checked_targets(asked(to="latest", **fields), tables, catalog)) == 2
+    for unfit in ({"write_hook": {"function": None}}, {"primary_key": 5}, {"db": 5}):
+        with pytest.raises(UnfitArchive):
+            checked_targets(asked(to="latest", replace=True), [source("shop.a", **unfit)], catalog)
+    with pytest.raises(BadSetting, match="cannot be called"):
+        names(["shop.a"], db_suffix="$")

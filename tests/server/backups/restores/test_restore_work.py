@@ -22,7 +22,7 @@ from rewinddb.proxy.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills th
 from rewinddb.server.backups.children import ChildFailed
 from rewinddb.server.backups.records import BackupRecords
 from rewinddb.server.backups.restores.past_reader import RestorePorts
-from rewinddb.server.backups.restores.restore_work import HELD_BYTES, RestoreWork
+from rewinddb.server.backups.restores.restore_work import HELD_BYTES, RestoreWork, told_restore
 from rewinddb.server.backups.rows import BACKUPS, VAULTS, vault_document
 from rewinddb.server.backups.service import Pauses
 
@@ -130,7 +130,8 @@ class Server:
 
     def begin(self, **asked: Any) -> list[Any]:
         ended: list[Any] = []
-        running = ensureDeferred(self.work.restore(Job(**asked)))
+        self.running = Job(**asked)
+        running = ensureDeferred(self.work.restore(self.running))
         running.addCallbacks(ended.append, lambda failure: ended.append(failure.value))
         return ended
 
@@ -303,3 +304,67 @@ def test_single_documents_that_cannot_be_written_fail_the_restore(server: Server
     server.done.callback({**RESULT, "documents": DOCUMENTS})
     server.writing.errback(ReqlOpFailedError("The disk is full."))
     assert (type(ended[0]), str(ended[0])) == (RewindError, "The disk is full.")
+
+
+def test_the_row_of_a_restore_from_its_first_source_to_its_end(server: Server) -> None:
+    add_vaults(server)
+    ended = server.begin(vault=None, databases=["logs"], history="h")
+    server.done.errback(ChildFailed("a block is damaged", is_of_source=True))
+    assert server.running.row["phase"] == "reading from vault v2"
+    asked = {"job": "bring_back", "to": "latest", "names": ["logs", "shop.orders"], "history": "h", "dry_run": False}
+    assert server.job.items() >= asked.items()
+    scratch = Path(server.job["scratch"])
+    scratch.mkdir()
+    server.survey()
+    shown = []
+    for step in (
+        lambda: server.hears({"event": "progress", "what": "slices of the log 0/0"}),
+        lambda: server.hears({"event": "progress", "what": "slices of the log 1/2"}),
+        lambda: server.hears({"event": "counted", "rows": 20}),
+        lambda: server.written._on_rows(5, 50),
+        lambda: server.written._on_rows(25, 250),
+    ):
+        step()
+        shown.append(tuple(server.running.row[name] for name in ("percent", "rows", "bytes")))
+    assert shown == [(0, 0, 0), (20, 0, 0), (20, 0, 0), (40, 5, 50), (100, 25, 250)]
+    server.written.opened = ["ann may read it"]
+    server.done.callback(RESULT)
+    server.writing.callback((25, 250))
+    assert not scratch.exists()
+    assert ended == [
+        {
+            "log_index": 5,
+            "moment": "1970-01-01T00:00:01.000Z",
+            "plan": {},
+            "restored": ["shop.orders"],
+            "warnings": ["vault v1 could not be used: a block is damaged"],
+            "phase": None,
+            "rows": 25,
+            "bytes": 250,
+            "opened": ["ann may read it"],
+        }
+    ]
+
+
+def test_single_documents_are_looked_for_in_silence_and_those_that_were_not_there_are_named(server: Server) -> None:
+    ended = server.begin(keys=[1, 2])
+    server.clock.pump([1.0] * 100)
+    server.survey()
+    server.done.callback({**RESULT, "time_ms": 0, "documents": DOCUMENTS})
+    server.writing.callback(["ann may read it"])
+    told = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
+    assert ended[0].items() >= told.items() and "hold" not in server.asked
+
+
+@pytest.mark.parametrize(
+    ("state", "dry_run", "message"),
+    [
+        ("successful", False, "restore successful: n: 5 rows in 2 s"),
+        ("successful", True, "restore planned: n"),
+        ("failed", True, "restore failed: n: why"),
+    ],
+)
+def test_what_the_log_of_backups_says_of_a_restore(state, dry_run, message) -> None:
+    same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
+    told = told_restore({**same, "id": "r", "state": state, "dry_run": dry_run})
+    assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
