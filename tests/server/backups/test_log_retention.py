@@ -70,3 +70,16 @@ def test_nothing_is_kept_that_the_disk_has_no_room_for():
     kept = KeptLog(log, 300, lambda: 250)
     kept.needs.append(lambda: 2)
     assert kept.first_index() == 11
+
+
+def test_the_log_is_kept_from_the_first_entry_that_anybody_needs():
+    log = Segments([Segment(1, 100), Segment(11, 100), Segment(21, 100)])
+    for retain_bytes, needs, first in (
+        (0, [None, 25, 15], 15),
+        (100, [25], 21),
+        (100, [None, 5], 5),
+        (0, [None], None),
+    ):
+        kept = KeptLog(log, retain_bytes)
+        kept.needs += [lambda index=index: index for index in needs]
+        assert kept.first_index() == first

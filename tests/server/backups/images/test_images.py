@@ -23,7 +23,7 @@ from rewinddb.server.backups.images.messages import (
     encode_progress,
     encode_request,
 )
-from rewinddb.server.backups.images.remote_requests import PATIENCE_S, ImageRequests
+from rewinddb.server.backups.images.remote_requests import PATIENCE_S, UNKNOWN_ATTEMPT, ImageRequests
 from rewinddb.server.backups.images.server_choice import MAX_LAG_ENTRIES, Candidate, in_order
 from rewinddb.server.backups.images.taker import CATCH_UP_S, CHECKPOINT_ATTEMPTS, ENTER_S, LOOK_AGAIN_S, ImageTaker
 from rewinddb.server.backups.job_queue import Job
@@ -376,6 +376,40 @@ def test_a_server_that_stops_leaves_nothing(clock, follower, line):
     line.orders.stop()
     pass_time(clock, line, 1)
     assert follower.started[0].done.called and not follower.checkpoints
+
+
+def test_a_follower_goes_on_as_long_as_it_is_asked_also_while_nobody_is_known_to_lead(clock, follower, line):
+    taken = ready(clock, follower, line)
+    pass_time(clock, line, 2 * LOST_S)
+    line.leader_id = None
+    pass_time(clock, line, PATIENCE_S - 2)
+    line.leader_id = LEADER
+    follower.started[0].finish(4)
+    pass_time(clock, line, 0.5)
+    assert [outcome.rows for outcome in outcome_of(taken)] == [4]
+
+
+@pytest.mark.parametrize("end", ["cancel", "stop", "silence", "another"])
+def test_a_follower_that_waits_with_its_checkpoint_keeps_nothing_once_the_image_is_not_wanted(
+    clock, follower, line, end
+):
+    """It says nothing more of it, and does not know it when it is asked again."""
+    prepared = begun(line, asked_for())
+    follower.started[0].enter()
+    clock.pump([LOOK_AGAIN_S] * 2)
+    assert outcome_of(prepared) == 100, "it is told at once"
+    there = line.there
+    if end == "another":
+        line.to_follower(ImageRequest("another", asked_for()))
+    else:
+        {"cancel": lambda: ensureDeferred(there.end()), "stop": line.orders.stop, "silence": list}[end]()
+    clock.advance(PATIENCE_S + 1 if end == "silence" else 0)
+    line.orders.tick()
+    clock.advance(0.25)
+    assert follower.started[0].done.called and not follower.checkpoints and not follower.started[0].orders
+    taken = ensureDeferred(there.take_image("i", 1, lambda *figures: None))
+    clock.advance(0.25)
+    assert str(outcome_of(taken).value) == UNKNOWN_ATTEMPT
 
 
 # -- the leader's job

@@ -44,7 +44,7 @@ class DirectData:
 
     def __init__(self, folder: Path) -> None:
         self.machine = Machine(RocksEngine(folder, SETTINGS), index_function)
-        self.commits = self.waited = 0
+        self.commits = self.waited = self.turns = self.pauses = 0
         self.kinds: set[int] = set()  # of effects
         self.fail_at: int | None = None
         self.index_ready = self.machine.store.index_ready
@@ -80,7 +80,7 @@ class DirectData:
         return wait
 
     def maybe_yield(self):
-        """Nobody else wants a turn."""
+        self.turns += 1
 
     def change_catalog(self, change, query=None):
         effects, result = change(copy_catalog(self.catalog), count(self.catalog.next_id).__next__)
@@ -89,6 +89,7 @@ class DirectData:
         return result
 
     def wait_for(self, begin, timeout_s=None):
+        self.pauses += 1
         self.machine.build_step(1.0)
         raise WaitTimeout
 
@@ -176,7 +177,8 @@ def test_tables_come_back_as_they_were(data: DirectData) -> None:
     (rows, size), told = restore(data, target(7, "shop.orders"), target(9, "gone.notes"), job=job)
     assert job.phases == ["rows of shop.orders", "rows of gone.notes", "indexes"]
     assert rows == 3010 and told[-1] == (rows, size)
-    assert data.waited == 6  # each entry's end
+    assert size == sum(piece.row_bytes for piece in some_pieces())
+    assert data.waited == data.turns == 6  # each entry's end, and after each others have a turn
     assert PUT_ROWS in data.kinds and PUT_ROW not in data.kinds
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
     assert data.rows(TableName("gone", "notes")) == some_rows(10)
@@ -272,10 +274,10 @@ def test_what_waits_for_long_can_be_cancelled(data: DirectData, waits_for: str) 
         data.index_ready = lambda index_id: look()
     with pytest.raises(RewindError, match="cancelled by admin"):
         restore(data, target(7, "shop.orders"), job=job)
-    assert len(looked) == 3 and sorted(data.catalog.databases) == ["shop"]
+    assert len(looked) == 3 and data.pauses == 2 and sorted(data.catalog.databases) == ["shop"]
 
 
-@pytest.mark.parametrize(("bytes_allowed", "most"), [(1, 1), (30_000, 3), (1 << 30, 4)])
+@pytest.mark.parametrize(("bytes_allowed", "most"), [(1, 1), (31_000, 3), (1 << 30, 4)])
 def test_no_more_is_under_way_than_the_log_may_hold(
     data: DirectData, monkeypatch: pytest.MonkeyPatch, bytes_allowed: int, most: int
 ) -> None:
@@ -300,7 +302,7 @@ def test_no_more_is_under_way_than_the_log_may_hold(
 
     data.commit_later = commit_later
     restore(data, target(7, "shop.orders"))
-    assert max(seen) == most
+    assert seen == [min(at, most) for at in range(1, 6)]
     assert under_way == 0
 
 
@@ -320,13 +322,17 @@ def test_what_a_crash_leaves_is_known_and_dropped(data: DirectData) -> None:
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
 
 
-def test_a_cancelled_restore_ends_soon_and_leaves_nothing(data: DirectData) -> None:
-    job = Job()
+@pytest.mark.parametrize("table_id", [7, 9])
+def test_a_cancelled_restore_ends_soon_and_leaves_nothing(data: DirectData, table_id: int) -> None:
+    """Also after its last rows, with no index to wait for."""
+    job, wanted = Job(), target(table_id, "shop.orders")
+    wanted.source["indexes"] = []
 
     def on_rows(rows: int, size: int) -> None:
+        assert not job.cancelled
         job.cancelled = "It was cancelled by admin."
 
-    restoring = Restoring(data, [target(7, "shop.orders")], job=job, on_rows=on_rows)
+    restoring = Restoring(data, [wanted], job=job, on_rows=on_rows)
     with pytest.raises(RewindError, match="cancelled by admin"):
         restoring.run()
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
@@ -338,8 +344,10 @@ def test_names_that_are_taken_are_replaced_only_when_asked(data: DirectData) -> 
     data.commit([(int(Kind.CREATE_TABLE), 1, live, "d1", "orders", "id", {})], "hard")
     data.commit([(PUT_ROW, 1, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
     data.commit([(int(Kind.PUT_SYSTEM), "users", "eve", {"permissions": granted})], "hard")
+    commits = data.commits
     with pytest.raises(BadSetting, match=r"shop\.orders is there already"):
         restore(data, target(7, "shop.orders"))
+    assert data.commits == commits
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes("mine"): b'{"id":"mine"}'}
     restore(data, target(7, "shop.orders"), replace=True)
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
@@ -365,6 +373,37 @@ def test_a_table_that_somebody_makes_meanwhile_is_not_replaced_unasked(data: Dir
 def test_a_copy_under_another_name_has_a_uuid_of_its_own(data: DirectData) -> None:
     restore(data, target(9, "shop.notes", "shop.copy"))
     assert data.catalog.databases["shop"].tables["copy"].uuid != UUID[:-1] + "9"
+
+
+@pytest.mark.parametrize(
+    ("to", "source", "keeps_table", "keeps_database"),
+    [
+        ("gone.notes", {}, True, True),
+        ("gone.copy", {}, False, True),
+        ("copy.notes", {}, False, False),
+        ("gone.notes", {"uuid": "short", "db_uuid": "short"}, False, False),
+        ("gone.notes", {"uuid": None, "db_uuid": None}, False, False),
+        ("gone.notes", {"uuid": UUID, "db_uuid": UUID}, False, False),
+    ],
+)
+def test_only_what_comes_back_under_its_name_keeps_its_uuid_if_that_is_one_and_free(
+    data: DirectData, to: str, source: dict, keeps_table: bool, keeps_database: bool
+) -> None:
+    """What was granted goes by UUIDs."""
+    data.commit(
+        [(int(Kind.CREATE_DATABASE), UUID, "renamed"), (int(Kind.CREATE_TABLE), 1, UUID, UUID, "t", "id", {})], "hard"
+    )
+    wanted = target(9, "gone.notes", to)
+    wanted.source.update(source)
+    restore(data, wanted)
+    table = data.catalog.databases[wanted.name.database].tables[wanted.name.table]
+    kept = table.uuid == wanted.source["uuid"], table.database == wanted.source["db_uuid"]
+    assert kept == (keeps_table, keeps_database) and len(table.uuid) == len(table.database) == 36
+
+
+def test_two_databases_never_get_one_uuid(data: DirectData) -> None:
+    restore(data, target(9, "gone.notes"), target(8, "lost.notes"))
+    assert data.catalog.databases["gone"].uuid == OLD_DB != data.catalog.databases["lost"].uuid
 
 
 def rights(data: DirectData, user: str) -> Rights:
@@ -536,7 +575,11 @@ def test_single_documents(data: DirectData) -> None:
     data.commit([(int(Kind.CREATE_TABLE), 1, "t", "d1", "orders", "id", {})], "hard")
     put_documents(data, target(7, "shop.orders"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes(5): b'{"id":5}'}
+    commits = data.commits
     put_documents(data, target(7, "shop.orders"), [], QUERY)
+    assert data.commits == commits
+    with pytest.raises(BadSetting, match="is not there"):
+        put_documents(data, target(7, "gone.orders"), [], QUERY)
     with pytest.raises(BadSetting, match="is not there"):
         put_documents(data, target(7, "shop.gone"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
     data.commit([(int(Kind.CREATE_TABLE), 2, "u", "d1", "named", "name", {})], "hard")
@@ -550,5 +593,11 @@ def test_settings_of_tables_are_taken_only_as_far_as_they_mean_something() -> No
         "write_acks": "single",
         "shards": 4,
     }
-    for bad in ({}, {"durability": [], "write_acks": 7, "shards": "many"}, {"shards": 10**9}, {"shards": True}):
+    for bad in (
+        {},
+        {"durability": [], "write_acks": 7, "shards": "many"},
+        {"shards": 10**9},
+        {"shards": 0},
+        {"shards": True},
+    ):
         assert table_options(bad) == {"durability": "hard", "write_acks": "majority", "shards": 1}
