@@ -158,6 +158,7 @@ def load_catalog(reader: Reader, catalog: Catalog) -> None:
         catalog.tables,
         catalog.tables_by_uuid,
         catalog.system,
+        catalog.compiled_hooks,
     )
     for known in names:
         known.clear()
