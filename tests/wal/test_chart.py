@@ -1,5 +1,7 @@
 """What records come to: entries that count, their raft_terms, and refusals of what does not follow."""
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -103,3 +105,61 @@ def test_the_first_entry_after_a_truncation_is_always_an_anchor():
     assert [anchor.log_index for anchor in entry_map.anchors(6, 9)] == [6, 7]
     entry_map.release_before(2)
     assert [anchor.log_index for anchor in entry_map.anchors(1, 9)] == [7]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_chart_is_what_a_list_of_the_entries_that_count_comes_to(seed):
+    dice, chart = random.Random(seed), charted(Record(Kind.SEGMENT, 1, 20))
+    before, entries, places, raft_term = Record(Kind.SEGMENT, 1, 20), [], {}, 1
+    for place in range(1, 80):
+        last, what = [before, *entries][-1], dice.random()
+        raft_term += dice.random() < 0.3
+        if what < 0.7:
+            record = Record(dice.choice([Kind.ENTRY, Kind.CONF_ENTRY, Kind.CONF_ENTRY_V2]), raft_term, last[2] + 1)
+            entries.append(record)
+            places[record.log_index] = (record.log_index, place, 40)
+        elif what < 0.9:
+            del entries[dice.randint(0, len(entries)) :]
+            record = [before, *entries][-1]._replace(kind=Kind.TRUNCATE)
+        else:  # a snapshot, or a cut in a segment that is gone
+            kind, step = dice.choice([(Kind.RESTART, 0), (Kind.RESTART, 5), (Kind.TRUNCATE, -1)])
+            before = record = Record(kind, raft_term, before.log_index + step)
+            entries = []
+        chart.add_record(record, place, 40)  # each in a segment of its own, so each entry is an anchor
+        known = [before, *entries]
+        assert (chart.first_index, chart.last_index) == (before.log_index + 1, known[-1].log_index)
+        assert chart.last_term == chart.terms.last_term == known[-1].raft_term
+        assert [chart.terms.term(each.log_index) for each in known] == [each.raft_term for each in known]
+        assert chart.special == [each.log_index for each in entries if each.kind != Kind.ENTRY]
+        assert chart.map.anchors(0, 100) == [places[each.log_index] for each in entries]
+
+
+def test_the_newest_hard_state_counts_and_a_configuration_replaces_those_from_its_index_on():
+    votes = [Record(Kind.HARD_STATE, raft_term, 0) for raft_term in (1, 2)]
+    members = [Record(Kind.CONF_STATE, 0, index) for index in (2, 4, 8, 3)]
+    chart = charted(HEAD, *votes, *members)
+    assert (chart.hard_state, chart.conf_states) == (votes[1], [members[0], members[3]])
+    new = charted()
+    assert (new.first_index, new.last_index, new.last_term, new.terms.runs(0, 9)) == (1, 0, 0, [(0, 0)])
+
+
+def test_the_runs_of_a_range_cover_it_and_no_more():
+    runs = TermRuns(2, 1)
+    for index, raft_term in enumerate([1, 1, 3, 3, 4, 7], 3):
+        runs.note(index, raft_term)
+    assert runs.runs(0, 100) == runs.runs(4, 8) == [(2, 1), (5, 3), (7, 4), (8, 7)]
+    assert (runs.runs(5, 7), runs.runs(6, 6), runs.runs(8, 9)) == ([(5, 3), (7, 4)], [(5, 3)], [(8, 7)])
+    runs.release_before(6)
+    assert runs.runs(0, 100) == [(6, 3), (7, 4), (8, 7)]
+    runs.truncate_after(0)
+    assert runs.runs(0, 100) == [(6, 3)]
+    runs.restart(50, 9)
+    assert runs.runs(0, 100) == [(50, 9)]
+
+
+def test_a_read_begins_at_the_nearest_anchor():
+    entry_map = EntryMap()
+    for index in range(1, 10):  # anchors at 1, 3, 5, 7 and 9
+        entry_map.note(index, 1, 1_000_000 + index * 20_000)
+    found = [[anchor.log_index for anchor in entry_map.anchors(low, 2)] for low in (0, 1, 2, 3, 6, 9, 50)]
+    assert found == [[1, 3], [1, 3], [1, 3], [3, 5], [5, 7], [9], [9]]

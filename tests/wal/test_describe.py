@@ -7,12 +7,14 @@ import pytest
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pseudo_binary import make_binary
+from rewinddb.model.pseudo_time import make_time
 from rewinddb.wal import show
 from rewinddb.wal.describe import describe, scan, verify
 from rewinddb.wal.files import OsFiles
 from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import Kind as RecordKind
-from rewinddb.wal.record import Record
+from rewinddb.wal.record import Record, Why
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import LogWriter
 
@@ -163,18 +165,21 @@ def test_verify_names_a_file_that_cannot_be_read_and_counts_the_others(tmp_path)
 class Moved(OsFiles):
     """Files of which some are gone when they are to be opened."""
 
-    def __init__(self, gone):
+    def __init__(self, gone, error=FileNotFoundError):
         self.gone = gone
+        self.error = error
 
     def open(self, path, *, writable, create=False):
+        assert not writable, "who only looks may have no right to write"
         if path.suffix == ".wal" and self.gone:
             self.gone -= 1
-            raise FileNotFoundError(path)
+            raise self.error(str(path))
         return super().open(path, writable=writable, create=create)
 
 
 def test_a_log_of_which_a_file_is_released_meanwhile_is_read_anew(folder):
-    assert scan(folder, Moved(gone=1)).chart.last_index == 7
+    for error in (FileNotFoundError, Corrupt):  # one that is used again meanwhile looks damaged
+        assert scan(folder, Moved(3, error)).chart.last_index == 7
     with pytest.raises(FileNotFoundError):
         scan(folder, Moved(gone=1000))
 
@@ -200,9 +205,31 @@ def test_verify_names_damage_and_reading_refuses_it(folder):
     assert not is_whole
     assert path.name in text
     assert "offset 0" in text
+    assert text.endswith("The log is not whole.")
+    report = verify(folder)
+    assert (report["first_index"], report["last_index"]) == (None, None)
+    assert [each["file"] for each in report["segments"]] == sorted(each.name for each in folder.glob("*.wal"))
     with pytest.raises(Corrupt):
         list(describe(folder))
     assert path.read_bytes() == content
+
+
+def test_verify_names_the_damage_of_each_file(tmp_path):
+    folder = log_of(tmp_path, b"one", None, b"two", None, b"")
+    paths = sorted(folder.glob("*.wal"))[:2]
+    for path in paths:
+        path.write_bytes(b"?" + path.read_bytes()[1:])
+    lines = show.verify(folder, as_json=False)[1].splitlines()
+    assert lines[-4].startswith(f"DAMAGED: the log: The log is damaged: file {paths[0]}, offset 0")
+    assert lines[-3:-1] == [f"DAMAGED: {path.name}, offset 0: {Why.DAMAGED.value}" for path in paths]
+
+
+def test_keys_of_every_kind_are_shown(tmp_path):
+    keys = [True, 1.5, "é", make_binary(b"\xff"), [1, [make_time(5)]]]
+    folder = log_of(tmp_path, batch(*((Kind.DELETE_ROW, 1, primary_key_bytes(key)) for key in keys)))
+    shown = [effect["key"] for effect in json.loads("".join(show.show(folder, as_json=True)))]
+    assert shown == keys
+    assert len(list(show.show(folder, as_json=False))) == 1 + len(keys)
 
 
 def test_verify_notices_a_lost_end(folder):

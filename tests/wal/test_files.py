@@ -1,10 +1,15 @@
 """The files of the log on a real disk."""
 
+import errno
 import os
 
 import pytest
 
-from rewinddb.wal.files import OsFiles
+from rewinddb import os_calls
+from rewinddb.model.errors import DiskFull, SyncFailed
+from rewinddb.wal import files as files_module
+from rewinddb.wal.files import OsFiles, final_error, read_all, write_all, write_zeros
+from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 
 def test_a_file_that_is_closed_is_not_open_any_more(tmp_path):
@@ -14,3 +19,61 @@ def test_a_file_that_is_closed_is_not_open_any_more(tmp_path):
     files.close(handle)
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(handle)
+
+
+def test_a_file_is_made_and_written_only_if_that_was_asked_for_and_is_not_for_everybody(tmp_path):
+    files, folder = OsFiles(), tmp_path / "data" / "log"
+    for _ in range(2):
+        files.make_folder(folder)
+    for writable in (False, True):
+        with pytest.raises(FileNotFoundError):
+            files.open(folder / "segment", writable=writable)
+    umask = os.umask(0)
+    try:
+        files.close(files.open(folder / "segment", writable=True, create=True))
+    finally:
+        os.umask(umask)
+    assert (folder / "segment").stat().st_mode & 0o777 == 0o640
+    handle = files.open(folder / "segment", writable=False)
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        files.pwrite(handle, b"x", 0)
+    files.close(handle)
+
+
+def test_syncs_reach_the_system(tmp_path, monkeypatch):
+    files, synced = OsFiles(), []
+    for module, name in ((files_module, "sync_data"), (os_calls, "sync_file")):
+        monkeypatch.setattr(module, name, lambda handle: synced.append(os.fstat(handle).st_ino))
+    handle = files.open(tmp_path / "segment", writable=True, create=True)
+    files.datasync(handle)
+    files.sync_folder(tmp_path)
+    assert synced == [files.inode(handle), tmp_path.stat().st_ino]
+    files.close(handle)
+
+
+@pytest.mark.parametrize("most", [1, 3, 6, 100])
+def test_all_is_written_and_read_however_little_the_system_takes_at_once(most):
+    disk = LossyDisk(short_writes=most)
+    pread = disk.pread
+    disk.pread = lambda handle, size, offset: pread(handle, min(size, most), offset)
+    handle = disk.open(FOLDER / "segment", writable=True, create=True)
+    assert read_all(disk, handle) == b""
+    write_all(disk, handle, b"abcdefghij", 2)
+    write_zeros(disk, handle, 3, 10, 3)
+    assert read_all(disk, handle) == b"\0\0a\0\0\0\0\0\0\0ij"
+    assert read_all(disk, handle, 11) == b"j"
+    disk.close(handle)
+
+
+@pytest.mark.parametrize(
+    ("error", "kind", "words", "hint"),
+    [
+        (OSError(errno.ENOSPC, "No space"), DiskFull, "cannot grow: No space.", "Free space"),
+        (OSError(errno.EIO, "Bad disk"), SyncFailed, "could not be written: Bad disk.", "What is on disk is unknown"),
+        (OSError("no number"), SyncFailed, "could not be written: no number.", "What is on disk is unknown"),
+    ],
+)
+def test_a_failure_says_where_why_and_what_to_do(error, kind, words, hint):
+    final = final_error(error, FOLDER)
+    assert (type(final), final.message) == (kind, f"The log in {FOLDER} {words}")
+    assert final.hint.startswith(hint)

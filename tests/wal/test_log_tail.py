@@ -168,3 +168,66 @@ def test_files_that_are_kept_elsewhere_are_found_there_from_the_first_one_on(tmp
     assert [record.log_index for record in found] == list(range(1, 31))
     tail.close()
     store.close()
+
+
+def written_log(read_bytes=READ_BYTES):
+    """Entries 10 to 49 have 240 bytes each; they are in several files."""
+    written = Written(read_bytes)
+    for _ in range(10):
+        written.append(0, 5, 1, 60)
+    return written
+
+
+@pytest.mark.parametrize("read_bytes", [HEAD_BYTES, 700, READ_BYTES])
+def test_a_read_ends_with_the_entry_that_fills_it_or_with_the_last_one_that_is_committed(read_bytes):
+    written = written_log(read_bytes)
+    for max_bytes, last_index, count in ((1, 49, 1), (240, 49, 1), (241, 49, 2), (4800, 49, 20), (ALL, 31, 22)):
+        found = written.tail.read(10, written.known(last_index), max_bytes)
+        assert as_entries(found) == written.entries(10, 9 + count)
+    written.tail.close()
+    assert as_entries(written.tail.read(32, written.known(49), 1)) == written.entries(32, 32), "it opens again"
+    written.close()
+
+
+def test_who_reads_on_reads_each_entry_once_and_looks_at_the_folder_only_at_the_end_of_a_file():
+    written = written_log(read_bytes=300)
+    disk, sizes, listed = written.disk, [], []
+    known, files, pread, names = written.known(49), len(written.store.segments), disk.pread, disk.names
+    disk.pread = lambda handle, size, offset: sizes.append(size) or pread(handle, size, offset)
+    disk.names = lambda folder: listed.append(folder) or names(folder)
+    assert written.tail.read(12, known, 1)
+    assert sizes == [READ_BYTES], "the file that has it is searched in large steps"
+    for index in range(13, 50):
+        assert as_entries(written.tail.read(index, known, 1)) == written.entries(index, index)
+    assert set(sizes[1:]) == {300} and len(sizes) <= 38 + 3 * files and len(listed) <= files
+    sizes.clear()
+    assert (written.tail.read(50, known, ALL), sizes) == ([], [])
+    written.close()
+
+
+def test_what_comes_into_a_file_just_before_the_next_one_begins_is_not_passed_over():
+    written = Written()
+    written.append(0, 5, 1, 60)
+    known, names = Known(1, 30, [(1, 1)]), written.disk.names
+    assert len(written.tail.read(1, known, ALL)) == 5
+
+    def after_more_was_written(folder):
+        written.disk.names = names
+        written.append(0, 25, 1, 60)
+        return names(folder)
+
+    written.disk.names = after_more_was_written
+    assert as_entries(written.tail.read(6, known, ALL)) == written.entries(6, 30)
+    written.close()
+
+
+def test_an_entry_that_the_server_calls_gone_is_not_read_from_a_file_that_is_still_there():
+    written = written_log()
+    with pytest.raises(EntriesGone, match="begins with entry 11; entry 10 is gone"):
+        written.tail.read(10, Known(11, 49, [(1, 1)]), ALL)
+    written.close()
+
+
+def test_nothing_is_said_of_the_term_of_an_entry_before_the_first_run():
+    known = Known(3, 9, [(3, 1), (5, 4)])
+    assert [known.term(index) for index in range(2, 7)] == [None, 1, 1, 4, 4]

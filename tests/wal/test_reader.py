@@ -1,5 +1,6 @@
 """Opening a log after whatever may have happened to it: a prefix with all that was acknowledged, or a refusal."""
 
+import itertools
 import os
 import random
 import shutil
@@ -21,7 +22,7 @@ from rewinddb.wal.segment import FORMAT_VERSION, segment_name
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import LogWriter
 from tests.wal.log_session import LogSession, state_after
-from tests.wal.lossy_disk import FOLDER, LossyDisk
+from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
 
 steps = st.lists(
     st.one_of(
@@ -222,7 +223,7 @@ def test_a_log_of_earlier_versions_cut_at_every_byte_of_its_last_segment_is_a_pr
     assert seen == set(range(before, 21))
 
 
-def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log):
+def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log, caplog):
     path = last_segment(log)
     _, opened = indexes(log)
     (log / SYNCED_NAME).unlink()
@@ -235,6 +236,10 @@ def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log):
         f"{path.stem}-{reopened.segments[-1].end:08x}.broken",
     ]
     assert b"20.20." in reopened.broken[0].read_bytes()
+    assert caplog.messages == [
+        f"cut a torn tail from the log: file {path.name}, offset {reopened.segments[-1].end};"
+        f" the bytes are kept in {reopened.broken[0].name}"
+    ]
     writer = LogWriter(reopened, segment_bytes=900)
     writer.start()
     writer.append([Record(Kind.ENTRY, 2, 20, b"20." * 20)])
@@ -256,7 +261,7 @@ def test_every_flipped_byte_before_the_last_group_is_refused_with_its_place(log)
             text = str(caught.value)
             assert segment.path.name in text
             assert int(text.split("offset ")[1].split(":")[0]) <= at
-            assert "restore from a backup" in text
+            assert "restore from a backup" in caught.value.hint
             assert segment.path.read_bytes() == flipped  # nothing was changed
         segment.path.write_bytes(content)
 
@@ -264,8 +269,9 @@ def test_every_flipped_byte_before_the_last_group_is_refused_with_its_place(log)
 def test_a_missing_segment_is_refused(log):
     names = sorted(path.name for path in log.glob("*.wal"))
     (log / names[1]).unlink()
-    with pytest.raises(Corrupt, match=r"has no segment 00000002, between"):
+    with pytest.raises(Corrupt, match=f"has no segment 00000002, between {names[0]} and {names[2]}") as caught:
         open_log(log)
+    assert caught.value.message.startswith("The log is damaged")
 
 
 def test_a_segment_of_another_log_is_refused(log, tmp_path):
@@ -352,16 +358,19 @@ def test_a_truncated_middle_segment_is_refused(log):
 
 
 def test_a_regular_end_proves_that_the_last_group_was_synced():
-    """After it, damage in what was written last is not taken for a torn tail."""
+    """After it, damage in what was written last is not taken for a torn tail, also without the note of the end."""
     disk = LossyDisk()
     session = LogSession(disk)
     session.append([Record(Kind.ENTRY, 1, 1, b"one"), Record(Kind.HARD_STATE, 1, 1, bytes(8))])
     session.end()
     name = next(iter(disk.files))
     at = disk.contents(name).index(b"one")
+    offsets = decode(disk.contents(name), 1).offsets
     disk.files[name].now[at] ^= 1
-    with pytest.raises(Corrupt):
+    del disk.files[SYNCED_NAME]
+    with pytest.raises(Corrupt, match=rf"offset {offsets[1]}: the record there .* \(from offset {offsets[3]}\)"):
         open_log(FOLDER, disk)
+    assert not disk.files[name].dirty, "nothing was written"
 
 
 def lose_nothing(content, end):
@@ -427,6 +436,13 @@ def test_a_newest_segment_that_is_gone_is_refused_and_one_file_less_opens_the_re
     for path in log.glob("*.wal"):
         path.unlink()
     assert indexes(log)[0] == []
+
+
+def test_a_log_of_which_only_the_note_of_its_end_is_left_is_not_taken_for_a_new_one(log):
+    for path in log.glob("*.wal"):
+        path.unlink()
+    with pytest.raises(Corrupt, match="has no segment"):
+        open_log(log)
 
 
 def test_a_copy_whose_log_was_copied_first_is_read_as_it_is_and_one_that_is_damaged_is_refused(log, tmp_path):
@@ -497,6 +513,113 @@ def test_what_was_dropped_does_not_come_back_with_a_power_cut():
     assert name in disk.durable_files
     open_log(FOLDER, disk)
     assert name not in disk.files and name not in disk.durable_files
+
+
+class NothingKept(random.Random):
+    """Dice of a power cut that keeps only what was synced."""
+
+    def choice(self, shares):
+        return 0.0
+
+
+def test_a_power_cut_while_a_torn_tail_is_cut_leaves_its_bytes_in_one_file_or_the_other(log):
+    (log / SYNCED_NAME).unlink()
+    last = open_log(log).segments[-1]
+    content = last.path.read_bytes()[: last.end - 5]
+    last.path.write_bytes(content)
+    begin = decode(content, last.number).good_until
+    for step in itertools.count(1):
+        disk = LossyDisk.holding(log)
+        disk.fail_at = step
+        try:
+            [broken] = open_log(FOLDER, disk).broken
+        except SyncFailed:
+            for seed in range(4):
+                left = disk.after_power_loss(random.Random(seed))
+                assert any(content[begin:] in left.contents(name) for name in left.files), step
+        else:
+            break
+    left = disk.after_power_loss(NothingKept())
+    assert left.contents(broken.name) == content[begin:]
+    assert left.contents(last.path.name) == content[:begin].ljust(len(content), b"\0")
+
+
+def test_names_that_the_process_before_did_not_sync_are_durable_once_the_log_is_open(log):
+    disk = LossyDisk.holding(log)
+    del disk.durable_files[last_segment(log).name]
+    open_log(FOLDER, disk)
+    assert disk.after_power_loss(NothingKept()).files.keys() == disk.files.keys()
+
+
+@pytest.mark.parametrize("piece_bytes", [PAGE, 1 << 20])
+def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_disk_is_believed(piece_bytes, monkeypatch):
+    monkeypatch.setattr(reader, "_PIECE_BYTES", piece_bytes)
+    found = set()
+    for reads in itertools.count():
+        disk = LossyDisk()
+        session = LogSession(disk, 30_000)
+        assert session.append([Record(Kind.ENTRY, 1, 1, b"a" * 5000)])
+        disk.fail_at, disk.only = 1, "sync"
+        assert not session.append([Record(Kind.ENTRY, 1, index, b"b" * 5000) for index in (2, 3)])
+        session.end()
+        disk.fail_at, inode, left = None, disk.files[segment_name(1, 1)], [reads]
+
+        def forgetting(handle, size, offset, disk=disk, inode=inode, left=left):
+            left[0] -= 1
+            if left[0] == -1:
+                inode.forget(sorted(inode.lost)[-1:])
+            return LossyDisk.pread(disk, handle, size, offset)
+
+        disk.pread = forgetting
+        believed = open_log(FOLDER, disk).chart.last_index
+        assert open_log(FOLDER, disk.after_power_loss(NothingKept())).chart.last_index == believed
+        found.add(believed)
+        if left[0] >= 0:
+            break
+    assert found == {2, 3}
+
+
+def test_a_whole_log_is_opened_piece_by_piece_and_only_its_last_group_is_written(monkeypatch):
+    """A start takes memory for a piece or the largest entry, not for a segment."""
+    monkeypatch.setattr(reader, "_PIECE_BYTES", PAGE)
+    session = LogSession(LossyDisk(), 100_000)
+    for index, size in enumerate([1000] * 30 + [9000] + [1000] * 30, 1):
+        assert session.append([Record(Kind.ENTRY, 1, index, b"x" * size)])
+        if index == 40:
+            session.writer.roll()
+    session.end()
+    disk, read, written = session.files, [], []
+    pread, pwrite = disk.pread, disk.pwrite
+    disk.pread = lambda handle, size, offset: read.append(size) or pread(handle, size, offset)
+    disk.pwrite = lambda handle, data, offset: written.append(len(data)) or pwrite(handle, data, offset)
+    assert open_log(FOLDER, disk).chart.last_index == 61
+    assert [size for size in read if size > PAGE] == [HEAD_BYTES + 9000]
+    assert PAGE <= sum(written) <= 2 * PAGE
+
+
+def test_to_read_a_few_entries_costs_little_of_a_long_log():
+    session = LogSession(LossyDisk(), 1 << 20)
+    written = [Record(Kind.ENTRY, 1, index, b"x" * 1000) for index in range(1, 601)]
+    session.append(written)
+    disk, read, pread = session.files, [], session.files.pread
+    disk.pread = lambda handle, size, offset: read.append(size) or pread(handle, size, offset)
+    entries = session.writer.reader()
+    for low, high, max_bytes, most_reads in ((400, 402, 1 << 30, 1), (400, 601, 2000, 1), (1, 601, 1 << 30, 20)):
+        read.clear()
+        assert entries.read(low, high, max_bytes) == written[low - 1 : high - 1][: max_bytes // 1000]
+        assert len(read) <= most_reads and max(read) <= 64 << 10
+    session.end()
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_an_only_segment_without_records_is_a_new_log_only_if_there_never_was_one_before_it(number):
+    disk = LossyDisk()
+    disk.close(disk.open(FOLDER / segment_name(number, 1), writable=True, create=True))
+    if number == 1:
+        assert (open_log(FOLDER, disk).segments, disk.files) == ([], {})
+    else:
+        with pytest.raises(Corrupt, match="offset 0: the segment's first record"):
+            open_log(FOLDER, disk)
 
 
 def test_an_unreadable_folder_is_an_error_with_a_hint(tmp_path):

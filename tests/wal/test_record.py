@@ -1,5 +1,6 @@
 """The record format: what was written comes back, and every other run of bytes is told for what it is."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -110,3 +111,39 @@ def test_a_run_says_how_much_more_the_next_record_needs():
     data = encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0) + encode(Record(Kind.ENTRY, 1, 2, b"x" * 900), 7, 0)
     found, offsets, end, needed = read_run(data[:200], 7)
     assert ([record.log_index for record in found], offsets, end, needed) == ([1], [0], 43, HEAD_BYTES + 900)
+    assert read_run(data[:50], 7)[2:] == (43, HEAD_BYTES)
+    assert read_run(data, 8) == ([], [], 0, 0), "no more bytes would make a record of it"
+    assert read_run(data[:-1] + b"y", 7)[2:] == (43, 0)
+
+
+def test_without_payloads_only_entries_lose_theirs():
+    written = [Record(kind, 1, 1, b"payload") for kind in Kind]
+    found = decode(encode_all(written, 7, 0), 7, keep_payloads=False).records
+    assert [record.kind for record in found if not record.payload] == [Kind.ENTRY, Kind.CONF_ENTRY, Kind.CONF_ENTRY_V2]
+
+
+FIRST = encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0)
+BAD, BEHIND = len(FIRST), len(FIRST) + 50
+VOTE = Record(Kind.HARD_STATE, 1, 1, b"vote")
+
+
+@pytest.mark.parametrize(
+    ("behind", "why"),
+    [
+        (b"", Why.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND), Why.DAMAGED),
+        (encode(VOTE, 7, BAD + 1), Why.DAMAGED),
+        (encode(Record(Kind.TRUNCATE, 1, 1), 7, BEHIND), Why.DAMAGED),  # a header alone, with which the file ends
+        (MAGIC + encode(VOTE, 7, BEHIND), Why.DAMAGED),
+        (encode(VOTE, 7, BAD), Why.TORN),
+        (encode(VOTE, 7, 0), Why.TORN),
+        (encode(VOTE, 7, BEHIND + 1), Why.ZERO_FILL),  # no write begins behind its own record
+        (encode(VOTE, 6, BEHIND), Why.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[:-1], Why.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[:-1] + b"?", Why.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[: HEAD_BYTES - 1], Why.ZERO_FILL),
+    ],
+)
+def test_behind_zeros_only_a_whole_record_of_this_segment_means_anything(behind, why):
+    decoded = decode(FIRST + bytes(50) + behind, 7)
+    assert (decoded.good_until, decoded.why) == (BAD, why)

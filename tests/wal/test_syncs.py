@@ -175,6 +175,98 @@ def test_what_is_held_while_the_thread_writes_is_one_short_group_afterwards():
     log.writer.close()
 
 
+def test_a_long_group_that_comes_while_the_thread_writes_does_not_wait_for_the_loop():
+    log, written = Log(), threading.Event()
+    thread_writes, goes_on = log.slow_thread()
+    log.append(2, size=SHORT_BYTES)
+    assert thread_writes.wait(60)
+    log.writer.append(entries(3, 1, size=SHORT_BYTES), written.set)
+    goes_on.set()
+    assert written.wait(60)
+    log.writer.close()
+
+
+def test_a_command_does_not_overtake_what_is_held_while_the_thread_writes():
+    log = Log()
+    thread_writes, goes_on = log.slow_thread()
+    log.append(2, size=SHORT_BYTES)
+    assert thread_writes.wait(60)
+    log.append(3)
+    log.writer.roll()
+    goes_on.set()
+    log.writer.close()
+    assert [segment.first_index for segment in log.writer.segments] == [1, 4]
+
+
+def test_word_that_the_thread_rests_begins_nothing_if_it_comes_while_somebody_writes():
+    """The loop may hear of it late."""
+    log = Log()
+    thread_writes, goes_on = log.slow_thread()
+    log.append(2, size=SHORT_BYTES)
+    assert thread_writes.wait(60)
+    log.append(3)
+    goes_on.set()
+    thread_rests = log.kernel.calls.get(timeout=60)
+    thread_rests()
+    log.append(4)
+    thread_rests()
+    assert (log.kernel.begun, log.writer.failed) == (1, None)
+    log.kernel.wait()
+    thread_rests()
+    assert (log.kernel.begun, log.on_disk()) == (2, 4)
+    log.writer.close()
+
+
+def test_what_is_held_just_as_the_thread_comes_to_rest_is_not_forgotten():
+    log = Log()
+    thread_writes, goes_on = log.slow_thread()
+    log.append(2, size=SHORT_BYTES)
+    assert thread_writes.wait(60)
+
+    class HeldLate(list):
+        def append(self, item):
+            goes_on.set()
+            assert looked.wait(60)
+            super().append(item)
+
+        def __bool__(self):
+            is_held = len(self) > 0
+            if threading.current_thread() is log.writer._thread:
+                looked.set()
+            return is_held
+
+    looked, log.writer._held = threading.Event(), HeldLate()
+    log.append(3)
+    log.kernel.wait()
+    assert [index for index, _ in log.told] == [1, 2, 3]
+    log.writer.close()
+
+
+def test_who_closes_on_another_thread_leaves_the_kernels_answer_to_the_loop():
+    log, asked = Log(), threading.Event()
+
+    class Elsewhere(StepKernel):
+        is_here = property(lambda self: asked.set() or False)
+
+    log.append(2)
+    log.kernel.__class__ = Elsewhere
+    with ThreadPoolExecutor(1) as other:
+        closed = other.submit(log.writer.close)
+        assert asked.wait(60)
+        log.kernel.wait()
+        closed.result(60)
+    assert log.told[-1] == (2, threading.get_ident())
+
+
+def test_a_log_whose_sync_failed_in_the_kernel_closes_its_files_by_itself():
+    log = Log()
+    log.append(2)
+    log.disk.fail_at = 1
+    log.kernel.wait()
+    log.writer._thread.join(60)
+    assert log.disk.handles == {}
+
+
 def test_a_sync_that_the_kernel_has_no_room_for_is_made_by_the_thread():
     log = Log()
     log.kernel.has_room = False
@@ -253,6 +345,43 @@ def test_a_mistake_in_what_is_held_ends_the_log():
     log.writer.close()
 
 
+def test_of_two_failures_the_first_one_is_told_and_nothing_is_written_after_it():
+    failures = []
+    log = Log()
+    log.writer._on_failure = failures.append
+    log.writer.append(entries(2, 1), lambda: 1 / 0)
+    log.append(3)
+    log.disk.only, log.disk.fail_at = "write", log.disk.operations + 2  # the note of the end, then what is held
+    log.kernel.wait()
+    operations = log.disk.operations
+    log.writer.close()
+    assert failures == [log.writer.failed] and "write failed" in failures[0].message
+    assert ([index for index, _ in log.told], log.disk.operations) == ([1], operations)
+
+
+def test_what_waits_counts_as_queued_until_it_is_on_disk():
+    log = Log()
+    for index in (2, 3, 4):
+        log.append(index, size=50)
+    assert log.writer.queued_bytes == 300
+    handle, ended = log.kernel.under_way
+    log.kernel.under_way = None
+    log.disk.datasync(handle)
+    ended(None)
+    assert log.writer.queued_bytes == 200
+    log.writer.close()
+    assert log.writer.queued_bytes == 0
+
+
+def test_a_close_that_does_not_wait_returns_while_the_kernel_syncs():
+    log = Log()
+    log.append(2)
+    log.writer.close(wait=False)
+    assert log.kernel.under_way and [index for index, _ in log.told] == [1]
+    log.writer.close()
+    assert log.on_disk() == 2
+
+
 def syncs_of(path, loop):
     """The kernel's own. Only another system than Linux may lack them: there the log's thread does it all."""
     syncs = kernel_syncs(path, loop)
@@ -307,6 +436,9 @@ def test_a_sync_that_fails_in_the_kernel_says_why(tmp_path):
     if syncs is None:
         return
     answers = []
+    with ThreadPoolExecutor(1) as other:
+        assert (syncs.is_here, other.submit(lambda: syncs.is_here).result()) == (True, False)
+    assert not os.get_inheritable(syncs._context.fileno), "child processes would keep it open"
     reading, writing = os.pipe()
     assert not syncs.begin(reading, answers.append)  # a pipe has nothing to sync
     os.close(reading)
@@ -411,6 +543,26 @@ def test_a_wake_without_an_answer_is_passed_over_and_any_other_failure_is_told(m
     assert "the eventfd is closed" in str(told[1])
 
 
+@pytest.mark.parametrize("submit", [lambda operation: 0, lambda operation: 1 / 0])
+def test_a_sync_that_the_kernel_did_not_take_is_neither_waited_for_nor_told(submit, monkeypatch):
+    syncs, look = ring_syncs(0, monkeypatch)
+    syncs._context.submit, told = submit, []
+    assert not syncs.begin(3, told.append)
+    syncs.wait()
+    look()
+    assert told == []
+
+
+@pytest.mark.parametrize("answer", [-errno.EINVAL, ValueError("no"), OverflowError("no"), SystemError("no")])
+def test_a_file_system_on_which_the_kernels_sync_fails_has_none(answer, tmp_path, monkeypatch):
+    ring, handles = Ring(answer), []
+    operation = SimpleNamespace(fdsync=lambda handle: handles.append(handle) or ring)
+    monkeypatch.setitem(sys.modules, "caio.linux_aio", SimpleNamespace(Context=lambda size: ring, Operation=operation))
+    assert kernel_syncs(tmp_path, SimpleNamespace()) is None
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(handles[0])
+
+
 def test_where_the_kernel_has_no_syncs_the_thread_makes_them(tmp_path, monkeypatch):
     class Refuses:
         def __init__(self, size):
@@ -422,7 +574,7 @@ def test_where_the_kernel_has_no_syncs_the_thread_makes_them(tmp_path, monkeypat
         assert kernel_syncs(tmp_path, SimpleNamespace()) is None
 
 
-def test_a_failure_is_final_even_if_nobody_can_be_told(monkeypatch):
+def test_a_failure_is_final_even_if_nobody_can_be_told(monkeypatch, caplog):
     syncs, look = ring_syncs(-errno.EIO, monkeypatch)
     log = Log()
     log.writer._on_failure = lambda error: 1 / 0
@@ -431,6 +583,7 @@ def test_a_failure_is_final_even_if_nobody_can_be_told(monkeypatch):
     log.writer.append(entries(3, 1))
     look()
     assert isinstance(log.writer.failed, SyncFailed)
+    assert caplog.messages[-1] == "nobody could be told that the log has failed"
     log.writer.close()
 
 
@@ -450,8 +603,9 @@ def test_a_mistake_where_the_loop_goes_on_with_what_was_held_ends_the_log():
 
 
 def test_the_longest_sync_since_the_last_question_is_told_also_while_it_lasts():
-    now = [0.0]
+    now = [100.0]
     times = SyncTimes(lambda: now[0])
+    assert times.longest_s() == 0.0
     took = iter([0.5, 2.0, 1.0])
     for _ in range(3):
         times.take(lambda handle: now.__setitem__(0, now[0] + next(took)), 1)

@@ -1,17 +1,21 @@
 """The writer's thread: groups, segments, recycled files, readers beside it, and failures that are final."""
 
 import errno
+import itertools
 import random
 import threading
+from types import SimpleNamespace
 
 import pytest
 
 from rewinddb.model.errors import Corrupt, DiskFull, SyncFailed
 from rewinddb.wal import space
+from rewinddb.wal import writer as writer_module
 from rewinddb.wal.reader import open_log
-from rewinddb.wal.record import Kind, Record
-from rewinddb.wal.segment import is_spare
+from rewinddb.wal.record import HEAD_BYTES, Kind, Record, decode
+from rewinddb.wal.segment import decode_head, is_spare
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
+from rewinddb.wal.syncs import SyncTimes
 from rewinddb.wal.writer import GROW_BYTES, LogWriter
 from tests.wal.log_session import SEGMENT_BYTES, LogSession
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
@@ -306,7 +310,7 @@ def test_another_thread_reads_while_the_log_is_written():
         ("sync folder", errno.EIO, SyncFailed),
     ],
 )
-def test_a_failure_is_final_and_told_once(kind, code, error):
+def test_a_failure_is_final_and_told_once(kind, code, error, caplog):
     disk = LossyDisk()
     disk.only, disk.fail_with = kind, code
     session = LogSession(disk)
@@ -317,6 +321,7 @@ def test_a_failure_is_final_and_told_once(kind, code, error):
         index += 1
     assert [type(failure) for failure in session.failures] == [error]
     assert session.failures[0].hint
+    assert caplog.messages[-1] == str(session.failures[0])
     operations = disk.operations
     assert not session.append(entries(index, 1))
     assert session.writer.failed is session.failures[0]
@@ -326,12 +331,13 @@ def test_a_failure_is_final_and_told_once(kind, code, error):
     assert {n: e for n, e in LogSession(disk).entries.items() if n < index} == session.entries
 
 
-def test_a_mistake_in_the_thread_stops_it_like_a_failed_sync():
+def test_a_mistake_in_the_thread_stops_it_like_a_failed_sync(caplog):
     session = LogSession(LossyDisk())
     assert not session.append([Record(Kind.ENTRY, 1, -5)])
     [failure] = session.failures
     assert isinstance(failure, SyncFailed)
     assert "The log writer stopped" in failure.message and "Restart the server" in failure.hint
+    assert [(record.message, bool(record.exc_info)) for record in caplog.records] == [(str(failure), True)]
     session.end()
 
 
@@ -446,7 +452,7 @@ def test_a_log_without_anything_to_remember_ends_without_a_failure():
     assert (sorted(again.entries), again.end()) == ([1, 2], [])
 
 
-def test_who_waits_for_space_says_so_until_there_is_some():
+def test_who_waits_for_space_says_so_until_there_is_some(caplog):
     seen, pauses, answers = [], [], [errno.ENOSPC, errno.EDQUOT, None]
 
     def write():
@@ -460,6 +466,11 @@ def test_who_waits_for_space_says_so_until_there_is_some():
     waits._ended.wait = pauses.append
     assert waits.patiently(write) == "written"
     assert (seen, waits.is_waiting, pauses) == ([True, True], False, [space.RETRY_S] * 2)
+    assert waits.patiently(lambda: "at once") == "at once"
+    assert caplog.messages == [
+        f"the log in {FOLDER} waits for free space on its disk",
+        f"the log in {FOLDER} has free space again, and goes on",
+    ]
 
 
 def test_a_power_cut_after_an_orderly_end_leaves_what_tells_how_far_the_log_was_synced():
@@ -479,3 +490,223 @@ def test_a_file_that_begins_after_a_truncation_begins_with_what_follows_that():
     assert [segment.first_index for segment in session.writer.segments] == [1, 6]
     session.end()
     assert sorted(LogSession(session.files).entries) == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_at_any_time_the_open_log_gives_back_just_what_counts(seed, monkeypatch):
+    """After appends, truncations, snapshots and releases, in files of which each has several anchors."""
+    monkeypatch.setattr("rewinddb.wal.chart._ANCHOR_EVERY_BYTES", 1500)
+    dice, session = random.Random(seed), LogSession(LossyDisk())
+    writer, terms = session.writer, {0: 0}
+    for raft_term in range(1, 50):
+        what, last, records = dice.random(), max(terms), []
+        first = max([session.first_index, *(segment.first_index for segment in writer.segments[:1])])
+        if what < 0.2 and last >= first:
+            last = dice.randint(first, last)
+            records = [Record(Kind.TRUNCATE, terms[last], last)]
+        elif what < 0.3:
+            last += dice.choice([0, 9])
+            records = [Record(Kind.RESTART, raft_term, last)]
+        elif what < 0.4:
+            writer.release_before(last - 5)
+        records += entries(last + 1, dice.randint(1, 4), raft_term, dice.choice([1, 100, 400]))
+        assert session.append(records)
+        terms = {index: entry[0] for index, entry in session.entries.items()}
+        first = max(session.first_index, writer.segments[0].first_index)
+        low = dice.randint(min(first, max(terms)), max(terms))
+        found = writer.reader().read(low, max(terms) + 1, 1 << 30)
+        assert {each.log_index: (each.raft_term, each.payload) for each in found} == {
+            index: entry for index, entry in session.entries.items() if index >= low
+        }
+        assert writer.paths == {segment.number: segment.path for segment in writer.segments}
+        assert all(segment.end + HEAD_BYTES <= SEGMENT_BYTES for segment in writer.segments)
+        assert writer.queued_bytes == 0
+    session.end()
+
+
+@pytest.mark.parametrize("gone_by", ["release", "snapshot"])
+def test_entries_that_are_gone_are_not_read(gone_by):
+    session = LogSession(LossyDisk())
+    session.append(entries(1, 3))
+    session.writer.roll()
+    if gone_by == "release":
+        session.writer.release_before(4)
+    else:
+        session.append([Record(Kind.RESTART, 1, 3)])
+    session.append(entries(4, 1))
+    with pytest.raises(Corrupt, match="Entry 1 is missing"):
+        session.writer.reader().read(1, 5, 1 << 30)
+    session.end()
+
+
+def test_each_segment_begins_with_the_newest_vote_and_members_also_of_an_earlier_life(monkeypatch):
+    monkeypatch.setattr(writer_module, "time", SimpleNamespace(time_ns=lambda: 1_700_000_000_123_456_789))
+    states = [
+        Record(kind, 1, index, b"%d" % index) for index in (1, 2, 3) for kind in (Kind.HARD_STATE, Kind.CONF_STATE)
+    ]
+    disk = LossyDisk()
+    first = LogSession(disk)
+    first.append([*entries(1, 3), *states[:4]])
+    first.end()
+    second = LogSession(disk)
+    second.writer.roll()
+    second.append(states[4:])
+    second.writer.roll()
+    second.end()
+    oldest, *later = second.writer.segments
+    begun = [decode(disk.contents(segment.path.name), segment.number).records for segment in (oldest, *later)]
+    assert [records[1:3] for records in begun[1:]] == [states[2:4], states[4:]]
+    assert [decode_head(records[0], "") for records in begun] == [
+        (first.writer.log_id, 1_700_000_000_123, end) for end in (0, oldest.end, later[0].end)
+    ]
+
+
+def test_spare_files_of_an_earlier_life_are_used_again():
+    session = LogSession(LossyDisk())
+    for index in (1, 2):
+        session.append(entries(index, 1))
+        session.writer.roll()
+    session.writer.release_before(3)
+    session.end()
+    again, spares = LogSession(session.files), []
+    for index in (3, 4):
+        assert again.append(entries(index, 1))
+        spares.append(sum(map(is_spare, again.files.files)))
+        again.writer.roll()
+    again.end()
+    assert (spares, sum(map(is_spare, again.files.files))) == ([2, 1], 0)
+
+
+def test_a_log_to_which_nothing_was_appended_stays_as_it_was():
+    session = LogSession(LossyDisk())
+    session.append([*entries(1, 2), Record(Kind.HARD_STATE, 1, 2, bytes(8))])
+    session.end()
+    disk = session.files
+    before = {name: disk.contents(name) for name in disk.files}
+    assert LogSession(disk).end() == []
+    assert {name: disk.contents(name) for name in disk.files} == before
+
+
+@pytest.mark.parametrize("kind", ["write", "create"])
+def test_whichever_step_finds_no_space_is_made_again_and_nothing_is_lost(kind, monkeypatch):
+    monkeypatch.setattr(space, "RETRY_S", 0)
+
+    class FullOnce(LossyDisk):
+        def _count(self, kind):
+            try:
+                super()._count(kind)
+            except OSError:
+                self.fail_at = None
+                raise
+
+    for step in itertools.count(1):
+        disk = FullOnce()
+        session = LogSession(disk, segment_bytes=3 * PAGE)
+        session.writer.space.begin()
+        disk.only, disk.fail_with, disk.fail_at, disk.operations = kind, errno.ENOSPC, step, 0
+        for index in range(1, 5):
+            assert session.append(entries(index, 1, size=2000)), step
+        assert session.end() == []
+        if disk.fail_at is not None:
+            break
+        again = LogSession(disk.after_power_loss(random.Random(step)))
+        again.end()
+        assert (again.entries, again.opened.broken) == (session.entries, [])
+    assert step > 3
+
+
+def test_the_time_of_each_sync_is_taken():
+    session, now = LogSession(LossyDisk()), [0]
+    session.writer.sync_times = SyncTimes(lambda: now[0])
+    datasync = session.files.datasync
+    session.files.datasync = lambda handle: (now.__setitem__(0, now[0] + 3), datasync(handle))
+    for index in (1, 2, 3):
+        session.kernel.has_room = index < 3
+        assert session.append(entries(index, 1))
+        assert (session.writer.sync_times.longest_s(), session.writer.queued_bytes) == (3, 0)
+    session.end()
+
+
+def test_who_is_told_on_the_writers_thread_may_close_the_log():
+    disk, closed = LossyDisk(), threading.Event()
+    writer = LogWriter(open_log(FOLDER, disk), files=disk)
+    writer.append(entries(1, 1), lambda: (writer.close(), closed.set()))
+    writer.start()
+    assert closed.wait(60)
+    writer.close()
+    assert (writer.failed, open_log(FOLDER, disk).chart.last_index) == (None, 1)
+
+
+def test_a_file_that_cannot_be_closed_is_told_and_loses_nothing(caplog):
+    session = LogSession(LossyDisk())
+    session.append(entries(1, 2))
+    disk, close = session.files, session.files.close
+
+    def failing(handle):
+        is_segment = disk.handles[handle] is not disk.files[SYNCED_NAME]
+        close(handle)
+        if is_segment:
+            raise OSError("the disk is gone")
+
+    disk.close = failing
+    assert session.end() == []
+    assert caplog.messages == ["a file of the log could not be closed: the disk is gone"]
+
+
+def test_a_log_whose_thread_was_never_started_can_be_closed():
+    disk = LossyDisk()
+    LogWriter(open_log(FOLDER, disk), files=disk).close()
+    assert disk.files == {}
+
+
+def test_a_short_group_costs_one_sync_and_a_page_or_two_also_after_a_restart_or_a_truncation():
+    first = LogSession(LossyDisk(), 100_000)
+    first.append(entries(1, 3))
+    first.end()
+    session = LogSession(first.files, 100_000)
+    disk, written, synced = session.files, [], []
+    pwrite, datasync = disk.pwrite, disk.datasync
+    disk.pwrite = lambda handle, data, offset: written.append(len(data)) or pwrite(handle, data, offset)
+    disk.datasync = lambda handle: synced.append(handle) or datasync(handle)
+    for records in (entries(4, 2), [Record(Kind.TRUNCATE, 1, 4), *entries(5, 2, raft_term=2)], entries(7, 1, 2)):
+        del written[:], synced[:]
+        assert session.append(records)
+        assert len(synced) == 1 and sum(written) <= 2 * PAGE
+    session.end()
+
+
+def test_each_removal_of_a_segment_is_durable_before_the_next_one():
+    """A power cut might keep the later one alone, which leaves a gap."""
+    session = LogSession(LossyDisk())
+    for index in range(1, 5):
+        session.append(entries(index, 1))
+        session.writer.roll()
+    session.settle()
+    disk, synced, sync_folder = session.files, [], session.files.sync_folder
+    disk.sync_folder = lambda folder: synced.append(sorted(name[7] for name in disk.files if name[0] == "0"))
+    session.writer.release_before(5)
+    session.settle()
+    assert ["".join(numbers) for numbers in synced] == ["2345", "345", "45", "5"]
+    disk.sync_folder = sync_folder
+    session.end()
+
+
+def test_spare_files_are_given_up_when_the_disk_is_full(monkeypatch):
+    monkeypatch.setattr(space, "RETRY_S", 0)
+    session = LogSession(LossyDisk())
+    session.append(entries(1, 1))
+    session.writer.roll()
+    session.writer.release_before(2)
+    session.settle()
+    disk, pwrite, refused = session.files, session.files.pwrite, itertools.count()
+    assert any(map(is_spare, disk.files))
+
+    def full(handle, data, offset):
+        if any(map(is_spare, disk.files)):
+            raise OSError(errno.ENOSPC if next(refused) < 9 else errno.EIO, "the disk is full")
+        return pwrite(handle, data, offset)
+
+    disk.pwrite = full
+    session.writer.space.begin()
+    assert session.append(entries(2, 1))
+    assert session.end() == []
