@@ -6,7 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.storage.cache_buffer import LAST_POSITION, MAX_KEY_BYTES, MIN_BYTES, NEIGHBOURS, CacheBuffer
+from rewinddb.storage.cache_buffer import (
+    LAST_POSITION,
+    MAX_KEY_BYTES,
+    MAX_VALUE_BYTES,
+    MIN_BYTES,
+    NEIGHBOURS,
+    CacheBuffer,
+)
 
 ROOM = MIN_BYTES * 16
 KEYS = st.one_of(
@@ -145,3 +152,57 @@ def test_a_kernel_without_huge_pages_has_a_ring_too(monkeypatch: pytest.MonkeyPa
     buffer = CacheBuffer(ROOM)
     buffer.put(b"a", b"1")
     assert buffer.get(b"a") == b"1"
+
+
+def hashed(key, number):
+    """The key, with this hash. Keys with equal hashes have the same places, tag and fingerprint."""
+    return type("Key", (bytes,), {"__hash__": lambda _: number})(key)
+
+
+@pytest.mark.parametrize("number", [0, 0x7A5B_0000_0000_0007, -2])
+def test_keys_with_one_hash_are_told_apart_also_where_one_begins_with_another(number):
+    buffer = CacheBuffer(ROOM)
+    keys = [hashed(key, number) for key in (b"aa", b"a", b"ab", b"aaa")]
+    values = [b"aaaa", b"aaa", b"", b"a"]
+    for count, (key, value) in enumerate(zip(keys, values, strict=True)):
+        assert [buffer.get(each) for each in keys] == values[:count] + [None] * (4 - count)
+        buffer.put(key, value)
+        buffer.put(key, value)
+    for count, key in enumerate(keys):
+        assert [buffer.get(each) for each in keys] == [None] * count + values[count:]
+        buffer.discard(key)
+    assert [buffer.get(each) for each in keys] == [None] * 4
+
+
+@pytest.mark.parametrize("limit_bytes", [ROOM, 2 * ROOM - 1])
+@pytest.mark.parametrize(("entry_bytes", "kept"), [(128, 512), (129, 341), (1024, 64)])
+def test_it_keeps_the_newest_entries_that_fit_and_no_more(limit_bytes, entry_bytes, kept):
+    """An entry takes whole units, and the size is rounded down to a power of two."""
+    keys = [hashed(b"%04d" % number, number * 0x0801_0000_0000_0001 % (1 << 61)) for number in range(2 * kept + 7)]
+    for asked, is_kept in ((keys[-kept - 1], False), (keys[-kept], True), (keys[-1], True)):
+        buffer = CacheBuffer(limit_bytes)
+        for key in keys:
+            buffer.put(key, key.ljust(entry_bytes - 4, b"."))
+        assert buffer.get(asked) == (asked.ljust(entry_bytes - 4, b".") if is_kept else None)
+
+
+def test_to_read_new_entries_pushes_out_no_old_ones():
+    buffer = CacheBuffer(ROOM)
+    keys = [hashed(b"%04d" % number, number // 2 * 4) for number in range(60)]  # every other one in a second place
+    for key in keys:
+        buffer.put(key, bytes(1020))
+    for key in keys[20:] * 3 + keys[:1]:
+        assert buffer.get(key) == bytes(1020)
+
+
+def test_the_longest_key_and_the_longest_value_are_kept_and_a_longer_one_takes_the_old_value_away():
+    buffer, key = CacheBuffer(64 << 20), b"k" * MAX_KEY_BYTES
+    value = b"v" * (MAX_VALUE_BYTES - len(key))
+    buffer.put(key, value)
+    assert buffer.get(key) == value
+    buffer.replace(key, value.upper())
+    assert buffer.get(key) == value.upper()
+    buffer.replace(key, b"v" * (MAX_VALUE_BYTES + 1))
+    assert buffer.get(key) is None
+    buffer.put(key, b"v" * (MAX_VALUE_BYTES + 1))
+    assert buffer.get(key) is None

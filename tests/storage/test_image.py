@@ -13,7 +13,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Corrupt, DiskFull
 from rewinddb.storage import bulk
 from rewinddb.storage.bulk import BulkLoad, write_sorted
-from rewinddb.storage.image import Image
+from rewinddb.storage.image import FIRST_ROWS, Image
 from rewinddb.storage.layout import table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -72,6 +72,15 @@ def test_a_block_is_about_as_large_as_asked_for_and_ends_where_it_shall(image: I
         assert found == [row for row in whole if low <= row[0] and (not high or row[0] < high)]
 
 
+def test_rows_that_are_larger_than_a_block_come_one_by_one_once_that_is_known(tmp_path: Path) -> None:
+    keys, loading = [b"%02d" % number for number in range(FIRST_ROWS + 4)], BulkLoad(tmp_path / "new", SMALL)
+    loading.add(1, keys, [bytes(1000)] * len(keys))
+    loading.finish(Catalog(), 1)
+    with Image(tmp_path / "new") as image:
+        assert [block.keys for block in image.blocks(1, block_bytes=500)] == [keys[:-4], *([key] for key in keys[-4:])]
+        assert list(image.blocks(1, b"05", high=b"05")) == list(image.blocks(1, b"07", high=b"05")) == []
+
+
 def test_another_process_reads_while_this_one_writes(log: AppliedLog, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     index = log.machine.checkpoint(copy)
@@ -118,6 +127,25 @@ def test_a_folder_is_there_only_when_it_is_whole(image: Image, tmp_path: Path) -
     with pytest.raises(Corrupt) as refused:
         BulkLoad(folder, SMALL)
     assert refused.value.message == f"{folder} exists already"
+
+
+def test_a_load_leaves_nothing_of_one_that_was_killed_and_nothing_open(tmp_path: Path) -> None:
+    folder = tmp_path / "data" / "new"
+    killed = BulkLoad(folder, SMALL)
+    killed.add(1, [b"of before"], [b"1"])
+    killed.finish(Catalog(), 1)
+    (tmp_path / "data" / "new.loading" / "files").mkdir(parents=True)
+    folder.rename(tmp_path / "data" / "new.loading" / "engine")
+    loading = BulkLoad(folder, SMALL)
+    for keys in ([], [b"a"], [], [b"b"], []):
+        loading.add(1, keys, keys)
+    loading.finish(Catalog(), 7)
+    assert list(folder.parent.iterdir()) == [folder]
+    loading.cancel()  # too late
+    machine = Machine(RocksEngine(folder, SMALL))
+    assert (machine.applied_index, machine.store.count(1)) == (7, 2)
+    assert list(machine.store.scan(1)) == [(b"a", b"a"), (b"b", b"b")]
+    machine.close()
 
 
 def test_a_power_cut_after_a_load_does_not_take_the_folders_name(

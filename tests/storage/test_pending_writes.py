@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import random
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.effect import PUT_ROWS, Effect, Kind, decode, encode
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
@@ -205,3 +208,54 @@ def test_many_rows_are_what_each_of_them_is() -> None:
     pending.drop()
     pending.stage(2, [(Kind.DROP_TABLE, 1)])
     assert pending.get_many(1, keys) == [pending.get(1, key) for key in keys] == [None, None, None]
+
+
+def some_effects(dice: random.Random, tables: list[int], number: int) -> list[Effect]:
+    """What a leader may append whose tables these are."""
+    what = dice.random()
+    if what < 0.2 or not tables:
+        return [new_table(number), put(number, b"a", id=number)]
+    table_id, keys = dice.choice(tables), dice.sample([b"a", b"b", b"c"], 2)
+    if what < 0.3:
+        return [(Kind.DROP_TABLE, table_id)]
+    if what < 0.6:
+        return [(PUT_ROWS, table_id, pack_rows(keys, [row(id=number)] * 2))]
+    return [put(table_id, keys[0], id=number), delete(dice.choice(tables), keys[1])]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_rows_names_and_last_changes_are_those_of_the_log_whatever_is_applied_or_given_up(seed: int) -> None:
+    dice, machine = random.Random(seed), machine_with_table()
+    pending, entries, keys = PendingWrites(machine.store), list[tuple[int, bytes]](), [b"a", b"b", b"c"]
+    for number in range(2, 30):
+        effects = some_effects(dice, list(pending.catalog.tables), number)
+        entries.append((len(entries) + 2, encode(effects, 0)))
+        pending.stage(entries[-1][0], effects)
+        what = dice.random()
+        if what < 0.4:
+            machine.apply(entries[: dice.randint(machine.applied_index - 1, len(entries))])
+            pending.settle(machine.applied_index)
+        elif what < 0.5:
+            pending.drop()
+            del entries[machine.applied_index - 1 :]
+        if dice.random() < 0.5:
+            continue
+        ahead = machine_with_table()
+        ahead.apply(entries)
+        assert pending.catalog.tables == ahead.catalog.tables
+        last: dict[tuple[int, bytes], int] = {}
+        for index, payload in entries[machine.applied_index - 1 :]:
+            for kind, table_id, *rest in decode(payload).effects:
+                touched = keys if kind == Kind.DROP_TABLE else [] if kind == Kind.CREATE_TABLE else rest[:1]
+                last |= {(table_id, key): index for key in touched}
+        for table_id in range(1, number + 1):
+            assert pending.get_many(table_id, keys) == ahead.store.get_many(table_id, keys)
+            for key in keys:
+                assert pending.get(table_id, key) == ahead.store.get(table_id, key)
+                assert pending.staged_at(table_id, key) == last.get((table_id, key), 0)
+
+
+def test_the_drop_of_a_database_that_is_gone_hides_nothing() -> None:
+    pending = PendingWrites(machine_with_table().store)
+    pending.stage(2, [(Kind.DROP_DATABASE, "gone")])
+    assert pending.get(1, b"a") == row(id=0) and 1 in pending.catalog.tables

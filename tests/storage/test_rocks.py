@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,9 +18,9 @@ from rewinddb.storage import rocks, tombstone_ranges
 from rewinddb.storage.bulk import write_sorted
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES
-from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, after, table_prefix
+from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, after, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, RocksEngine, RocksReader, fault
+from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader, fault
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, index_function, new_table
 
@@ -147,6 +148,94 @@ def test_a_damaged_file_is_reported_by_a_view_and_by_who_reads_all_rows(damaged:
     engine.close()
 
 
+def test_a_short_read_that_comes_to_damage_does_not_end_as_if_the_rows_did(
+    damaged: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine, keys = RocksEngine(damaged, SMALL), [b"r%06d" % number for number in range(20_000)]
+    bad = 0
+    with pytest.raises(Corrupt):
+        while engine.get(keys[bad]):
+            bad += 20
+    for low, high in ((keys[bad], keys[bad + 1]), (keys[bad - 20], keys[bad + 1])):
+        for read in (engine.scan_values, engine.scan_chunk):
+            for reverse in (False, True):
+                with pytest.raises(Corrupt):
+                    read(low, high, 64, reverse)
+    readable = next(at for at in range(bad, 0, -1) if can_be_read(engine, keys[at]))
+    monkeypatch.setattr(rocks, "SLOW_SCAN_S", -1.0)  # a search for what is empty goes a step further than the scan
+    with pytest.raises(Corrupt):
+        engine.scan_values(keys[readable], b"s", 1)
+    engine.close()
+
+
+def can_be_read(engine: RocksEngine, key: bytes) -> bool:
+    try:
+        return bool(engine.get(key))
+    except Corrupt:
+        return False
+
+
+def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rows, lookups and empty ranges: what comes there behind its back is seen only once it has forgotten them."""
+    table, index = table_prefix(1), sindex_prefix(2) + b"a"
+
+    def found() -> list[int]:
+        scans = [
+            engine.scan_values(table, after(table), limit, reverse) for limit in (1, 100) for reverse in (False, True)
+        ]
+        scans += [engine.scan_values(index, index[:-1] + b"b", limit) for limit in (1, 64)]
+        rows = [engine.get(table + b"k"), *engine.get_many([table + b"k"])]
+        return [len(values) for values, _ in scans] + [row is not None for row in rows]
+
+    with monkeypatch.context() as slow:
+        for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S")):
+            slow.setattr(module, name, -1.0)
+        engine.scan_values(table, after(table), 1)
+    monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
+    assert found() == [0] * 8
+    engine._db[table + b"k"] = engine._db[index + b"k"] = b"unseen"
+    assert found() == [0] * 8
+    changes = WriteSet()
+    changes.delete_range(b"x", b"y")
+    engine.write(changes, 1)
+    assert found() == [1] * 8
+
+
+class Stalled:
+    """In the place of rocksdict's database: it refuses so many writes."""
+
+    def __init__(self, whole: Any, stalls: int) -> None:
+        self.whole, self.stalls = whole, stalls
+
+    def write(self, batch: object) -> None:
+        self.stalls -= 1
+        if self.stalls >= 0:
+            raise Exception("Incomplete: Write stall")
+        self.whole.write(batch)
+
+
+def test_a_write_is_tried_again_after_each_pause_and_made_once(tmp_path: Path) -> None:
+    pauses: list[float] = []
+    engine = RocksEngine(tmp_path / "data" / "db", SMALL, pauses.append)
+    whole = engine._db
+    for stalls in range(len(PAUSES_S) + 1):
+        pauses.clear()
+        engine._db = stalled = Stalled(whole, stalls)
+        engine.write(rows_of(1, b"%d" % stalls), stalls + 1)
+        assert (pauses, stalled.stalls) == (list(PAUSES_S[:stalls]), -1)
+        assert (engine.applied_index, engine.get(b"r000000")) == (stalls + 1, b"%d" % stalls)
+    engine._db = whole
+    engine.close()
+
+
+def test_who_reads_all_rows_does_not_push_others_out_of_the_cache(engine: RocksEngine) -> None:
+    engine.write(rows_of(5000), 1)
+    engine.flush()
+    before = engine.sizes()["cache_bytes"]
+    assert len(engine.row_reader(b"r", b"s")(6000)) == 5000
+    assert engine.sizes()["cache_bytes"] < before + 100_000
+
+
 def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -191,6 +280,7 @@ def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypat
 def test_a_folder_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:
     with pytest.raises(FolderInUse):
         RocksEngine(tmp_path / "db", SMALL)
+    RocksReader(tmp_path / "db", SMALL).close()
 
 
 def test_checkpoint_opens_read_only_at_its_index(tmp_path: Path, engine: RocksEngine) -> None:
@@ -404,7 +494,7 @@ def test_rows_of_a_newer_version_are_not_opened(tmp_path: Path) -> None:
     engine.write(newer, 1)
     engine.flush()
     engine.close()
-    for opened in (RocksReader, RocksEngine):
+    for opened in (RocksReader, RocksEngine, RocksEngine):  # who refuses it does not keep it locked
         with pytest.raises(Corrupt, match=f"storage format {FORMAT_VERSION + 1}") as caught:
             opened(tmp_path / "db", SMALL)
         assert "newer RewindDB" in caught.value.hint

@@ -1,7 +1,7 @@
 """Values kept in memory: always those of the engine, and never too many."""
 
 import random
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 
@@ -250,3 +250,55 @@ def test_what_may_have_changed_is_forgotten():
     source.values[b"a"] = b"1"
     recent.forget()
     assert recent.get(b"a") == b"1"
+
+
+def read_by(recent, way, keys):
+    return list(map(recent.get, keys)) if way == "get" else recent.get_many(keys)
+
+
+@pytest.mark.parametrize("buffer_bytes", [None, 1 << 20])
+@pytest.mark.parametrize("size", [10, SMALL_BYTES + 100])
+@pytest.mark.parametrize(("first", "second"), list(product(["get", "get many"], repeat=2)))
+def test_a_row_is_read_from_the_engine_once_and_an_index_entry_each_time(first, second, size, buffer_bytes):
+    """Whoever writes entries does not tell this cache of them."""
+    source, rows, entries = Source(), [b"r1", b"r2", b"r none"], [b"i1", b"i none"]
+    source.values.update({b"r1": b"1" * size, b"r2": b"2" * size, b"i1": b"3" * size})
+    recent = recent_values(source, 1 << 20, buffer_bytes)
+    for way, asked in ((first, 5), (second, 7), (first, 9)):
+        assert read_by(recent, way, rows + entries) == [b"1" * size, b"2" * size, None, b"3" * size, None]
+        assert source.asked == asked
+    changed = {b"r1": b"4" * size, b"r2": None, b"i1": None, b"i none": b"5"}
+    source.values.update(changed)
+    recent.written(changed)
+    assert read_by(recent, second, [b"r1"]) == [b"4" * size] and source.asked == 9
+    assert read_by(recent, second, rows + entries) == [b"4" * size, None, None, None, b"5"]
+
+
+@pytest.mark.parametrize("way", ["get", "get many"])
+@pytest.mark.parametrize("forgets", [False, True])
+def test_as_many_rows_as_there_is_room_for_stay_however_often_they_are_written(way, forgets):
+    source, keys = Source(), [b"r%03d" % number for number in range(100)]
+    source.values.update(dict.fromkeys(keys, bytes(96)))
+    recent = recent_values(source, 100 * (OVERHEAD_BYTES + 100))
+    if forgets:
+        read_by(recent, way, keys[:30])
+        recent.forget()
+        source.asked = 0
+    for at in (0, 50):
+        read_by(recent, way, keys[at : at + 50] + keys[at : at + 5] * (way == "get"))
+    for _ in range(200):
+        recent.written({keys[-1]: bytes(96)})
+    assert read_by(recent, way, keys[50:]) == [bytes(96)] * 50
+    recent.written({keys[0]: b"of the older ones"})
+    assert read_by(recent, way, keys[:1]) == [b"of the older ones"] and source.asked == 100
+
+
+def test_a_scan_is_not_kept_and_does_not_hide_rows_behind_one_that_is_absent():
+    source, keys = Source(), [b"r%03d" % number for number in range(LOOKUP_KEYS + 1)]
+    source.values.update(dict.fromkeys(keys[1:], b"1"))
+    recent = recent_values(source, 1 << 20)
+    for times in (1, 2):
+        assert recent.get_many(keys) == [None] + [b"1"] * LOOKUP_KEYS
+        assert source.asked == times * len(keys)
+    assert recent.get_many(keys[1:]) == recent.get_many(keys[1:]) == [b"1"] * LOOKUP_KEYS
+    assert recent.get(keys[0]) is None and source.asked == 2 * len(keys) + LOOKUP_KEYS

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 from rewinddb.model.effect import Kind
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rows import sum_of_digests
 from tests.storage.storage_log import SMALL, AppliedLog, delete, new_index, new_table, put, row
 
 KEYS = [b"%03d" % number for number in range(200)]
@@ -104,3 +106,9 @@ def test_a_view_that_is_closed_keeps_nothing_in_use(tmp_path: Path) -> None:
     other.close()
     assert not engine.has_views
     engine.close()
+
+
+def test_the_digests_of_rows_are_those_that_vaults_have_of_earlier_versions() -> None:
+    digests = [hashlib.blake2b(text, digest_size=32).hexdigest() for text in (b"\0\0\0\1a{}", b"\0\0\0\2bc[1]")]
+    assert sum_of_digests([b"a", b"bc"], [b"{}", b"[1]"]) == sum(int(digest, 16) for digest in digests)
+    assert sum_of_digests([], []) == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from typing import Any
 
 import pytest
 
@@ -15,8 +16,8 @@ from rewinddb.storage import sindex as sindex_module
 from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import ready_key
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.sindex import SHORT_KEYS, TAGS, WRITE_ENTRIES, entry_keys
-from tests.storage.storage_log import AppliedLog, delete, index_function, keys_of_text, new_index, put
+from rewinddb.storage.sindex import ENTRY_S, PIECE_ROWS, ROW_S, SHORT_KEYS, SLICE_ROWS, TAGS, WRITE_ENTRIES, entry_keys
+from tests.storage.storage_log import AppliedLog, delete, index_function, keys_of_text, new_index, new_table, put
 
 
 class Clock:
@@ -344,3 +345,75 @@ def test_indexes_that_come_at_any_time_agree_with_the_rows_that_they_have_passed
             passed = [(e, key) for e, key in expected(log, index.index_id) if sindex.is_ready or key <= sindex.cursor]
             assert entries(log, index.index_id) == passed
             assert sindex.is_ready == (index.index_id not in waiting)
+
+
+def test_progress_is_the_share_of_the_rows_and_never_more_than_all(engine: Engine) -> None:
+    log = table_of_rows(Machine(engine, index_function, Clock()), 4 * PIECE_ROWS)
+    log.add(new_index(1, 2, "n"))
+    store = log.machine.store
+    for share in (0.25, 0.5):
+        assert log.machine.build_step(1.0) and store.index_progress(2) == share
+    for left in (1, 0):
+        log.add(*(delete(1, b"%04d" % n) for n in range(left, 4 * PIECE_ROWS)))
+        assert store.index_progress(2) == 1.0 and not store.index_ready(2)
+
+
+@pytest.mark.parametrize("fields", [["größe"], ["n", "größe"], ["größe", "n"], ["n", "m"]])
+def test_an_index_that_comes_later_or_whose_field_cannot_be_compared_follows_its_rows(
+    log: AppliedLog, fields: list[str]
+) -> None:
+    values = dict.fromkeys(fields, 0)
+    for index_id, field in enumerate(fields, 2):
+        log.add(new_index(1, index_id, field))
+        log.build()
+        for changed in fields:
+            values[changed] += 1
+            log.add(put(1, b"a", **values))
+            for each in range(2, index_id + 1):
+                assert entries(log, each) == [(b"N%08d\0a" % values[fields[each - 2]], b"a")]
+
+
+def test_a_step_reads_what_it_has_time_for_and_ends_when_that_is_over(
+    engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reads, limits, scan_chunk = Reads(), list[int](), engine.scan_chunk
+    row_s, slowness = ROW_S + 2 * ENTRY_S, [1]
+    log = table_of_rows(Machine(engine, reads.function, lambda: 100 + reads.rows * row_s * slowness[0]), 400)
+    log.add(new_index(1, 2, "n"), new_index(1, 3, "m"))
+
+    def noted(low: bytes, high: bytes, limit: int, **options: Any) -> tuple[list[bytes], list[bytes]]:
+        limits.append(limit)
+        return scan_chunk(low, high, limit, **options)
+
+    monkeypatch.setattr(engine, "scan_chunk", noted)
+    for slowness[0], time_for, read, indexed in (
+        (1, 0, [PIECE_ROWS], PIECE_ROWS),
+        (4, 100.5, [100], 2 * PIECE_ROWS),
+        (1, SLICE_ROWS + 1.5, [SLICE_ROWS, PIECE_ROWS], SLICE_ROWS + PIECE_ROWS),
+    ):
+        reads.rows = 0
+        limits.clear()
+        assert log.machine.build_step(time_for * row_s)
+        assert (limits, reads.rows) == (read, indexed)
+
+
+def test_a_change_that_leaves_a_rows_keys_as_they_are_writes_no_entries(
+    log: AppliedLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log.add(new_index(1, 2, "n", multi=True), put(1, b"a", n=[1, 2, "no key"]))
+    log.build()
+    written, write = list[bytes](), log.machine.engine.write
+    monkeypatch.setattr(log.machine.engine, "write", lambda *given: (written.extend(given[0].rows), write(*given)))
+    log.add(put(1, b"a", n=[1, 2, "nor this"]))
+    assert written == [b"r\0\0\0\1a"]
+
+
+def test_indexes_of_several_tables_are_built_each_of_its_own_rows_the_oldest_first(engine: Engine) -> None:
+    log = table_of_rows(Machine(engine, index_function, Clock()), 40)
+    ready: list[int] = []
+    log.machine.on_index_ready = ready.append
+    log.add(new_table(5), put(5, b"k", n=1), new_index(1, 2, "n"), new_index(5, 6, "n"), new_index(1, 7, "m"))
+    while log.machine.build_step(1.0):
+        pass
+    assert ready == [2, 7, 6] and entries(log, 6) == [(b"N00000001\0k", b"k")]
+    assert entries(log, 7) == expected(log, 7) and len(entries(log, 2)) == 40

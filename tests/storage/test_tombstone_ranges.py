@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import random
 from bisect import bisect_left, bisect_right
+from itertools import pairwise
 
 import pytest
 from hypothesis import given
@@ -217,3 +219,42 @@ def test_inserts_all_over_a_gap_do_not_make_ever_more_of_it() -> None:
     for at in range(1000):
         gaps.written({PREFIX + b"%04d" % (at * 617 % 1000): b"x"})
     assert len([*gaps.pieces(PREFIX, b"i0002")]) <= gaps_module.MAX_GAPS + 1
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_just_what_was_found_empty_and_not_written_since_is_passed_over(seed: int) -> None:
+    dice, gaps, empty = random.Random(seed), TombstoneRanges(), set[bytes]()
+    keys = [PREFIX + bytes([letter]) + bytes(zeros) for letter in b"abcdefghijkl" for zeros in (0, 1)]
+    for _ in range(100):
+        low = dice.randrange(len(keys) - 1)
+        high = min(low + dice.randint(1, 6), len(keys) - 1)
+        if dice.random() < 0.3:
+            gaps.add(keys[low], keys[high])
+            empty.update(keys[low:high])
+        else:
+            gaps.written({keys[low]: b"x", keys[high]: None})
+            empty.discard(keys[low])
+        low, high = sorted(dice.sample(range(len(keys)), 2))
+        pieces = [*gaps.pieces(keys[low], keys[high])]
+        assert [key for key in keys if inside(pieces, key)] == [key for key in keys[low:high] if key not in empty]
+        assert all(before[1] < after[0] for before, after in pairwise(pieces)), "no scan begins again for nothing"
+        assert [*gaps.pieces(keys[low], keys[high], reverse=True)] == pieces[::-1]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_search_goes_as_far_as_the_scan_went_and_a_step_more(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
+    cursor, gaps = Clock(set()), TombstoneRanges()
+    a, b, c = cursor.keys
+    gaps.find(cursor, PREFIX, PREFIX + b"z", 1, reverse)
+    expected = [(PREFIX, b + b"\0"), (c, c + b"\0")] if reverse else [(a, a + b"\0"), (b, PREFIX + b"z")]
+    assert [*gaps.pieces(PREFIX, PREFIX + b"z")] == expected
+
+
+def test_a_long_time_of_slow_scans_pays_for_few_searches_in_vain(monkeypatch: pytest.MonkeyPatch) -> None:
+    gaps, cursor = TombstoneRanges(), Clock({0})
+    cursor.now_s = 100.0
+    monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
+    assert gaps.are_due(1e6)
+    gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)  # a second
+    assert [gaps.are_due(0.6 / gaps_module.IN_VAIN) for _ in range(2)] == [False, True]

@@ -1,0 +1,65 @@
+"""The caches of an engine together: each is used, hears of writes, and is emptied and shrunk with the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from rewinddb.model.keys import after_prefix
+from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.engine_caches import STEP_BYTES, EngineCaches
+from rewinddb.storage.rocks_options import RocksSettings
+from tests.memory_engine import MemoryEngine
+from tests.storage.storage_log import SMALL
+
+LARGE = RocksSettings(cache_bytes=4 << 30)
+KEYS = [b"r0001small", b"r0001large", b"i0002a\0k"]
+
+
+def write(engine: MemoryEngine, value: bytes) -> dict[bytes, bytes | None]:
+    changes = WriteSet()
+    changes.rows.update(zip(KEYS, [value, value * 1000, value], strict=True))
+    engine.write(changes, 1)
+    return changes.rows
+
+
+def read(caches: EngineCaches) -> bytes:
+    """The first letter of each value."""
+    [entry], _ = caches.lookups.values(b"i0002a\0", after_prefix(b"i0002a\0"), 9)
+    return b"".join((value or b"")[:1] for value in (caches.rows.get(KEYS[0]), caches.rows.get(KEYS[1]), entry))
+
+
+@pytest.mark.parametrize("settings", [SMALL, LARGE], ids=["small", "large"])
+def test_what_was_read_is_kept_until_it_is_written_or_all_is_forgotten(settings: RocksSettings) -> None:
+    engine = MemoryEngine()
+    caches = EngineCaches(settings, engine.get, engine.get_many, engine.scan_values)
+    write(engine, b"a")
+    assert read(caches) == b"aaa"
+    unseen = write(engine, b"b")
+    assert read(caches) == b"aaa"
+    caches.written(unseen)
+    assert read(caches) == b"bbb"
+    write(engine, b"c")
+    caches.forget()
+    assert read(caches) == b"ccc"
+
+
+@pytest.mark.parametrize(("settings", "expected"), [(SMALL, (b"aab", b"aac")), (LARGE, (b"bab", b"cac"))])
+def test_small_rows_are_in_the_buffer_of_a_large_cache_alone(
+    settings: RocksSettings, expected: tuple[bytes, bytes]
+) -> None:
+    """A buffer that gets another size is empty; rows that are objects stay."""
+    engine = MemoryEngine()
+    caches = EngineCaches(settings, engine.get, engine.get_many, engine.scan_values)
+    write(engine, b"a")
+    read(caches)
+    for value, found in zip((b"b", b"c"), expected, strict=True):
+        write(engine, value)
+        assert list(caches.shrink(settings)) == []
+        assert read(caches) == found
+
+
+def test_blocks_are_freed_in_steps_down_to_what_is_set() -> None:
+    engine, larger = MemoryEngine(), RocksSettings(cache_bytes=256 << 20)
+    caches = EngineCaches(larger, engine.get, engine.get_many, engine.scan_values)
+    to_free = larger.block_cache_bytes - SMALL.block_cache_bytes
+    assert list(caches.shrink(SMALL)) == [to_free - STEP_BYTES, to_free - 2 * STEP_BYTES, 0]

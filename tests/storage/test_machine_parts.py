@@ -1,0 +1,218 @@
+"""Entries that are written in parts of a few rows: the state, what is told of it, and each write on the way."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from rewinddb.model.effect import PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.errors import Overloaded, Unfinished
+from rewinddb.model.packed_rows import pack_rows
+from rewinddb.storage import machine as machine_module
+from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.machine import Change, Listeners, Machine
+from tests.memory_engine import MemoryEngine
+from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
+
+TABLES = (1, 2, 3)
+KEYS = [b"%02d" % number for number in range(24)]
+Tables = dict[int, dict[bytes, bytes]]
+
+
+@pytest.fixture(autouse=True)
+def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine_module, "PART_ROWS", 4)
+
+
+class Watched(MemoryEngine):
+    """Keeps what a crash after each write would leave, and whether a checkpoint could be taken then."""
+
+    def __init__(self, stalls: random.Random | None = None) -> None:
+        super().__init__()
+        self.stalls = stalls
+        self.holds = 0
+        self.moments: list[tuple[MemoryEngine, bool]] = []
+        self.reads: list[int] = []  # how many keys each has asked for
+
+    def write(self, changes: WriteSet, applied_index: int) -> None:
+        if self.stalls is not None and self.stalls.random() < 0.2:
+            raise Overloaded("stalled")
+        assert applied_index >= self.applied_index
+        super().write(changes, applied_index)
+        left = MemoryEngine()
+        left._table, left.applied_index = self._table.copy(), applied_index
+        self.moments.append((left, not self.holds))
+
+    @contextmanager
+    def whole(self) -> Iterator[None]:
+        self.holds += 1
+        try:
+            yield
+        except GeneratorExit:  # it was forgotten, not left
+            return
+        self.holds -= 1
+
+    def get(self, key: bytes) -> bytes | None:
+        self.reads.append(1)
+        return super().get(key)
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        self.reads.append(len(keys))
+        return super().get_many(keys)
+
+
+def packed(table_id: int, keys: Sequence[bytes], number: int = 0) -> Effect:
+    return (PUT_ROWS, table_id, pack_rows(list(keys), [row(n=number)] * len(keys)))
+
+
+def history(dice: random.Random) -> list[tuple[int, bytes]]:
+    """Table 3 is dropped on the way."""
+    entries = [[NEW_DATABASE, *map(new_table, TABLES)]]
+    for number in range(24):
+        if dice.random() < 0.35:
+            first = dice.randrange(len(KEYS))
+            entries.append([packed(dice.choice(TABLES), KEYS[first : first + dice.choice([0, 1, 2, 9])], number)])
+            continue
+        effects = []
+        for _ in range(dice.choice([1, 2, 12])):
+            table_id, key = dice.choice(TABLES), dice.choice(KEYS[: dice.choice([3, 24])])
+            effects.append(delete(table_id, key) if dice.random() < 0.5 else put(table_id, key, n=dice.randrange(2)))
+        if number > 15 and dice.random() < 0.4:
+            effects.insert(dice.randint(0, len(effects)), (Kind.DROP_TABLE, 3))
+        entries.append(effects)
+    return [(index, encode(effects, 1000 + index)) for index, effects in enumerate(entries, 1)]
+
+
+class Model:
+    """The tables after each entry, the changes of table 1 that it made, and what it wrote over there."""
+
+    def __init__(self, entries: list[tuple[int, bytes]]) -> None:
+        self.states: list[Tables] = [{}]
+        self.told: list[tuple[int, int, list[Change]]] = []
+        self.replaced: dict[tuple[int, bytes], list[bytes]] = {}
+        for index, payload in entries:
+            tables = {table_id: dict(rows) for table_id, rows in self.states[-1].items()}
+            changes = []
+            for kind, table_id, *rest in decode(payload).effects:
+                if kind == Kind.CREATE_TABLE:
+                    tables[table_id] = {}
+                elif kind == Kind.DROP_TABLE:
+                    tables.pop(table_id, None)
+                elif table_id in tables:
+                    key, new = rest[0], rest[1] if kind == Kind.PUT_ROW else None
+                    old = tables[table_id].pop(key, None)
+                    if new is not None:
+                        tables[table_id][key] = new
+                    if table_id == 1 and old is not None:
+                        self.replaced.setdefault((index, key), []).append(old)
+                    if table_id == 1 and old != new:
+                        changes.append(Change(1, key, old, new))
+            self.states.append(tables)
+            if changes:
+                self.told.append((index, 1000 + index, changes))
+
+
+def tables_of(machine: Machine) -> Tables:
+    """The counts are right at any moment."""
+    found = {table_id: dict(machine.store.scan(table_id)) for table_id in TABLES}
+    assert [machine.store.count(table_id) for table_id in TABLES] == [len(rows) for rows in found.values()]
+    return {table_id: rows for table_id, rows in found.items() if rows or table_id in machine.catalog.tables}
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_parts_come_to_what_the_entries_say_whenever_the_engine_stalls_crashes_or_is_copied(seed: int) -> None:
+    dice = random.Random(seed)
+    entries, engine, told = history(dice), Watched(dice), list[object]()
+    model = Model(entries)
+    listeners = Listeners(on_changes=lambda *what: told.append(what))
+    machine = Machine(engine, listeners=listeners, watched={1}, turn_s=dice.choice([None, 0.0]))
+    given = 0
+    while machine.applied_index < len(entries):
+        given += dice.choice([1, 1, 6])
+        with suppress(Overloaded):
+            machine.apply(entries[:given])
+            assert tables_of(machine) == model.states[min(given, len(entries))] and not engine.holds
+    assert told == model.told
+    assert machine.store.replaced(1, 1) == (1, model.replaced)
+    for left, can_be_copied in engine.moments:
+        again = Machine(left)
+        found = tables_of(again)
+        assert not can_be_copied or found == model.states[left.applied_index]
+        again.apply(entries[: left.applied_index + 1])
+        assert tables_of(again) == model.states[left.applied_index]
+
+
+def with_table() -> tuple[AppliedLog, Watched]:
+    engine = Watched()
+    log = AppliedLog(Machine(engine, index_function))
+    log.add(NEW_DATABASE, new_table(1))
+    return log, engine
+
+
+@pytest.mark.parametrize("is_staged", [False, True])
+@pytest.mark.parametrize("there", [b"0", b"b", b"c", b"d", b"d\0"])
+def test_packed_rows_are_looked_at_one_by_one_only_if_a_row_lies_among_them(there: bytes, is_staged: bool) -> None:
+    log, engine = with_table()
+    entries = [(2, encode([put(1, there, n=1)], 0)), (3, encode([packed(1, [b"b", b"d"])], 0))]
+    engine.reads.clear()
+    if not is_staged:
+        log.machine.apply(entries[:1])
+    log.machine.apply(entries)
+    assert tables_of(log.machine) == {1: {there: row(n=1), b"b": row(n=0), b"d": row(n=0)}}
+    assert (len(engine.reads) > 1) == (b"b" <= there <= b"d")
+
+
+def test_a_key_that_follows_itself_in_packed_rows_counts_once() -> None:
+    log, _ = with_table()
+    log.add(packed(1, [b"a", b"a", b"b"]))
+    assert tables_of(log.machine) == {1: {b"a": row(n=0), b"b": row(n=0)}}
+
+
+def test_the_old_rows_of_a_large_entry_are_read_at_once() -> None:
+    log, engine = with_table()
+    log.add(put(1, KEYS[0], n=1), put(1, KEYS[1], n=1))
+    engine.reads.clear()
+    log.add(delete(1, KEYS[0]), *(put(1, key, n=2) for key in KEYS[1:]), put(9, b"of no table", n=2))
+    assert engine.reads == [len(KEYS)]
+
+
+def test_packed_rows_are_written_for_a_turn_at_a_time_and_other_entries_in_one_go() -> None:
+    engine = Watched()
+    machine = Machine(engine, clock=lambda: 100.0 + len(engine.moments), turn_s=1.5)  # a write takes a second
+    log = AppliedLog(machine)
+    log.add(NEW_DATABASE, new_table(1), new_table(2), *(put(2, key, n=1) for key in KEYS))
+    counts = []
+    while machine.applied_index < 2:
+        with suppress(Unfinished):
+            machine.apply([(2, encode([packed(1, KEYS)], 0))])
+        counts.append(machine.store.count(1))
+    assert counts == [0, 12, 24, 24], "to unpack them is a turn of its own"
+
+
+def test_a_machine_that_is_closed_amid_an_entry_keeps_nobody_waiting() -> None:
+    log, engine = with_table()
+    log.machine.turn_s = 0.0
+    while not log.machine.store.count(1):
+        with pytest.raises(Unfinished):
+            log.machine.apply([(2, encode([packed(1, KEYS)], 0))])
+    assert engine.holds == 1
+    log.machine.close()
+    assert engine.holds == 0
+
+
+def test_after_another_engine_took_over_nothing_of_the_former_one_is_known() -> None:
+    log, _ = with_table()
+    log.add(new_table(2), new_index(2, 3, "n"), put(1, b"a", n=1), put(2, b"a", n=1))
+    log.build()
+    log.add(put(1, b"a", n=2), new_index(2, 4, "n"))
+    other, _ = with_table()
+    other.add(put(1, b"b", n=1))
+    machine = log.machine
+    machine.switch(other.machine.engine)
+    assert machine.store.replaced(1, 0) == Machine(machine.engine).store.replaced(1, 0) == (3, {})
+    assert not machine.store.index_ready(3) and machine.indexes_waiting == []
+    log.add(put(2, b"late", n=1), delete(1, b"b"))
+    assert tables_of(machine) == {1: {}}
