@@ -31,6 +31,7 @@ GZ_LEVEL, ZST_LEVEL = 6, 3
 _STORED_BLOCK_MAX = 0xFFFF
 _LZMA_MEMORY_MAX = 256 << 20
 _ZST_WINDOW_MAX = 128 << 20
+_ZST_FED_BYTES = 1 << 10  # which become 32 MiB at most
 _READ_BYTES = 1 << 18
 
 
@@ -155,8 +156,7 @@ def _unpacked(raw: IO[bytes], packing: str) -> IO[bytes]:
         return cast(IO[bytes], bz2.BZ2File(raw))
     if packing == "xz":
         return cast(IO[bytes], io.BufferedReader(_XzReader(raw), _READ_BYTES))
-    decompressor = zstandard.ZstdDecompressor(max_window_size=_ZST_WINDOW_MAX)
-    return cast(IO[bytes], decompressor.stream_reader(raw, read_across_frames=True))
+    return cast(IO[bytes], io.BufferedReader(_ZstReader(raw), _READ_BYTES))
 
 
 class Counted:
@@ -217,6 +217,33 @@ class _XzReader(io.RawIOBase):
                 if not source:
                     raise EOFError("the xz stream ends too early")
             data = self._lzma.decompress(source, max_length=len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+class _ZstReader(io.RawIOBase):
+    """zst that has to end with a whole frame: zstandard's `stream_reader` takes a cut for the end."""
+
+    def __init__(self, raw: IO[bytes]) -> None:
+        self._raw = raw
+        self._decompressor = zstandard.ZstdDecompressor(max_window_size=_ZST_WINDOW_MAX)
+        self._frame = self._decompressor.decompressobj()
+        self._ready = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]
+        while not self._ready:
+            source = self._frame.unused_data or self._raw.read(_ZST_FED_BYTES)
+            if self._frame.eof:
+                if not source:
+                    return 0
+                self._frame = self._decompressor.decompressobj()
+            elif not source:
+                raise EOFError("the zst stream ends too early")
+            self._ready = memoryview(self._frame.decompress(source))
+        data, self._ready = self._ready[: len(buffer)], self._ready[len(buffer) :]
         buffer[: len(data)] = data
         return len(data)
 
