@@ -88,6 +88,8 @@ class RowCutter:
         if self._ended:
             return self._expect_nothing(text)
         rows = self._cut(text) if text else []
+        if len(self._pending) > self._row_bytes_max:  # a line without its end may hold many rows
+            rows += self._scan(self._all_pending())
         if len(self._pending) > self._row_bytes_max:
             raise self._unfit(f"has a row of more than {self._row_bytes_max} bytes", self._pending)
         # A row of many chunks is not looked at once for each.
@@ -106,7 +108,7 @@ class RowCutter:
             if self._may_be_empty:
                 return []
             raise self._unfit("is empty")
-        rows = [] if self._ended else self._scan(rest)
+        rows = self._expect_nothing(rest) if self._ended else self._scan(rest)
         if self._pending.strip(_SPACE):
             start = len(self._pending) - len(self._pending.lstrip(_SPACE + b","))
             raise self._unfit("is cut off, or a quote or bracket is missing: a row has no end", self._pending, start)
@@ -156,13 +158,14 @@ class RowCutter:
         return rows
 
     def _raws(self, body: bytes) -> list[bytes] | None:
-        """The elements of a list without its brackets, None if they are not all objects."""
+        """The elements of a list without its brackets, None if they are not all objects within the limits."""
         try:
             raws = _RAWS.decode(b"[" + body + b"]")
         except UNDECODABLE:
             return None
         rows = [bytes(raw) for raw in raws]
-        return rows if all(row[:1] == b"{" and not _is_too_deep(row) for row in rows) else None
+        limit = self._row_bytes_max
+        return rows if all(row[:1] == b"{" and len(row) <= limit and not _is_too_deep(row) for row in rows) else None
 
     def _scan(self, text: bytes) -> list[bytes]:
         """The rows of any layout, found by their braces; the rest stays pending."""
@@ -221,8 +224,6 @@ class RowCutter:
         row = text[start:end]
         if len(row) > self._row_bytes_max:
             raise self._unfit(f"has a row of {len(row)} bytes; the limit is {self._row_bytes_max}", text, start)
-        if _is_too_deep(row):
-            raise self._unfit(_TOO_DEEP, text, start)
         try:
             _RAWS.decode(b"[" + row + b"]")
         except UNDECODABLE as error:

@@ -175,7 +175,8 @@ def test_white_space_without_end_is_not_kept() -> None:
         (b"// people\n[{}]", "begins neither with an array nor with an object, but with '// people': see line 1"),
         (b'{"id":1}\n' + b"x" * 50, rf"holds something other than objects: '{'x' * 40}\.\.\.': see line 2"),
         (b'[{"id":1}]\n[{"id":2}]\n', r"""goes on behind its end with '\[{"id":2}\]': see line 2\. Write each row"""),
-        (b'[{"id":1},\n{"id":"' + b"x" * 1000 + b'"}]', "has a row of more than 1000 bytes: see line 2"),
+        (b'[{"id":1},\n{"id":"' + b"x" * 1000 + b'"}]', "has a row of 1009 bytes; the limit is 1000: see line 2"),
+        (b'[{"id":1},\n{"id":"' + b"x" * 1000, "has a row of more than 1000 bytes: see line 2"),
     ],
 )
 def test_what_is_no_row_that_a_server_takes_is_told_with_its_line(text: bytes, why: str) -> None:
@@ -234,3 +235,55 @@ def test_half_a_character_is_told(text: str) -> None:
 def test_whole_characters_are_not() -> None:
     rows = cut(rb'[{"a": "\ud83d\ude00"}, {"a": "\\ud83d"}]')
     assert [json.loads(row)["a"] for row in rows] == ["\U0001f600", "\\ud83d"]
+
+
+@pytest.mark.parametrize("layout", sorted(LAYOUTS))
+def test_the_limit_for_a_row_holds_in_every_layout(layout: str) -> None:
+    data = LAYOUTS[layout]([{"id": 1}, {"a": "x" * 100}, {"id": 2}]).encode()
+    rows = cut(data)
+    for sizes in ([1], [7], [50], [1000]):
+        assert cut(data, sizes, row_bytes_max=len(rows[1]) + 5) == rows
+        with pytest.raises(UnfitArchive, match=r"has a row of .*bytes"):
+            cut(data, sizes, row_bytes_max=len(rows[1]) - 1)
+
+
+@pytest.mark.parametrize("layout", [b"[\n%s\n]\n", b"[%s]", b"%s\n"])
+def test_900_levels_are_taken_and_no_more(layout: bytes) -> None:
+    for levels in (900, 901):
+        row = b'{"a":[[]],"b":' + b"[" * (levels - 1) + b"]" * (levels - 1) + b"}"
+        if levels == 900:
+            assert cut(layout % row) == [row]
+        else:
+            with pytest.raises(UnfitArchive, match="nested too deep"):
+                cut(layout % row)
+
+
+@pytest.mark.parametrize("chunk", [1, 1000])
+@pytest.mark.parametrize(
+    ("data", "why", "line", "hint"),
+    [
+        (b'[\n{"a":1},\n{"a":\n-Infinity}\n]', "has a row that is not JSON at ", 4, "Write null"),
+        (b'[\n{"a":1},\n{"a":\nword}\n]', "has a row that is not JSON at 'word'", 4, ""),
+        (b'[\n{"a":1},\n{"a":1,\n}\n]', "has a row that is not JSON (", 4, ""),
+        (b'[\n{"a":1},\n,\n{"a":2}\n]', "has a comma too much", 3, ""),
+        (b'[\n{"a":1},\n,\n]', "has a comma too much", 3, ""),
+        (b'[\n,\n{"a":1}\n]', "has a comma too much", 2, ""),
+        (b'{"a":1}\n,{"a":2}\n', "has a comma too much", 2, ""),
+        (b'[\n{"a":1},\n[1]\n]', "holds an array where a row should be", 3, ""),
+        (b'{"a":1}\n]\n', "holds something other than objects: ']'", 2, ""),
+        (b'[\n{"a":1}\n]\n\nx', "goes on behind its end with 'x'", 5, ""),
+        (b'[\n{"a":1}\n]\n[{"a":2}]', "goes on behind its end with '[", 4, "Write each"),
+    ],
+)
+def test_each_fault_is_called_what_it_is(data: bytes, why: str, line: int, hint: str, chunk: int) -> None:
+    with pytest.raises(UnfitArchive) as refused:
+        cut(data, [chunk])
+    assert refused.value.message.startswith(f"The file t.json {why}")
+    assert refused.value.message.endswith(f": see line {line}.") and refused.value.hint[:10] == hint
+
+
+@pytest.mark.parametrize("layout", ["rethinkdb", "indented", "one by line"])
+def test_rows_come_out_while_the_file_is_read(layout: str) -> None:
+    data, cutter = LAYOUTS[layout]([{"id": at} for at in range(100)]).encode(), RowCutter("t.json")
+    counts = [len(cutter.feed(data[start : start + 100])) for start in range(0, len(data), 100)]
+    assert all(counts[:-1]) and (sum(counts), cutter.finish()) == (100, [])
