@@ -12,7 +12,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -201,7 +201,8 @@ def destination(file: Path | None) -> Iterator[IO[bytes]]:
             sync_file(raw.fileno())
         part.replace(file)
     except OSError as error:
-        part.unlink(missing_ok=True)
+        with suppress(OSError):  # where no file can be made, none can be removed
+            part.unlink()
         raise ToolFailed(f"Cannot write {file}: {error.strerror or error}.") from error
     except BaseException:
         part.unlink(missing_ok=True)

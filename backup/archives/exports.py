@@ -60,8 +60,12 @@ def export(options: ExportOptions, say: Callable[[str], None]) -> DumpSummary:
     """Makes the folder; say: for notices. Raises RewindError; then there is no folder."""
     began = time.monotonic()
     with open_source(options.target, options.selection, say, options.outdated) as source:
-        options.folder.parent.mkdir(parents=True, exist_ok=True)
-        partial = Path(tempfile.mkdtemp(prefix=f"{options.folder.name}_partial_", dir=options.folder.parent))
+        is_one_point = source.view is not None  # the view ends with the source
+        try:
+            options.folder.parent.mkdir(parents=True, exist_ok=True)
+            partial = Path(tempfile.mkdtemp(prefix=f"{options.folder.name}_partial_", dir=options.folder.parent))
+        except OSError as error:
+            raise _cannot_write(options.folder, error) from error
         streams = RowStreams(source, options.clients)
         try:
             total = sum(table.rows_estimate for table in source.tables)
@@ -74,7 +78,7 @@ def export(options: ExportOptions, say: Callable[[str], None]) -> DumpSummary:
             partial.chmod(0o755)
             partial.rename(options.folder)
         except OSError as error:
-            raise ToolFailed(f"Cannot write {options.folder}: {error.strerror or error}.") from error
+            raise _cannot_write(options.folder, error) from error
         finally:
             streams.stop()
             shutil.rmtree(partial, ignore_errors=True)
@@ -83,9 +87,13 @@ def export(options: ExportOptions, say: Callable[[str], None]) -> DumpSummary:
         tables=len(source.tables),
         indexes=sum(len(table.indexes) for table in source.tables),
         hooks=sum(table.hook is not None for table in source.tables),
-        is_one_point=source.view is not None,
+        is_one_point=is_one_point,
         seconds=time.monotonic() - began,
     )
+
+
+def _cannot_write(folder: Path, error: OSError) -> ToolFailed:
+    return ToolFailed(f"Cannot write {folder}: {error.strerror or error}.")
 
 
 def _write_table(

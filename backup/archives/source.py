@@ -11,7 +11,7 @@ from __future__ import annotations
 import queue
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -77,9 +77,8 @@ def open_source(
 
     outdated: reads what that server has, whoever leads. So a server that lost the others can be read, too.
     """
-    session = Session(target)
-    version_text, version = server_version(session)
-    session.close()
+    with closing(Session(target)) as session:
+        version_text, version = server_version(session)
     options = {"read_mode": "outdated"} if outdated else {}
     view, log_index = _take_view(target, options)
     if view is None:

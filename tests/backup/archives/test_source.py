@@ -1,15 +1,18 @@
 """The rows that a dump reads from a server, also where the connection is lost."""
 
+import threading
+
 import orjson
 import pytest
 from rethinkdb import r
-from rethinkdb.errors import ReqlDriverError
+from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError, ReqlPermissionError
 
 from rewinddb.backup.archives import source as module
-from rewinddb.backup.archives.source import open_source, table_rows
-from rewinddb.backup.driver_link import Session, Target
+from rewinddb.backup.archives.source import RowStreams, check_still_there, open_source, read_accounts, table_rows
+from rewinddb.backup.driver_link import TRIES, Session, Target
 from rewinddb.backup.selection import Selection
 from rewinddb.model.errors import ToolFailed
+from tests.backup.archives.small_server import LINES, SmallServer, fails_at, filled
 from tests.whole_server import in_thread, whole_server
 
 ROWS = 3000
@@ -53,3 +56,95 @@ def test_reading_goes_on_behind_the_last_row_after_a_lost_connection(server, mon
         monkeypatch.setattr(module, "read_rows", lambda *_: (_ for _ in ()).throw(ReqlDriverError("no")))
         with pytest.raises(ToolFailed, match="was lost"):
             list(table_rows(session, source, table))
+
+
+@pytest.mark.parametrize("has_rows_between", [True, False])
+def test_only_connections_that_are_lost_one_after_the_other_end_the_reading(monkeypatch, has_rows_between):
+    small, read = SmallServer(), module.read_rows
+    rows = [{"key": [at]} for at in range(4 * TRIES)]
+    small.make_table("t", rows, "key")
+
+    def read_and_lose(*arguments):
+        for batch in read(*arguments):
+            if has_rows_between:
+                yield batch
+            raise ReqlDriverError("Connection is closed.")
+
+    monkeypatch.setattr(module, "read_rows", read_and_lose)
+    with open_source(small.target, Selection(), pytest.fail) as source:
+        small.links.clear()
+        batches = table_rows(Session(small.target, source.options), source, source.tables[0])
+        if has_rows_between:
+            assert [orjson.loads(row) for batch in batches for row in batch] == rows
+        else:
+            with pytest.raises(ToolFailed, match="was lost"):
+                list(batches)
+            assert [link.is_open() for link in small.links] == [False] * TRIES
+
+
+@pytest.mark.parametrize(("clients", "count"), [(1, 1), (2, 2), (5, 3)])
+def test_no_more_tables_are_read_at_once_than_is_asked_for(monkeypatch, clients, count):
+    small, read, started = filled(), module.read_rows, threading.Event()
+    monkeypatch.setattr(module, "read_rows", lambda *arguments: started.wait() and read(*arguments))
+    with open_source(small.target, Selection(), pytest.fail) as source:
+        before = set(threading.enumerate())
+        streams = RowStreams(source, clients)
+        readers = set(threading.enumerate()) - before
+        started.set()
+        assert [sum(map(len, streams.rows(index))) for index in range(3)] == [2, 0, 5]
+        streams.stop()
+    assert len(readers) == count and not any(reader.is_alive() for reader in readers)
+
+
+@pytest.mark.parametrize(
+    ("error", "outdated", "has_hint"),
+    [
+        (ReqlOpFailedError("No server leads."), False, True),
+        (ReqlOpFailedError("No server leads."), True, False),
+        (ReqlOpFailedError("Not now."), False, False),
+        (ReqlPermissionError("The user does not exist."), False, False),
+    ],
+)
+def test_a_server_that_has_views_and_gives_none_is_not_read_without_one(error, outdated, has_hint):
+    small = SmallServer()
+    small.before = fails_at(0, error, "Insert")
+    with pytest.raises(ToolFailed) as failed, open_source(small.target, Selection(), pytest.fail, outdated):
+        pass
+    assert failed.value.message == f"The server gave no view: {error.message}"
+    assert ("--read-outdated" in failed.value.hint) == has_hint
+
+
+def test_a_server_that_has_too_many_views_says_so():
+    small = SmallServer()
+    small.after = lambda asked, answer: {"errors": 1, "first_error": "Too many."} if asked.kind == "Insert" else answer
+    with pytest.raises(ToolFailed, match="gave no view: Too many"), open_source(small.target, Selection(), pytest.fail):
+        pass
+
+
+@pytest.mark.parametrize(
+    "change", [r.db("logs").table_drop("lines"), LINES.config().update({"name": "other"}), r.db_drop("logs")]
+)
+def test_a_table_that_goes_matters_only_without_a_view(change):
+    for has_views in (True, False):
+        small = filled(has_views=has_views)
+        with open_source(small.target, Selection(), lambda note: None) as source:
+            check_still_there(source)
+            small.run(change)
+            if has_views:
+                check_still_there(source)
+            else:
+                with pytest.raises(ToolFailed, match=r"logs\.lines was dropped or replaced"):
+                    check_still_there(source)
+
+
+def test_accounts_are_read_as_far_as_the_server_gives_them_out():
+    small = filled()
+    small.run(r.db("rethinkdb").table("users").insert({"id": "bob", "password": False}))
+    [ann, bob], credentials, _ = small.accounts()
+    permissions = small.run(r.db("rethinkdb").table("permissions"))
+    assert credentials[0].pop("id") == "ann"
+    with open_source(small.target, Selection(), pytest.fail) as source:
+        assert read_accounts(source)[0][0] == ann | {"credentials": credentials[0]}
+        for number, accounts in enumerate([(None, None), (None, None), ([ann, bob], permissions)]):
+            small.before = fails_at(number, ReqlPermissionError("Not for you."))
+            assert read_accounts(source) == accounts
