@@ -9,9 +9,10 @@ from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.backup.archives.accounts import restore_accounts
 from rewinddb.backup.archives.layout import Manifest
-from rewinddb.backup.driver_link import Session, Target
+from rewinddb.backup.driver_link import Session, Target, r
 from rewinddb.backup.selection import Renames
 from rewinddb.model.errors import ToolFailed
+from tests.backup.archives.small_server import SYSTEM, filled
 
 CREDENTIALS = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "a2V5", "server_key": "c2VydmVy"}
 
@@ -145,3 +146,46 @@ def test_a_server_that_refuses_is_warned_of() -> None:
     assert count == 1
     assert len(warned) == 3
     assert restored(Notebook([]), []) == (0, [], [])
+
+
+def test_each_permission_comes_back_on_what_it_was_on_and_only_for_users_that_were_written() -> None:
+    server = filled()
+    said: list[str] = []
+    users = [{"id": name, "password": False} for name in ("admin", "ann", "bob")]
+    scopes: list[dict[str, str]] = [
+        {},
+        {"database": "old"},
+        {"database": "old", "table": "orders"},
+        {"database": "old", "table": "moved"},
+        {"database": "rethinkdb"},
+        {"database": "rethinkdb", "table": "users"},
+        {"database": "gone"},
+    ]
+    rows = [{"user": user, "permissions": {"write": True}, **scope} for user in ("ann", "bob") for scope in scopes]
+    renames = Renames.parse(["old=shop", "old.moved=logs.lines"])
+    session = Session(server.target)
+    assert restore_accounts(session, Manifest({}, users, rows), renames, False, said.append, said.append) == 1
+    granted = SYSTEM.table("permissions").filter(r.row["permissions"]["write"] & (r.row["user"] != "admin"))
+    assert sorted((row["user"], row.get("database", ""), row.get("table", "")) for row in server.run(granted)) == [
+        ("bob", "", ""),
+        ("bob", "logs", "lines"),
+        ("bob", "rethinkdb", ""),
+        ("bob", "rethinkdb", "users"),
+        ("bob", "shop", ""),
+        ("bob", "shop", "orders"),
+    ]
+    assert said == [
+        "NOTE: the user `ann` exists and was left as it is; --force replaces users.",
+        "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
+    ]
+
+
+def test_credentials_that_are_none_leave_a_password_that_nobody_knows_and_one_warning() -> None:
+    server = filled()
+    for credentials, why in (({"salt": 5}, "The server does not take"), ("text", "The archive does not hold")):
+        warned: list[str] = []
+        manifest = Manifest({}, [{"id": "ann", "password": True, "credentials": credentials}])
+        before = server.accounts()[1]
+        assert restore_accounts(Session(server.target), manifest, Renames.parse([]), True, print, warned.append) == 1
+        assert warned == [f"{why} the password of `ann`; it has a random one now."]
+        assert server.accounts()[0] == [{"id": "ann", "password": True}] and server.accounts()[1] != before

@@ -5,6 +5,7 @@ import pytest
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.backup.archives.layout import IndexInfo, TableInfo
+from rewinddb.backup.archives.older_servers import has_write_hooks, is_same_index
 from rewinddb.backup.archives.schema import Planned, restore_hooks, restore_indexes
 from rewinddb.backup.driver_link import RAW_FORMATS, r
 from rewinddb.backup.selection import TableName
@@ -78,3 +79,15 @@ def test_write_hooks_are_left_out_where_there_are_none(info):
     assert restore_hooks(session, plans, OLD, warnings.append) == []
     assert "2.4" in warnings[0]
     assert session.run("", USERS.get_write_hook()) is None
+
+
+def test_write_hooks_begin_with_2_4():
+    assert [has_write_hooks(version) for version in ((2, 3, 7), (2, 4, 0), (3, 0, 0))] == [False, True, True]
+
+
+def test_a_function_of_an_unknown_form_is_the_same_as_itself_only(info):
+    unknown = {"$reql_type$": "BINARY", "data": "bm9uc2Vuc2U="}
+    functions = [unknown, *(index.function for index in info.indexes)]
+    assert [[is_same_index(one, other) for other in functions] for one in functions] == [
+        [one is other for other in functions] for one in functions
+    ]
