@@ -6,7 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from rewinddb.backup.command_form import as_typed
+from rewinddb.backup.command_form import GENERAL, SERVER, FileName, Flag, VerbGroup, as_typed
 from rewinddb.server.commands.main import VERBS, main
 
 
@@ -72,3 +72,59 @@ def test_the_first_page_has_a_line_for_each_verb():
     }
     sections = [line for line in lines if re.match("[A-Z].*:$", line)]
     assert sections[1:] == ["Run a server:", "Back up:", "Go back:", "Copy data:", "Form a cluster:"]
+
+
+@click.group("tool", cls=VerbGroup)
+def tool():
+    pass
+
+
+@tool.command()
+@click.argument("what")
+@click.option("-c", cls=Flag, section=SERVER, required=True, help="Where to.")
+@click.option("-q", cls=Flag, section=GENERAL, is_flag=True, help="Quiet.")
+@click.option("--count", type=click.IntRange(1), help="How many.")
+@click.option("--a-name-that-is-much-too-long", type=FileName(), help="Below it.")
+@click.option("--secret", hidden=True)
+def copy(**flags):
+    """Copy something to some other place, and do not cut this sentence. More."""
+
+
+def test_a_page_has_each_flag_in_its_section_and_all_texts_in_one_column():
+    assert CliRunner().invoke(tool, ["copy", "--help"]).output.partition("Options:\n")[2].splitlines() == [
+        "  --count N  How many.",
+        "  --a-name-that-is-much-too-long PATH",
+        "             Below it.",
+        "",
+        "Server to connect to:",
+        "  -c TEXT    Where to. [required]",
+        "",
+        "General:",
+        "  -q         Quiet.",
+        "  --help     Show this message and exit.",
+    ]
+    assert CliRunner().invoke(tool, ["--help"]).output.splitlines()[2:] == [
+        "Options:",
+        "  --help  Show this message and exit.",
+        "",
+        "Commands:",
+        "  copy  Copy something to some other place, and do not cut this sentence.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        (["cpoy"], "No such command 'cpoy'. Did you mean `copy`?"),
+        (["other"], "No such command 'other'."),
+        (["copy", "a", "-c", "b", "--a-name-that-is-much-too-long", "~/a"], "this account has no home folder"),
+    ],
+)
+def test_a_slip_is_a_usage_error(monkeypatch, words, said):
+    monkeypatch.setattr("os.path.expanduser", lambda name: name)  # as where no home is known
+    done = CliRunner().invoke(tool, words)
+    assert done.exit_code == 2 and said in done.stderr
+
+
+def test_outside_of_a_command_an_error_stays_as_it_is():
+    assert as_typed("Use `dry_run`.") == "Use `dry_run`."

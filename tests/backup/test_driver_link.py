@@ -3,16 +3,32 @@
 import socket
 import threading
 from contextlib import suppress
+from itertools import islice
 from types import SimpleNamespace
 
 import orjson
 import pytest
-from rethinkdb.errors import ReqlDriverError
+from rethinkdb.errors import ReqlDriverError, ReqlTimeoutError
 
 from rewinddb.backup import driver_link
-from rewinddb.backup.driver_link import RECONNECT_S, TRIES, NoConnection, Session, Target, r, run_with_rows
+from rewinddb.backup.driver_link import (
+    GREETING,
+    RECONNECT_S,
+    TRIES,
+    NoConnection,
+    Session,
+    Target,
+    break_off,
+    keep_alive,
+    r,
+    read_rows,
+    run_with_rows,
+    server_version,
+    wire_of,
+)
 from rewinddb.model.errors import ToolFailed
 from tests import pem
+from tests.backup.archives.small_server import SmallServer
 from tests.proxy.reql.conftest import SmallWorld
 from tests.whole_server import in_thread, whole_server
 
@@ -137,6 +153,9 @@ def test_a_wrong_password_says_what_may_be_wrong_with_it(server):
         with pytest.raises(ToolFailed, match="Wrong password") as failed:
             Target("127.0.0.1", server.port, "ann", password).connect()
         assert hint in failed.value.hint and not isinstance(failed.value, NoConnection)
+        assert ("white space" in failed.value.hint) == (password != "wrong")
+    with pytest.raises(ToolFailed, match="Wrong password"):
+        Target("127.0.0.1", server.port, "ann").connect()
 
 
 @in_thread
@@ -191,3 +210,101 @@ def test_a_server_that_is_restarted_has_some_time_to_come_back(monkeypatch, come
         with pytest.raises(NoConnection):
             Session(Target(), was_there=True).connection  # noqa: B018
         assert RECONNECT_S < tried[-1] - 100 < RECONNECT_S + 5
+
+
+def test_a_session_that_was_connected_waits_for_its_server_and_has_one_connection_at_a_time(monkeypatch):
+    small, refusals = SmallServer(), []
+
+    def connect():
+        if refusals:
+            raise refusals.pop()
+        return small.connect()
+
+    monkeypatch.setattr(driver_link, "time", SimpleNamespace(monotonic=lambda: 0, sleep=small.pauses.append))
+    session = Session(SimpleNamespace(connect=connect))
+    first = session.connection
+    assert session.connection is first
+    first.close()
+    refusals += [NoConnection("It does not answer.")] * 2
+    assert session.connection.is_open() and small.pauses == [0.2, 0.2]
+    session.close()
+    session.close()
+    assert [link.is_open() for link in small.links] == [False, False]
+    refusals.append(ToolFailed("Wrong password."))
+    with pytest.raises(ToolFailed, match="Wrong password"):
+        session.run("look", r.expr(1))
+
+
+@pytest.mark.parametrize(("answer", "tries"), [(b"{", 2), (b"H", 1), (b"", 1)])
+def test_only_a_port_that_answers_a_greeting_as_a_server_does_gets_more_time(monkeypatch, answer, tries):
+    limits, heard = [], []
+
+    def connect(timeout, **options):
+        limits.append(timeout)
+        raise ReqlTimeoutError()
+
+    class Greeted(Port):
+        def _serve(self):
+            with self._socket.accept()[0] as link:
+                heard.append(link.recv(4))
+                link.sendall(answer)
+
+    monkeypatch.setattr(driver_link, "r", SimpleNamespace(connect=connect))
+    monkeypatch.setattr(driver_link, "GREETING_S", 10)
+    with Greeted() as port, pytest.raises(NoConnection, match="does not answer as a driver port does"):
+        Target("127.0.0.1", port.number).connect()
+    assert (heard, limits) == ([GREETING], [driver_link.QUICK_S, driver_link.BUSY_S][:tries])
+
+
+@pytest.mark.parametrize(
+    ("text", "numbers"),
+    [
+        ("rethinkdb 2.3.6~0xenial (GCC 5.4.0)", (2, 3, 6)),
+        ("rebirthdb 2.4.10", (2, 4, 10)),
+        ("otherdb 2.4.4", None),
+        ("rethinkdb 2.4", None),
+    ],
+)
+def test_the_version_of_a_server(text, numbers):
+    session = Session(SmallServer(version=text).target)
+    if numbers is None:
+        with pytest.raises(ToolFailed, match=f"invalid version string format: {text}"):
+            server_version(session)
+    else:
+        assert server_version(session) == (text, numbers)
+
+
+@in_thread
+def test_rows_are_read_as_texts_and_a_stream_that_is_left_is_ended(server):
+    cursors = []
+    with server.connect() as connection:
+        assert list(read_rows(connection, r.expr([{"a": 1}, 2]), {})) == [[b'{"a":1}', b"2"]]
+        batches = list(read_rows(connection, r.range(7), {"max_batch_rows": 3}))
+        assert [row for batch in batches for row in batch] == [b"%d" % at for at in range(7)] and len(batches) > 1
+        batches = read_rows(connection, r.range(), {"max_batch_rows": 3}, lambda _, cursor: cursors.append(cursor))
+        assert next(batches)[0] == b"0"
+        batches.close()
+        assert len(list(islice(cursors[0], 100))) < 100
+
+
+@in_thread
+def test_a_silent_connection_is_looked_after_and_can_be_broken_off(server):
+    connection = Target("127.0.0.1", server.port).connect()
+    keep_alive(connection)
+    wire = wire_of(connection)
+    assert wire.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    expected = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
+    for name in expected.keys() & vars(socket).keys():
+        assert wire.getsockopt(socket.IPPROTO_TCP, getattr(socket, name)) == expected[name]
+    break_off(connection)
+    with pytest.raises(ReqlDriverError):
+        r.expr(1).run(connection)
+    connection.close(noreply_wait=False)
+    break_off(connection)
+
+
+@in_thread
+def test_a_password_is_its_utf_8(server):
+    server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": "süß €"}))
+    with Target("127.0.0.1", server.port, "eve", "süß €").connect() as connection:
+        assert r.expr(1).run(connection) == 1

@@ -61,6 +61,11 @@ def test_renames_that_make_no_sense(texts: list[str]) -> None:
         Renames.parse(texts)
 
 
+def test_a_rename_without_its_sign_is_shown_the_form() -> None:
+    with pytest.raises(BadSetting, match="--as takes FROM=TO, not a:b"):
+        Renames.parse(["a:b"])
+
+
 def test_two_tables_under_one_name() -> None:
     with pytest.raises(BadSetting, match=r"would both become b\.y"):
         Renames.parse(["a=b"]).check_distinct(PRESENT)

@@ -11,12 +11,14 @@ from ast import literal_eval
 from collections.abc import Callable
 from io import StringIO
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import click
 import pytest
 from click.testing import CliRunner
 
+from rewinddb.backup import progress
 from rewinddb.backup.archives.commands import dump, export, import_, index_rebuild, restore
 from rewinddb.backup.archives.dump import DumpSummary, one_line
 from rewinddb.backup.archives.restore_archive import RestoreSummary
@@ -87,6 +89,10 @@ def test_a_failure_is_a_document_too() -> None:
         (["-p"], {}, "localhost 28015 admin asked None"),
         (["-c", "h:99999"], {}, "Error: Invalid 'host:port' format: h:99999"),
         (["-c", "h:x"], {}, "Error: Invalid 'host:port' format: h:x"),
+        (["-c", "h:0"], {}, "Error: Invalid 'host:port' format: h:0"),
+        (["-c", "h:65536"], {}, "Error: Invalid 'host:port' format: h:65536"),
+        (["-c", " h:65535 "], {}, "h 65535 admin None None"),
+        (["-c", "h", "--driver-port", "1"], {}, "h 1 admin None None"),
     ],
 )
 def test_how_the_server_is_named(arguments: list[str], environment: dict[str, str], expected: str) -> None:
@@ -96,6 +102,12 @@ def test_how_the_server_is_named(arguments: list[str], environment: dict[str, st
 def test_a_password_from_a_file(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("pass word\n")
     assert shown("--password-file", str(tmp_path / "secret")) == "localhost 28015 admin pass word None"
+    secret = str(tmp_path / "secret")
+    assert shown("--password-file", secret, "-p", "--tls-cert", secret) == f"localhost 28015 admin pass word {secret}"
+    for flag in ("--password-file", "--tls-cert"):
+        assert "does not exist" in shown(flag, str(tmp_path / "none")) and "is a directory" in shown(
+            flag, str(tmp_path)
+        )
 
 
 def test_how_rows_are_written() -> None:
@@ -226,6 +238,24 @@ def test_a_bar_on_a_terminal_shows_how_far_it_is(monkeypatch: pytest.MonkeyPatch
     assert " 75% 30 rows, " in rows
     more = last_shown(lambda bar: (bar.add(parts=200), bar.retitle("indexes", 10), bar.add(parts=1)))  # type: ignore[func-returns-value]
     assert "indexes" in more and " 10% " in more
+
+
+def test_a_bar_is_drawn_anew_now_and_then_and_never_when_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, terminal = SimpleNamespace(now_s=0.0), StringIO()
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr(sys, "stderr", terminal)
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    drawn: list[tuple[int, float]] = []
+    monkeypatch.setattr(
+        "rich.progress.Progress.update", lambda *_, completed, rate, **more: drawn.append((completed, rate))
+    )
+    for show in (False, True):
+        clock.now_s = 100.0
+        with Bar("dump", 10, show) as bar:
+            for _ in range(3):
+                clock.now_s += 0.125
+                bar.add(rows=1, parts=2)
+        assert (terminal.getvalue() != "", drawn) == (show, [(4, 8.0), (6, 8.0)] if show else [])
 
 
 def test_a_bar_without_a_terminal_counts() -> None:

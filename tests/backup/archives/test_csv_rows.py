@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rewinddb.backup.archives import csv_lines
 from rewinddb.backup.archives.chosen_fields import ChosenFields
 from rewinddb.backup.archives.csv_rows import csv_rows
 from rewinddb.backup.archives.exports import file_texts
@@ -177,6 +178,26 @@ def test_a_name_with_another_delimiter_in_it() -> None:
         (b"full name\nAnn Smith\n", None, [{"full name": "Ann Smith"}]),
         (b"land,2023,2024\nA,5,6\n", None, [{"land": "A", "2023": "5", "2024": "6"}]),
         (b"land,2024-01-01\nA,5\n", None, [{"land": "A", "2024-01-01": "5"}]),
+        (b"day,mail\n2024-01-01,a@b.org\n", None, [{"day": "2024-01-01", "mail": "a@b.org"}]),
+        (b"2023,2024\nA,6\n", None, [{"2023": "A", "2024": "6"}]),
+        (b"a,b\n1 x,2\n", None, [{"a": "1 x", "b": "2"}]),
+        (b"a,b;c\n1;2,3\n", None, [{"a": "1;2", "b;c": "3"}]),
+        (b"a;b,c\n1,2;3\n", None, [{"a;b": "1", "c": "2;3"}]),
+        (b"a;b,c,d\n1;2,3,4\n", None, [{"a;b": "1;2", "c": "3", "d": "4"}]),
+        (b"a;b,c\n1;2;3,4\n", None, [{"a;b": "1;2;3", "c": "4"}]),
+        (b'"a;b";c\n"1;2";3\n', ";", [{"a;b": "1;2", "c": "3"}]),
+        (b"a,b,,\n1,2,,\n", None, [{"a": "1", "b": "2"}]),
+        (b"a,b\n", None, []),
+        (b"sep=;\na|b\n1\n", None, [{"a|b": "1"}]),
+        (b"a  b\n1  2\n", " ", [{"a": "1", "b": "2"}]),
+        (b"a b \n1 2 \n", " ", [{"a": "1", "b": "2"}]),
+        (b"id,name\n--,----,\n", None, [{"id": "--", "name": "----"}]),
+        (b"id,name\n--,---x\n", None, [{"id": "--", "name": "---x"}]),
+        (b"a b\n x\n", " ", [{"b": "x"}]),
+        (b"a, b,c\n1, 2,3\n", None, [{"a": "1", "b": " 2", "c": "3"}]),
+        (b"a\n 1\n", None, [{"a": " 1"}]),
+        (b'a, b\n1, "Big" Joe\n2, x\n', None, [{"a": "1", "b": "Big Joe"}, {"a": "2", "b": "x"}]),
+        (b'a\n"x" y\n"x" z\n', None, [{"a": "x y"}, {"a": "x z"}]),
     ],
 )
 def test_what_people_save(data: bytes, delimiter: str | None, expected: list[Any], chunk: int) -> None:
@@ -198,6 +219,12 @@ def test_what_people_save(data: bytes, delimiter: str | None, expected: list[Any
         (b"id;price, EUR\n1;3,50\n", ",", "separated by ';', not by ','"),
         (b"sep=;\na;b\n1;2\n", ",", "says that ';' separates"),
         (b"a,b\n1,2\n1,2,3\n", None, "line 3 has an inconsistent number of columns, 3 for 2 names"),
+        (b"#TYPE x\r\na,b\r\n1,2\r\n3\r\n", None, "line 4 has an inconsistent number of columns, 1 for 2 names"),
+        (b'a,b\n"Big" Joe,"x\n2,y\n', None, "line 2: a (quote is opened|text in quotes)"),
+        (b"a,b\n1,2\n ,3,4\n", None, "line 3 has an inconsistent number"),
+        (b" \n1\n", None, "has no name for column 1"),
+        (b"a;b  c\n1;2\n", None, "add --delimiter ';'"),
+        (b"a,b\n \t,\n--\n", None, "line 3 has an inconsistent number"),
     ],
 )
 def test_what_would_be_misread_is_refused(data: bytes, delimiter: str | None, reason: str, chunk: int) -> None:
@@ -215,3 +242,56 @@ def test_quotes_without_end_do_not_take_long() -> None:
     assert rows_of(b'a\n"x' + b"\n" * 200_000 + b'"', chunk=5000) == [{"a": "x" + "\n" * 200_000}]
     with pytest.raises(UnfitArchive, match="never closed"):
         rows_of(b'a\n"' + b"\n" * 200_000, chunk=5000)
+
+
+LOOK = "Look for a quote or a separator that is missing or too much."
+TITLE = "Remove what comes before the line with the names; if that is line {}, all lines above it."
+NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
+
+
+@pytest.mark.parametrize(
+    ("data", "why", "hint"),
+    [
+        (b"a,b\n1,x,y\n", "3 for 2 names: ['1', 'x', 'y'].", NUMBERED),
+        (b"a,b\nx,x,y\n", "3 for 2 names", NUMBERED),
+        (b"a,b\n1,2\nx,y,z\n", "3 for 2 names", NUMBERED),
+        (b"a,b\nx,y,z\n", "3 for 2 names", TITLE.format(2)),
+        (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3)),
+        (b"a,b,c\nx,y\n", "2 for 3 names", LOOK),
+        (b"a,b\n" + b"1," * 100 + b"1\n", "....", LOOK),
+        (b"a,,b,\n1,,2,3\n", "column 4, which holds '3'", "Name all columns: --custom-header a,NAME2,b,NAME4."),
+        (b",a,\n1,2,\n", "column 1, which holds '1'", "Name all columns: --custom-header NAME1,a,NAME3."),
+        (b"1,Ann\n2,Bob\n", "holds values", "Name the columns: --no-header --custom-header NAME1,NAME2. If"),
+    ],
+)
+def test_the_hint_fits_the_fault(data: bytes, why: str, hint: str) -> None:
+    with pytest.raises(UnfitArchive) as refused:
+        rows_of(data, delimiter=None)
+    assert why in refused.value.message
+    assert refused.value.hint.startswith(hint) if hint.endswith("If") else refused.value.hint == hint
+
+
+@pytest.mark.parametrize("end", [b"\n", b"\r", b"\r\n"])
+def test_a_line_and_a_text_in_quotes_are_bounded_and_a_file_is_not(monkeypatch: pytest.MonkeyPatch, end: bytes) -> None:
+    monkeypatch.setattr(csv_lines, "LINE_CHARACTERS_MAX", 20)
+    limit = csv.field_size_limit()
+    try:
+        for chunk in (1, 7):
+            assert rows_of(b"a" + end + (b"x" * 15 + end) * 5, chunk) == [{"a": "x" * 15}] * 5
+            with pytest.raises(UnfitArchive, match="has a line of more than 20 characters"):
+                rows_of(b"a" + end + b"x," * 20, chunk)
+            with pytest.raises(UnfitArchive, match="line 2: a quote is opened and never closed"):
+                rows_of(b"a" + end + b'"' + (b"x" + end) * 20, chunk)
+    finally:
+        csv.field_size_limit(limit)
+
+
+def test_a_text_may_be_longer_than_python_s_csv_takes_by_itself() -> None:
+    csv.field_size_limit(1 << 17)
+    assert rows_of(b"a\n" + b"x" * 200_000) == [{"a": "x" * 200_000}]
+
+
+def test_rows_come_out_in_batches_while_the_file_is_read() -> None:
+    stream = io.BytesIO(b"id\n" + b"1000\n" * 1100)
+    batches = csv_rows(lambda size: stream.read(100), "t.csv")
+    assert [(len(batch), stream.tell() // 1000) for batch in batches] == [(500, 2), (500, 5), (100, 5)]

@@ -103,6 +103,19 @@ def test_every_age_is_read() -> None:
         info.check(TABLE)
 
 
+@pytest.mark.parametrize(
+    ("raw", "info"),
+    [
+        ({"write_hook": HOOK}, TableInfo(hook=HOOK)),
+        ({"write_hook": {}, "indexes": None}, TableInfo()),
+        ({"rewinddb": 5}, TableInfo()),
+        ({"rewinddb": {"settings": [1]}}, TableInfo()),
+    ],
+)
+def test_descriptions_that_people_have_edited(raw: dict[str, Any], info: TableInfo) -> None:
+    assert parse_info(json.dumps(raw).encode(), TABLE) == info
+
+
 def test_an_index_that_cannot_be_restored_says_why() -> None:
     assert IndexInfo("city", FUNCTION).problem() is None
     assert IndexInfo("city").problem() == "the archive holds its name, but not its function"
@@ -132,6 +145,7 @@ def test_what_we_write_is_what_we_read() -> None:
         {"primary_key": 5},
         {"indexes": {"a": 1}},
         {"indexes": [5]},
+        {"indexes": [{"index": "a", "function": {"$reql_type$": "TIME", "data": ""}}]},
         {"indexes": [{"function": FUNCTION}]},
         {"indexes": [{"index": "a", "function": "text"}]},
         {"indexes": [{"index": "a", "function": {"$reql_type$": "TIME"}}]},
@@ -175,6 +189,10 @@ def test_bad_blobs_never_reach_a_server(info: TableInfo) -> None:
         ("rethinkdb_dump_2026-01-02T03:04:05/shop/o-r_d9.json", ArchivePath(
             ".json", "rethinkdb_dump_2026-01-02T03:04:05", TableName("shop", "o-r_d9")
         )),
+        ("././top/shop/orders.ndjson", ArchivePath(".ndjson", "top", TABLE)),
+        (".", None),
+        ("top/shop/._orders.json", None),
+        ("__MACOSX/top/shop/orders.json", None),
         ("README", None),
         ("top/shop/orders.txt", None),
         ("../../etc/passwd", None),
@@ -222,7 +240,7 @@ def test_any_path_has_a_place_or_is_refused(path: str) -> None:
 
 
 def test_contents_and_manifest_come_back() -> None:
-    contents = Contents("2026-01-02T03:04:05Z", "rethinkdb 2.4.4", True, {"shop.orders": 3})
+    contents = Contents("2026-01-02T03:04:05Z", "rethinkdb 2.4.4", True, {"shop.orders": 3, "shop.empty": 0}, 7)
     assert parse_contents(encode(contents)) == contents
     manifest = Manifest({"shop.orders": TableSum(3, 100, "ab")}, [{"id": "admin"}], [], "2026")
     assert parse_manifest(encode(manifest)) == manifest
@@ -252,7 +270,8 @@ def test_malformed_manifests_are_refused(change: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    "change", [{"rows": []}, {"rows": {"a.b": "1"}}, {"view": 1}, {"created": None}, {"format": 9}]
+    "change",
+    [{"rows": []}, {"rows": {"a.b": "1"}}, {"rows": {"a.b": -1}}, {"view": 1}, {"created": None}, {"format": 9}],
 )
 def test_malformed_contents_are_refused(change: dict[str, Any]) -> None:
     raw = json.loads(encode(Contents("", "", False, {})))

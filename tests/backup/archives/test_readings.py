@@ -48,3 +48,17 @@ def test_what_was_refused_is_not_proposed_again() -> None:
     assert "windows-1252" not in ways_to_read(text, "cp1252")
     assert "mac-roman" in ways_to_read(text, "cp1252")
     assert ways_to_read(b"\x81\x00\x02\xff", "mac-roman").startswith("Name what it is in")
+
+
+def named(text: bytes) -> list[str]:
+    return [part.split()[0] for part in ways_to_read(text).split("--encoding ")[1:]]
+
+
+def test_what_reads_like_no_word_is_left_out_and_no_more_than_six_are_shown() -> None:
+    assert named("François,Köln".encode("cp1252")) == ["windows-1252"]
+    assert len(named(b"\xe0\xf0\xe8\xe6")) == 6
+
+
+@pytest.mark.parametrize(("end", "first"), [("\r", "mac-roman"), ("\r\n", "windows-1252"), ("", "windows-1252")])
+def test_lines_that_end_as_on_a_mac_put_its_encoding_first(end: str, first: str) -> None:
+    assert named(f"François{end}".encode("cp1252"))[0] == first

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from rewinddb.backup.archives import table_files
 from rewinddb.backup.archives.table_files import files_of_folder, one_file
 from rewinddb.backup.selection import Selection, TableName
 from rewinddb.model.errors import ToolFailed, UnfitArchive
@@ -81,3 +82,37 @@ def test_a_file_whose_name_no_table_has(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_bytes(b"[]")
     with pytest.raises(UnfitArchive, match="does not name a database and a table"):
         files_of_folder(tmp_path, Selection())
+
+
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [
+        ("all.tgz", "rewinddb restore all.tgz"),
+        ("all.tar", "rewinddb restore all.tar"),
+        ("my map.GeoJSON", "jq -c '.features[]' 'my map.GeoJSON'"),
+        ("rows.txt", "Unrecognized file format: txt."),
+        ("rows", "Unrecognized file format: rows."),
+    ],
+)
+def test_a_name_that_says_no_form_needs_the_flag(tmp_path: Path, name: str, hint: str) -> None:
+    with pytest.raises(ToolFailed) as failed:
+        one_file(tmp_path / name, TABLE, None)
+    assert hint in str(failed.value)
+    assert one_file(tmp_path / name, TABLE, "csv").form == "csv"
+
+
+def test_files_at_another_depth_or_of_another_kind_are_no_tables(tmp_path: Path) -> None:
+    names = ["a.json", "shop/deeper/b.json", "shop/c.txt", "shop/d.json"]
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    files, others = files_of_folder(tmp_path, Selection())
+    assert [(str(file.table), file.info) for file in files] == [("shop.d", None)]
+    assert others == sorted(tmp_path / name for name in names[:3])
+
+
+def test_a_description_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(table_files, "INFO_BYTES_MAX", 10)
+    (tmp_path / "orders.info").write_text("{}".ljust(11))
+    with pytest.raises(UnfitArchive, match="is larger than 10 bytes"):
+        one_file(tmp_path / "orders.csv", TABLE, None)

@@ -8,6 +8,7 @@ import io
 import lzma
 import subprocess
 import tarfile
+import threading
 import zlib
 from collections.abc import Callable
 from typing import Any
@@ -59,6 +60,7 @@ def written(out: io.BytesIO, codec: Any, members: list[tuple[str, bytes | list[b
                 member.write(part)
             member.close()
     tar.close()
+    assert tar.compressed_length == len(out.getvalue())
     return out.getvalue()
 
 
@@ -255,3 +257,28 @@ def test_codecs_by_name() -> None:
     assert [codec_named(name).suffix for name in ("gz", "zst", "none")] == [".gz", ".zst", ""]
     text = b"some text " * 1000
     assert len(codec_named("gz", 9).compress(text)) < len(codec_named("gz", 0).compress(text))
+
+
+@pytest.mark.parametrize("size", [0, 1, 8704, 8705, 9216, 9728])
+def test_a_tar_ends_with_two_empty_blocks_and_a_whole_record(size: int) -> None:
+    for content in (b"x" * size, [b"x" * size]):
+        data = written(io.BytesIO(), PlainCodec, [("a", content)])
+        assert len(data) == (10240 if size <= 8704 else 20480) and data.endswith(bytes(1024))
+
+
+@pytest.mark.parametrize("end", [TarOutput.close, TarOutput.abort])
+def test_few_pieces_wait_in_memory_and_no_thread_stays(monkeypatch: pytest.MonkeyPatch, end: Any) -> None:
+    monkeypatch.setattr(tar_output, "PIECE_BYTES", 100)
+    out, threads = io.BytesIO(), set(threading.enumerate())
+    tar = TarOutput(out, PlainCodec(), 0, threads=2)
+    member = tar.begin("a")
+    member.write(b"x" * 5000)
+    assert 5000 - 600 < out.tell() - 512 < 5000
+    member.close()
+    end(tar)
+    assert set(threading.enumerate()) <= threads
+
+
+def test_what_is_unpacked_has_the_time_of_the_dump_and_is_for_its_owner_only() -> None:
+    with tarfile.open(fileobj=io.BytesIO(written(io.BytesIO(), PlainCodec, [("a", b"a"), ("b", [b"b"])]))) as tar:
+        assert [(member.mode, member.mtime) for member in tar] == [(0o600, 1_700_000_000)] * 2

@@ -81,3 +81,21 @@ def test_utf_8_that_is_called_something_else_is_refused() -> None:
     """It could be read, as Ã©."""
     with pytest.raises(UnfitArchive, match=r"is UTF-8, not cp1252: see line 2\. Leave out --encoding"):
         read("a\né\n".encode(), "cp1252")
+
+
+@pytest.mark.parametrize("chunk", [1, 5, 1000])
+def test_only_the_first_letters_beyond_ascii_are_asked_whether_they_are_utf_8(chunk: int) -> None:
+    assert read("a line\né and then Ã©".encode("cp1252"), "cp1252", max(chunk, 5)) == "a line\né and then Ã©"
+    assert read("é".encode(), "cp1251", chunk) == "Г©", "which may be meant"
+    assert read("a line\né\ufeff".encode(), "utf-8-sig", chunk) == "a line\né\ufeff"
+
+
+def test_the_line_and_the_whole_word_are_shown_also_of_a_file_of_an_old_mac() -> None:
+    with pytest.raises(UnfitArchive, match=r"see line 3\. .*mac-roman \(Excel for Mac\) reads 'François'"):
+        read("name\rAnn\rFrançois\r".encode("mac-roman"))
+
+
+def test_a_text_that_ends_within_a_character_is_refused() -> None:
+    for data, encoding in (("a\n東".encode("shift_jis"), "shift_jis"), ("a\nb".encode("utf-16"), None)):
+        with pytest.raises(UnfitArchive, match="see line 2"):
+            read(data[:-1], encoding)
