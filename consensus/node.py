@@ -437,6 +437,9 @@ class Node:
             self._applied(ready, entries)
 
     def _applied(self, ready: Ready, entries: list[Entry]) -> None:
+        if entries[-1].index <= self.applied_index or self.core.log.snapshot is not None:
+            self.core.applied(ready)  # a snapshot came while they waited: its index and its members count
+            return
         last = self.applied_index = entries[-1].index
         for entry in entries:
             if entry.kind is not _NORMAL:

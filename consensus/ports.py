@@ -24,7 +24,7 @@ class StateMachine(Protocol):
         """Applies (log_index, payload) in order; payload b"" only moves `applied_index`.
 
         Raises Overloaded when it can take no more at the moment, Unfinished when others shall have a turn first: it is
-        called again with the same entries.
+        called again with the same entries, and skips those that it has by then, also from a snapshot.
         Any other error is final.
         """
 

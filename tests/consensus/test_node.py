@@ -3,14 +3,29 @@
 import errno
 import random
 import threading
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import Deferred
 
 from rewinddb.consensus import logstore
+from rewinddb.consensus.core import Config, Role
 from rewinddb.consensus.flushing import FlushPolicy
-from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, ConfState, Kind, Message, Snapshot
-from rewinddb.consensus.node import LOST_LEAD, STALL_RETRY_S
+from rewinddb.consensus.listeners import Listeners
+from rewinddb.consensus.messages import (
+    Change,
+    ChangeKind,
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    Kind,
+    Message,
+    Snapshot,
+    encode_conf_change,
+)
+from rewinddb.consensus.node import APPLY_BYTES, LOST_LEAD, STALL_RETRY_S, Node
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.tracker import Flow
 from rewinddb.model.errors import (
@@ -505,6 +520,252 @@ def test_what_lagging_members_need_is_kept_within_a_limit():
     assert policy.release_point(500, 10) == 90
 
 
+# -- with others whom the test plays
+
+
+class Played(Member):
+    """Member 1 of three; `sent`: what it says to the others, `installs`: (snapshot, done) for each that it takes."""
+
+    def __init__(self, turns, **options):
+        self.sent, self.installs = [], []
+        snapshots = SimpleNamespace(newest=None, install=lambda *call: self.installs.append(call))
+        links = SimpleNamespace(members={}, send=self.sent.extend)
+        super().__init__(turns, 1, (1, 2, 3), links, GatedDisk(), snapshots=snapshots, **options)
+
+    def tell(self, kind, raft_term=1, sender=2, **fields):
+        self.node.on_message(Message(kind, 1, sender, raft_term, **fields))
+        self.work()
+
+    def work(self):
+        """Takes the turns that do not wait for a disk which is held up."""
+        if self.disk.gate.is_set():
+            self.turns.settle()
+        while self.turns.turn():
+            pass
+
+    def lead(self):
+        """Is elected for term 1; nobody has answered its first entry."""
+        self.tell(Kind.TIMEOUT_NOW, 0)
+        self.tell(Kind.VOTE_REPLY)
+
+    def answers(self):
+        return [message.index for message in self.sent if message.kind is Kind.APPEND_REPLY]
+
+
+def test_answers_wait_for_the_writes_before_them_and_for_nothing_else(turns):
+    member = Played(turns)
+    member.tell(Kind.APPEND, entries=[Entry(1, 1)])
+    member.tell(Kind.APPEND, index=1, log_term=1)
+    assert (member.answers(), member.store.synced_index) == ([1, 1], 1)
+    member.disk.gate.clear()
+    member.tell(Kind.APPEND, index=1, log_term=1, entries=[Entry(2, 1)])
+    member.tell(Kind.APPEND, index=2, log_term=1)
+    member.tell(Kind.HEARTBEAT)
+    assert (member.answers(), member.sent[-1].kind) == ([1, 1], Kind.HEARTBEAT_REPLY)
+    member.disk.gate.set()
+    turns.settle()
+    assert (member.answers(), member.store.synced_index) == ([1, 1, 2, 2], 2)
+
+
+def test_a_member_that_has_ended_promises_and_applies_nothing_more(turns):
+    member = Played(turns)
+    member.disk.gate.clear()
+    member.tell(Kind.APPEND, entries=[Entry(1, 1, data=b"a")], commit=1)
+    member.node.on_message(Message(Kind.HEARTBEAT, 1, 2, 1))
+    for error in (DiskFull("the first"), Corrupt("the second")):
+        member.node.fail(error)
+    member.disk.gate.set()
+    member.store.close()
+    member.tell(Kind.HEARTBEAT, 2)
+    turns.advance(5.0)
+    assert (member.sent, member.machine.payloads, member.node.core.raft_term) == ([], [], 1)
+    assert ([type(error) for error in member.fatal], type(member.node.failed)) == ([DiskFull], DiskFull)
+
+
+def test_a_member_that_is_ended_amid_a_turn_takes_no_further_step(turns, alone):
+    alone.node.on_applied = lambda index: (alone.node.propose(b"b"), alone.node.fail(RewindError("over")))
+    alone.node.propose(b"a")
+    turns.settle()
+    assert alone.store.last_index() == 2
+
+
+def test_a_message_that_shows_a_lost_log_ends_the_member(turns):
+    member = Played(turns)
+    member.tell(Kind.HEARTBEAT, commit=5)
+    assert [type(error) for error in member.fatal] == [Corrupt]
+
+
+def test_a_new_leader_serves_and_reads_from_its_first_commit_until_it_ends(turns):
+    member = Played(turns)
+    node, states = member.node, []
+    for step in (
+        member.lead,
+        lambda: member.tell(Kind.HEARTBEAT_REPLY),
+        lambda: member.tell(Kind.APPEND_REPLY, index=1),
+        lambda: node.fail(RewindError("over")),
+    ):
+        step()
+        states.append((node.can_serve, node.takes_proposals, node.can_read()))
+    assert states == [(False,) * 3, (False,) * 3, (True,) * 3, (False,) * 3]
+
+
+def test_only_the_leader_counts_as_heard_of(turns):
+    member = Played(turns)
+    member.tell(Kind.HEARTBEAT)
+    turns.now += 0.25
+    member.tell(Kind.PRE_VOTE, sender=3)
+    assert member.node.silent_ms == 250
+    member.tell(Kind.TIMEOUT_NOW)
+    member.tell(Kind.VOTE_REPLY, 2)
+    turns.now += 0.25
+    assert (member.node.is_leader, member.node.silent_ms) == (True, 0)
+
+
+def test_a_read_is_told_as_soon_as_what_the_leader_names_is_applied(turns):
+    member, told = Played(turns), []
+    member.tell(Kind.APPEND, entries=[Entry(1, 1), Entry(2, 1)])
+    member.node.read_index(told.append)
+    member.work()
+    member.tell(Kind.READ_INDEX_REPLY, index=2, entries=member.sent[-1].entries)
+    member.tell(Kind.HEARTBEAT, commit=1)
+    assert told == []
+    member.tell(Kind.HEARTBEAT, commit=2)
+    assert told == [None]
+
+
+def test_the_commit_index_costs_no_write_and_goes_with_the_next_entries(turns):
+    member = Played(turns)
+    member.tell(Kind.APPEND, entries=[Entry(1, 1)])
+    operations = member.disk.operations
+    member.tell(Kind.HEARTBEAT, commit=1)
+    assert member.disk.operations == operations
+    member.tell(Kind.APPEND, index=1, log_term=1, entries=[Entry(2, 1)], commit=1)
+    member.crash(random.Random(1))
+    member.begin()
+    assert member.node.status().hard_state.commit == 1
+
+
+def test_while_a_snapshot_is_installed_all_else_waits_and_its_answer_waits_for_the_disk(turns):
+    member, told = Played(turns), []
+    member.lead()
+    propose(member, b"lost", told)
+    member.work()
+    member.tell(Kind.SNAPSHOT, 2, snapshot=Snapshot(20, 2, ConfState((1, 2))))
+    member.tell(Kind.APPEND, 2, index=20, log_term=2, entries=[Entry(21, 2)])
+    assert (member.node.is_installing, member.store.last_index(), told) == (True, 2, [])
+    member.disk.gate.clear()
+    member.machine.applied_index = 20
+    member.machine.flush()
+    member.installs[0][1](None)
+    member.work()
+    assert (member.node.is_installing, member.node.applied_index, member.answers()) == (False, 20, [])
+    assert [type(error) for _, error in told] == [LeadershipLost]
+    member.disk.gate.set()
+    turns.settle()
+    assert member.answers() == [20, 21]
+    member.crash(random.Random(1))
+    member.begin()
+    assert (member.store.initial_state(), member.node.last_index) == ((HardState(2, 0, 20), ConfState((1, 2))), 21)
+
+
+def test_a_stop_waits_for_those_who_wait_for_a_quorum_and_no_longer(turns):
+    member, told = Played(turns), []
+    member.lead()
+    propose(member, b"a", told)
+    turns.settle()
+    stopped = member.node.stop()
+    turns.advance(0.5)
+    assert (member.node.stop(), stopped.called) == (stopped, False)
+    member.tell(Kind.APPEND_REPLY, index=2)
+    turns.advance(0.05)
+    assert (told, stopped.called, member.machine.durable) == ([(b"a", None)], True, (2, (b"a",)))
+    member.sent.clear()
+    turns.advance(1.0)
+    assert member.sent == []
+
+
+def test_a_stop_waits_for_what_is_on_its_way_to_the_disk(turns):
+    member = Played(turns)
+    member.node.on_message(Message(Kind.APPEND, 1, 2, 1, entries=[Entry(1, 1, data=b"a")], commit=1))
+    turns.turn()
+    member.node.stop()
+    turns.advance(0.05)
+    assert (member.answers(), member.machine.durable) == ([1], (1, (b"a",)))
+
+
+def test_after_a_failure_a_stop_makes_nothing_durable(turns, alone):
+    """What is applied may be half of an entry."""
+    alone.node.fail(Corrupt("an entry cannot be applied"))
+    assert alone.node.stop().called
+    assert alone.machine.durable == (0, ())
+
+
+@pytest.mark.parametrize(
+    ("conf", "campaigns"),
+    [(ConfState((1,), (2,)), True), (ConfState((1, 2)), False), (ConfState((1,), (), (1, 2)), False)],
+)
+def test_only_who_votes_alone_does_not_wait_for_a_timeout(turns, conf, campaigns):
+    member = Member(turns, voters=(), starts=False)
+    member.store.bootstrap(conf)
+    member.node.stop()
+    member.starts = True
+    member.begin()
+    turns.settle()
+    assert bool(member.leadership) is campaigns
+
+
+def test_a_start_makes_no_flush_due(turns):
+    member = Member(turns)
+    turns.until(lambda: member.node.can_serve)
+    member.node.stop()
+    member.begin()
+    turns.advance(1.0)
+    assert (member.node.applied_index, member.machine.durable[0], member.node.flushing.policy.durable_index) == (
+        2,
+        1,
+        1,
+    )
+
+
+def test_a_node_needs_no_more_than_a_reactor_and_tells_the_listeners_that_it_was_given(turns):
+    member, heard = Member(turns, starts=False), []
+    listeners = Listeners(
+        lambda index: heard.append(index),
+        lambda state: heard.append(state.role),
+        lambda change, conf: heard.append((change, conf)),
+        heard.append,
+    )
+    node = member.node = Node(
+        Config(1), member.store, member.machine, reactor=turns, in_thread=turns.in_thread, listeners=listeners
+    )
+    node.start()
+    turns.advance(0)
+    change, error = ConfChange((Change(ChangeKind.ADD_LEARNER, 2),)), RewindError("over")
+    node.propose_conf_change(change)
+    turns.advance(0)
+    node.fail(error)
+    assert heard[-5:] == [Role.LEADER, 1, (change, ConfState((1,), (2,))), 2, error]
+    assert member.machine.payloads == [], "a change of the members is not for the state machine"
+
+
+def test_what_is_reported_of_a_snapshot_reaches_the_core(turns):
+    member = Played(turns)
+    member.lead()
+    progress = member.node.status().progress[2]
+    for delivered, following in ((False, 1), (True, 10)):
+        progress.become_snapshot(9)
+        member.node.report_snapshot(2, delivered)
+        assert (progress.flow, progress.next) == (Flow.PROBE, following)
+
+
+def test_however_much_comes_in_one_turn_one_more_is_asked_for(turns):
+    member = Played(turns)
+    turns.settle()
+    for _ in range(3):
+        member.node.on_message(Message(Kind.HEARTBEAT, 1, 2, 1))
+    assert len(turns._soon) == 1
+
+
 # -- with others
 
 
@@ -856,6 +1117,28 @@ def test_a_snapshot_that_cannot_be_installed_ends_the_member_which_goes_on_once_
     turns.advance(5.0)
     assert third.options["snapshots"].installed
     assert third.machine.payloads == first.machine.payloads
+
+
+@pytest.mark.parametrize("goes_on", ["amid", "after"])
+def test_entries_that_had_to_wait_take_nothing_back_that_a_snapshot_brings(turns, goes_on):
+    """The state machine goes on while the snapshot is installed, or after that."""
+    member, heads = Played(turns), []
+    node, machine, apply = member.node, member.machine, member.machine.apply
+    node.on_applied = heads.append
+    machine.stalls = 1
+    machine.apply = lambda entries: apply([each for each in entries if each[0] > machine.applied_index])
+    added = encode_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4),)))
+    entries = [Entry(1, 1, EntryKind.CONF_CHANGE_V2, added), Entry(2, 1, data=bytes(APPLY_BYTES - 24 - len(added)))]
+    member.tell(Kind.APPEND, commit=2, entries=entries)  # as much as is applied at a time
+    snapshot = Snapshot(20, 1, ConfState((1, 2, 3)))  # 4 has left again
+    member.tell(Kind.SNAPSHOT, snapshot=snapshot)
+    turns.advance(STALL_RETRY_S if goes_on == "amid" else 0)
+    machine.applied_index, machine.payloads = 20, []
+    member.installs[0][1](None)
+    turns.advance(STALL_RETRY_S)
+    assert (node.applied_index, node.status().membership.conf_state()) == (20, snapshot.conf)
+    member.tell(Kind.APPEND, index=20, log_term=1, commit=21, entries=[Entry(21, 1, data=b"next")])
+    assert (heads, machine.payloads, member.fatal) == ([21], [b"next"], [])
 
 
 def test_a_snapshot_for_a_member_that_takes_none_ends_it(turns, group):
