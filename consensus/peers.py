@@ -116,6 +116,7 @@ class Link:
         """Ends the link for good."""
         self._is_open = False
         self._forget_held()
+        self.shipper.close()
         if self._retry is not None and self._retry.active():
             self._retry.cancel()
         if self.connection is not None:

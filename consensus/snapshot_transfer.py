@@ -209,6 +209,10 @@ class Shipper:
         """The link broke: wait for the next one."""
         self._is_linked = False
 
+    def close(self) -> None:
+        """There will be no link any more: give up."""
+        self._end(False)
+
     def tick(self, now_s: float) -> None:
         """Give up when nothing was heard for too long."""
         if self._now is not None and now_s - self._last_received_s > self._give_up_s:

@@ -6,16 +6,18 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from rewinddb.consensus.connections import NO_TLS_HERE, PLAIN, SLICE_BYTES
-from rewinddb.consensus.links import Identity, LinkLimits
-from rewinddb.consensus.messages import ConfState, Entry, Kind, Message, Snapshot
+from rewinddb.consensus import pacing
+from rewinddb.consensus.connections import ENDED, NO_TLS_HERE, PLAIN, SILENT, SLICE_BYTES, is_tls
+from rewinddb.consensus.links import Channel, Greeting, Identity, LinkLimits
+from rewinddb.consensus.messages import ConfState, Entry, Kind, Message, Snapshot, encode_message
 from rewinddb.consensus.pacing import BURST_BYTES, PERIOD_S
 from rewinddb.consensus.peers import MAX_REFUSALS, NoSnapshotStore, PeerLinks
-from rewinddb.consensus.snapshot_transfer import SnapshotStore
+from rewinddb.consensus.snapshot_transfer import Offer, SnapshotStore, encode_transfer_message, ship_of
 from rewinddb.model.errors import BadSetting
 from tests.consensus.file_snapshots import FileSnapshots, describe
 from tests.consensus.wires import Wires
@@ -537,6 +539,321 @@ def test_links_need_a_secret_or_certificates() -> None:
         PeerLinks(Identity("town", 1, "server", b""), Ear, reactor=Wires())
 
 
+# -- calling
+
+
+def calls_of(town: Town) -> list[float]:
+    """Takes the time of each call that a server makes from now on."""
+    calls, connect = list[float](), town.wires.connectTCP
+    town.wires.connectTCP = lambda *args: calls.append(town.wires.seconds()) or connect(*args)  # type: ignore[func-returns-value,method-assign]
+    return calls
+
+
+def test_each_member_is_called_once_between_start_and_stop() -> None:
+    town = Town(3)
+    calls, links = calls_of(town), town.links[1]
+    members = {number: ("127.0.0.1", number) for number in town.links}
+    links.set_members(members)
+    assert calls == []
+    town.open()
+    links.start()
+    links.set_members(members)
+    town.wires.let_pass(2 * LIMITS.silence_s, step=0.5)
+    assert (len(calls), town.unheard, town.ears[1].unreachable) == (6, [], [])
+    links.stop()
+    assert links.status() == []
+    links.set_members(members)
+    assert len(calls) == 6
+
+
+def test_a_stop_ends_every_connection_whoever_made_it_and_however_far_it_is() -> None:
+    town, given_up = Town(), list[int]()
+    town.open()
+    town.wires.connectTCP("127.0.0.1", 1, _Mute(), 1.0)
+    town.wires.let_pass()
+    town.wires.connectTCP = lambda host, port, *_: SimpleNamespace(disconnect=lambda: given_up.append(port))  # type: ignore[method-assign,assignment,misc]
+    town.links[1].set_members({2: ("127.0.0.1", 2), 3: ("127.0.0.1", 3)})
+    town.links[1].stop()
+    assert ([pipe.is_open for pipe, _ in town.wires.pipes], given_up) == ([False] * 3, [3])
+
+
+def test_the_pauses_double_and_are_short_again_after_a_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("random.uniform", lambda low, high: high)
+    town = Town(limits=replace(LIMITS, retry_first_s=1.0, retry_most_s=8.0))
+    calls = calls_of(town)
+    town.links[1].set_members({2: ("127.0.0.1", 2)})
+    town.links[1].start()
+    town.wires.let_pass(24, step=1.0)
+    assert [later - earlier for earlier, later in pairwise(calls)] == [1, 2, 4, 8, 8]
+    town.open()
+    town.wires.let_pass(10, step=1.0)
+    assert len(town.wires.pipes) == 2, "the call that was due is not made as well"
+    for pipe, _ in town.wires.pipes:
+        pipe.abortConnection()
+    town.wires.let_pass(1, step=1.0)
+    assert town.status(1, 2) == town.status(2, 1) == (True, "")
+
+
+def test_a_member_that_has_moved_is_still_heard() -> None:
+    town = Town()
+    town.open()
+    town.links[1].set_members({2: ("127.0.0.1", 5)})
+    town.wires.let_pass()
+    assert town.links[1].has_incoming(2)
+
+
+def test_a_member_that_has_no_connection_here_can_be_removed() -> None:
+    links = Town().links[1]
+    for members in ({2: ("127.0.0.1", 2)}, {}):
+        links.set_members(members)
+    assert links.status() == []
+
+
+def test_who_is_admitted_is_heard_before_its_address_is_known() -> None:
+    town = Town()
+    town.links[2].admit = lambda member, server: ""
+    town.links[2].listen("127.0.0.1", 2)
+    town.links[1].set_members({2: ("127.0.0.1", 2)})
+    town.links[1].start()
+    town.wires.let_pass()
+    assert town.links[2].has_incoming(1)
+
+
+# -- what is dropped
+
+
+def test_without_a_link_all_is_dropped_and_each_loss_of_entries_is_told() -> None:
+    town = Town()
+    links, ear = town.links[1], town.ears[1]
+    links.set_members({2: ("127.0.0.1", 2)})
+    assert not links.send_query(2, b"hello")
+    read = Message(Kind.READ_INDEX, 2, 1, entries=[Entry(0, 0, data=b"r")])
+    links.send([Message(Kind.HEARTBEAT, 2, 1), Message(Kind.APPEND, 2, 1), read, append(1, 9)])
+    town.wires.let_pass()
+    assert (ear.unreachable, ear.snapshots) == ([], [])
+    for count in (1, 2):
+        links.send([append(1, 2), behind(2, 10)])
+        assert len(ear.unreachable) == count - 1, "not from inside the work of the node"
+        town.wires.let_pass()
+        assert ear.unreachable == [2] * count
+    assert [status.dropped for status in links.status()] == [7]
+
+
+def test_a_full_socket_gets_nothing_and_what_has_waited_comes_in_order_and_makes_room() -> None:
+    town = Town(limits=replace(LIMITS, buffer_bytes=3 * SLICE_BYTES))
+    town.open()
+    links, pipe = town.links[1], town.wires.pipes[0][0]
+    sizes = [10, 2 * SLICE_BYTES, SLICE_BYTES - 20, 11, 10]
+    for _ in range(2):
+        town.queries.clear()
+        pipe.producer.pauseProducing()
+        assert [links.send_query(2, bytes(size)) for size in sizes] == [True, True, True, False, True]
+        town.wires.let_pass()
+        assert town.queries == []
+        pipe.producer.resumeProducing()
+        town.wires.let_pass()
+        assert [len(payload) for *_, payload in town.queries] == [size for size in sizes if size != 11]
+
+
+def test_a_frame_larger_than_the_buffer_goes_alone_and_as_fast_as_the_socket_takes_it() -> None:
+    town = Town(limits=replace(LIMITS, buffer_bytes=SLICE_BYTES))
+    town.open()
+    links, pipe = town.links[1], town.wires.pipes[0][0]
+    town.wires.is_stuck = True
+    assert links.send_query(2, bytes(LIMITS.frame_bytes))
+    town.wires.let_pass()
+    assert SLICE_BYTES <= len(pipe.buffer) < 2 * SLICE_BYTES
+    assert not links.send_query(2, b"x")
+    town.wires.is_stuck = False
+    town.wires.let_pass()
+    pipe.write(b"")
+    town.wires.let_pass()
+    assert town.queries == [(2, 1, bytes(LIMITS.frame_bytes))]
+
+
+def test_a_small_frame_leaves_at_once_unless_a_large_one_is_amid_its_slices() -> None:
+    town = Town()
+    town.open()
+    links, pipe, due = town.links[1], town.wires.pipes[0][0], list[Callable[[], None]]()
+    links.soon, town.wires.buffer_bytes = due.append, 1 << 30
+    links.send_query(2, b"first")
+    assert (pipe.buffer.endswith(b"first"), due) == (True, [])
+    links.send_query(2, bytes(2 * SLICE_BYTES))
+    for _ in range(3):
+        due.pop()()
+    links.send_query(2, b"last")
+    while due:
+        due.pop()()
+    town.wires.let_pass()
+    assert [payload for *_, payload in town.queries] == [b"first", bytes(2 * SLICE_BYTES), b"last"]
+
+
+# -- the pace
+
+
+@pytest.fixture
+def paced(monkeypatch: pytest.MonkeyPatch) -> Town:
+    """The first server can wait for the second, and a burst has one message of 100 bytes."""
+    monkeypatch.setattr(pacing, "BURST_BYTES", 100)
+    town = Town()
+    town.open()
+    town.ears[1].is_patient = True
+    return town
+
+
+def test_the_last_committed_entry_waits_for_the_next_burst_and_so_does_all_behind_it(paced: Town) -> None:
+    sent = [behind(1, 100, commit=2), behind(2, 100, commit=2), Message(Kind.APPEND, 2, 1, 1, commit=2)]
+    timers = len(paced.wires.getDelayedCalls())
+    paced.links[1].send(sent)
+    paced.wires.let_pass()
+    assert (paced.ears[2].messages, len(paced.wires.getDelayedCalls())) == (sent[:1], timers + 1)
+    paced.wires.let_pass(3 * PERIOD_S)
+    assert paced.ears[2].messages == sent
+
+
+def test_bursts_grow_for_a_member_that_comes_no_nearer(paced: Town) -> None:
+    paced.links[1].send([behind(index, 100, commit=1000 + 5 * index) for index in range(1, 61)])
+    paced.wires.let_pass(15 * PERIOD_S)
+    assert len(paced.ears[2].messages) == 60
+
+
+def test_no_burst_is_due_after_a_stop(paced: Town) -> None:
+    paced.links[1].send([behind(index, 100) for index in range(1, 4)])
+    for links in paced.links.values():
+        links.stop()
+    paced.wires.let_pass()
+    assert paced.wires.getDelayedCalls() == []
+
+
+# -- silence, and what is said of the end of a connection
+
+
+def test_a_member_that_takes_data_is_not_silent() -> None:
+    town = Town()
+    town.open()
+    caller, called = town.wires.pipes[0]
+    called.write = lambda data: None  # type: ignore[method-assign]
+    for _ in range(10):
+        town.links[1].send_query(2, b"x")
+        town.wires.let_pass(1, step=1.0)
+    assert caller.is_open
+
+
+def test_one_ping_waits_for_a_silent_member_until_its_time_is_over() -> None:
+    town = Town()
+    town.open()
+    caller, _ = town.wires.pipes[0]
+    town.wires.is_stuck = True
+    town.wires.let_pass(1, step=1.0)
+    ping = caller.buffer
+    town.wires.let_pass(LIMITS.silence_s - 2, step=1.0)
+    assert ping and (caller.buffer, town.status(1, 2)) == (ping, (True, ""))
+    town.wires.let_pass(2, step=1.0)
+    assert not caller.is_open
+
+
+def test_a_server_that_has_started_again_is_let_in_once_its_old_connection_is_silent() -> None:
+    town = Town()
+    town.open()
+    old, _ = town.wires.pipes[0]
+    old.write = lambda data: None  # type: ignore[method-assign]
+    town.wires.let_pass(2.5 * LIMITS.ping_s, step=0.5)
+    again = PeerLinks(town.identity(1), Ear, reactor=town.wires, limits=LIMITS)
+    again.set_members({2: ("127.0.0.1", 2)})
+    again.start()
+    town.wires.let_pass()
+    assert ([status.is_up for status in again.status()], old.is_open) == ([True], False)
+    assert (town.links[2].has_incoming(1), town.unheard) == (True, [(2, 1)])
+
+
+@pytest.mark.parametrize(
+    ("end", "problem"),
+    [("ends", ENDED), ("ends unheard", SILENT), ("is mute", "it did not greet in time"), ("babbles", "limit is 4096")],
+)
+def test_the_status_says_why_a_connection_has_ended(end: str, problem: str) -> None:
+    town, other = Town(limits=replace(LIMITS, retry_first_s=60.0)), _Mute()
+    town.wires.ports[2] = other
+    town.links[1].set_members({2: ("127.0.0.1", 2)})
+    town.links[1].start()
+    town.wires.let_pass()
+    other.transport.write({"ends": b"\x00", "babbles": b"HTTP/1.1 400 Bad Request"}.get(end, b""))
+    if end.startswith("ends"):
+        other.transport.loseConnection()
+    town.wires.let_pass(LIMITS.greeting_s + 1, step=1.0)
+    assert (problem in town.status(1, 2)[1], other.transport.is_open) == (True, False)
+
+
+def test_only_who_was_refused_is_logged_as_such(caplog: pytest.LogCaptureFixture) -> None:
+    town, probe = Town(), _Mute()
+    town.open()
+    town.wires.connectTCP("127.0.0.1", 2, probe, 1.0)
+    town.links[1]._links[2].call()  # takes the place of the first connection
+    town.wires.let_pass()
+    probe.transport.loseConnection()
+    town.wires.let_pass()
+    assert ("was refused" in caplog.text, town.links[2].unidentified) == (False, set())
+
+
+@pytest.mark.parametrize(
+    ("data", "found"),
+    [
+        (b"\x14\x03", True),
+        (b"\x17\x03\x03", True),
+        *((data, False) for data in (b"\x16", b"\x13\x03", b"\x18\x03", b"\x16\x00")),
+    ],
+)
+def test_what_begins_as_tls_does(data: bytes, found: bool) -> None:
+    assert is_tls(data) is found
+
+
+def test_later_bytes_that_look_like_tls_are_none() -> None:
+    town = Town()
+    town.open()
+    town.wires.part_bytes = 2
+    town.links[1].send_query(2, b"\x16\x03" * 4 + b"." + b"\x16\x03" * 4)
+    town.wires.let_pass()
+    assert len(town.queries) == 1
+
+
+def test_what_comes_with_the_end_of_the_greeting_is_heard_on_one_link() -> None:
+    town, other = Town(), _Mute()
+    town.wires.ports[2] = other
+    town.links[1].set_members({2: ("127.0.0.1", 2)})
+    town.links[1].start()
+    greeting, answers = Greeting(town.identity(2), b"l" * 32), list[bytes]()
+    town.links[1].contents.open = lambda snapshot: SimpleNamespace(size=1, close=list)  # type: ignore[method-assign,assignment,return-value]
+    town.links[1].send([Message(Kind.SNAPSHOT, 2, 1, 2, snapshot=Snapshot(7, 2))])
+    for pongs in (0, 2):
+        town.wires.let_pass()
+        assert list(greeting.receive(other.heard, answers.append)) == []
+        answers += [greeting.outgoing.pack(Channel.PONG, b"") for _ in range(pongs)]
+        other.transport.write(b"".join(answers))
+        other.heard, answers = b"", []
+    town.wires.let_pass()
+    assert town.status(1, 2) == (True, "")
+    assert [channel for channel, _ in greeting.receive(other.heard, answers.append)] == [Channel.SHIPPING]
+
+
+FOR_ANOTHER = Message(Kind.SNAPSHOT, 2, 3, 2, snapshot=Snapshot(7, 2))
+
+
+@pytest.mark.parametrize(
+    ("channel", "payload"),
+    [
+        (Channel.RAFT, b"noise"),
+        (Channel.SHIPPING, encode_message(append(1, 2))),
+        (Channel.SHIPPING, encode_transfer_message(Offer(ship_of(Snapshot(7, 2)), FOR_ANOTHER, 0))),
+    ],
+    ids=["no message", "no part of a snapshot", "the snapshot of another member"],
+)
+def test_a_frame_that_makes_no_sense_ends_the_connection(channel: Channel, payload: bytes) -> None:
+    town = Town()
+    town.open()
+    town.wires.pipes[0][0].protocol.send(channel, payload)
+    town.wires.let_pass()
+    assert (town.ears[2].messages, town.unheard) == ([], [(2, 1)])
+
+
 # -- snapshots
 
 
@@ -676,3 +993,35 @@ def test_a_snapshot_named_like_a_path_is_refused(tmp_path: Path) -> None:
     message.snapshot = Snapshot(7, 2, good.conf, good.data.replace(b"snapshot-7", b"../ hop -7"))
     with pytest.raises(Exception, match="no server of ours"):
         FileSnapshots(tmp_path).path_of(message.snapshot)
+
+
+def test_the_status_shows_how_far_a_snapshot_is(tmp_path: Path) -> None:
+    town, message, _ = shelf_town(tmp_path)
+    town.links[1].send([message])
+    assert [status.snapshot for status in town.links[1].status()] == [(0, 25_600)]
+    town.wires.let_pass()
+    assert [status.snapshot for status in town.links[1].status()] == [None]
+
+
+def test_the_pause_of_a_snapshot_may_end_while_the_link_is_being_made_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pacing, "BURST_BYTES", 10_000)
+    town, message, arrived = shelf_town(tmp_path, replace(LIMITS, retry_first_s=2.0))
+    town.ears[1].is_patient = True
+    town.links[1].send([message])
+    town.wires.let_pass()
+    town.wires.pipes[0][0].abortConnection()
+    town.wires.let_pass(5, step=0.25)
+    assert (town.ears[1].snapshots, arrived.stat().st_size) == ([(2, True)], 25_600)
+
+
+@pytest.mark.parametrize("members", [{}, {2: ("127.0.0.1", 5)}], ids=["is removed", "has moved"])
+def test_a_snapshot_ends_with_its_link_and_is_reported(tmp_path: Path, members: dict[int, tuple[str, int]]) -> None:
+    """Until then the core sends that member nothing."""
+    town, message, _ = shelf_town(tmp_path)
+    town.wires.is_stuck = True
+    town.links[1].send([message])
+    town.links[1].set_members(members)
+    town.wires.let_pass()
+    assert town.ears[1].snapshots == [(2, False)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +12,7 @@ import pytest
 from rewinddb.consensus.links import LinkBroken
 from rewinddb.consensus.messages import ConfState, Kind, Message, Snapshot
 from rewinddb.consensus.snapshot_transfer import (
+    WINDOW_PIECES,
     Done,
     Failed,
     Offer,
@@ -147,3 +148,181 @@ def test_words_that_make_no_sense_end_the_link(transfer: Transfer) -> None:
         with pytest.raises(LinkBroken, match=f"from offset {offset} of {SIZE}"):
             transfer.shipper.on_reply(Want(ship, offset), 0.0)
     transfer.receiver.close()
+
+
+class Bytes:
+    """The store of snapshots of either side, and the one file of it that is open; `events`: what is done with that."""
+
+    def __init__(self, size: int = 100) -> None:
+        self.size, self.offset = size, 0
+        self.events: list[str] = []
+        self.checks: list[Callable[[Exception | None], None]] = []
+
+    def open(self, snapshot: Snapshot) -> Bytes:
+        self.events.append(f"open {snapshot.index}")
+        return self
+
+    def create_sink(self, snapshot: Snapshot, size: int) -> Bytes:
+        return self.open(snapshot)
+
+    def read(self, offset: int, size: int) -> bytes:
+        return bytes(range(offset, offset + size))
+
+    def write(self, data: bytes) -> None:
+        self.offset += len(data)
+
+    def finish(self, done: Callable[[Exception | None], None]) -> None:
+        self.events.append("finish")
+        self.checks.append(done)
+
+    def close(self) -> None:
+        self.events.append("close")
+
+
+def message_of(index: int) -> Message:
+    return Message(Kind.SNAPSHOT, 2, 1, 2, snapshot=Snapshot(index, 2))
+
+
+SHIP = ship_of(Snapshot(7, 2))
+OFFER = Offer(SHIP, message_of(7), 100)
+
+
+class Sender:
+    """A shipper with a link, which has offered 100 bytes at second 1000 and sends them in pieces of 3."""
+
+    def __init__(self) -> None:
+        self.file, self.reports, self.wait_s = Bytes(), list[bool](), 0.0
+        self.later: list[tuple[float, Callable[[], None]]] = []
+        self._words: list[bytes] = []
+        self.shipper = Shipper(
+            self.file,
+            self._words.append,
+            self.reports.append,
+            piece_bytes=3,
+            give_up_s=60.0,
+            wait_s=lambda: self.wait_s,
+            later=lambda delay, call: self.later.append((delay, call)),
+        )
+        self.shipper.link_up()
+        self.shipper.ship(message_of(7), 1000.0)
+        assert self.take() == [OFFER]
+
+    def take(self) -> list[object]:
+        words: list[object] = [decode_transfer_message(word) for word in self._words]
+        self._words.clear()
+        return words
+
+    def want(self, offset: int, now_s: float = 1000.0) -> list[object]:
+        self.shipper.on_reply(Want(SHIP, offset), now_s)
+        return self.take()
+
+
+def pieces(low: int, high: int) -> list[object]:
+    return [SnapshotPiece(SHIP, at, bytes(range(at, min(at + 3, high)))) for at in range(low, high, 3)]
+
+
+WINDOW = 3 * WINDOW_PIECES
+
+
+def test_a_window_of_pieces_is_under_way_and_no_more() -> None:
+    """More would be dropped by the link."""
+    sender = Sender()
+    assert sender.want(0) == pieces(0, WINDOW)
+    assert sender.want(6) == pieces(WINDOW, WINDOW + 6)
+    assert sender.shipper.progress == (6, 100)
+    assert sender.want(60) == pieces(60, 100), "the receiver had more from an earlier attempt"
+    assert sender.want(100) == []
+    sender.shipper.on_reply(OFFER, 1000.0)
+    assert sender.reports == []
+    sender.shipper.on_reply(Done(SHIP), 1000.0)
+    assert (sender.reports, sender.file.events) == ([True], ["open 7", "close"])
+
+
+def test_after_a_broken_link_what_was_under_way_is_sent_again() -> None:
+    sender = Sender()
+    sender.want(0)
+    sender.shipper.link_down()
+    assert sender.want(6) == []
+    sender.shipper.link_up()
+    assert (sender.take(), sender.want(9)) == ([OFFER], pieces(9, WINDOW + 9))
+
+
+def test_a_newer_snapshot_ends_the_one_under_way_and_waits_for_a_link() -> None:
+    sender = Sender()
+    sender.shipper.link_down()
+    sender.shipper.ship(message_of(8), 1000.0)
+    assert (sender.take(), sender.reports, sender.file.events) == ([], [False], ["open 7", "close", "open 8"])
+    sender.shipper.link_up()
+    assert sender.take() == [Offer(ship_of(Snapshot(8, 2)), message_of(8), 100)]
+
+
+def test_it_may_take_any_time_as_long_as_the_receiver_is_heard() -> None:
+    sender = Sender()
+    for step in range(1, 6):
+        sender.shipper.tick(1000.0 + 59 * step)
+        sender.want(step, 1000.0 + 59 * step)
+    assert sender.reports == []
+    sender.shipper.tick(1000.0 + 59 * 5 + 61)
+    assert (sender.reports, sender.file.events) == ([False], ["open 7", "close"])
+
+
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_in_a_pause_nothing_is_sent_and_one_call_ends_it(is_given_up: bool) -> None:
+    sender = Sender()
+    sender.wait_s = 0.5
+    assert sender.want(0) + sender.want(0) == []
+    [(delay, go_on)] = sender.later
+    sender.wait_s = 0.0
+    if is_given_up:
+        sender.shipper.tick(2000.0)
+    go_on()
+    assert (delay, sender.take()) == (0.5, [] if is_given_up else pieces(0, WINDOW))
+
+
+def receiver_of(file: Bytes) -> tuple[Receiver, list[object]]:
+    """A receiver, and what it says to the sender and to the core."""
+    said: list[object] = []
+    return Receiver(file, lambda word: said.append(decode_transfer_message(word)), said.append, 100), said
+
+
+@pytest.mark.parametrize("error", [None, OSError("damaged")])
+def test_the_core_hears_of_it_after_its_check_which_the_end_of_the_link_does_not_disturb(error: OSError | None) -> None:
+    file = Bytes()
+    receiver, said = receiver_of(file)
+    for word in (OFFER, SnapshotPiece(SHIP, 0, bytes(99)), *2 * [SnapshotPiece(SHIP, 99, b"x")]):
+        receiver.on_part(word)
+    receiver.close()
+    assert (said, file.events) == ([Want(SHIP, 0), Want(SHIP, 99)], ["open 7", "finish"])
+    file.checks[0](error)
+    assert said[2:] == ([Failed(SHIP, "damaged")] if error else [message_of(7), Done(SHIP)])
+
+
+@pytest.mark.parametrize("end", ["the link ends", "another is offered", "the disk is full"])
+def test_an_attempt_that_is_broken_off_closes_its_file_and_takes_no_more(end: str) -> None:
+    file = Bytes()
+    receiver, said = receiver_of(file)
+    receiver.on_part(OFFER)
+    if end == "the link ends":
+        receiver.close()
+    elif end == "another is offered":
+        receiver.on_part(Offer(ship_of(Snapshot(8, 2)), message_of(8), 101))
+    else:
+        file.write = full  # type: ignore[method-assign]
+        receiver.on_part(SnapshotPiece(SHIP, 0, b"x"))
+    assert file.events == ["open 7", "close"]
+    receiver.on_part(SnapshotPiece(SHIP, 0, b"x"))
+    receiver.close()
+    assert [type(word) for word in said] == ([Want] if end == "the link ends" else [Want, Failed])
+    assert file.events == ["open 7", "close"]
+
+
+@pytest.mark.parametrize("message", [Message(Kind.SNAPSHOT), Message(Kind.APPEND, snapshot=Snapshot(7, 2))])
+def test_an_offer_of_something_else_than_a_snapshot_ends_the_link(message: Message) -> None:
+    with pytest.raises(LinkBroken, match="wrong name"):
+        receiver_of(Bytes())[0].on_part(Offer(SHIP, message, 100))
+
+
+def test_snapshots_that_differ_in_anything_have_names_of_their_own() -> None:
+    """What has arrived of one is continued under its name."""
+    snapshots = (Snapshot(), Snapshot(1), Snapshot(0, 1), Snapshot(conf=ConfState((1,))), Snapshot(data=b"x"))
+    assert len({ship_of(snapshot) for snapshot in snapshots}) == len(snapshots)
