@@ -5,12 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from itertools import combinations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rewinddb.consensus.confchange import BadConfChange, Changed, enter_joint, leave_joint, restore, simple
-from rewinddb.consensus.messages import Change, ChangeKind
-from rewinddb.consensus.tracker import Membership, Tracker
+from rewinddb.consensus.confchange import BadConfChange, Changed, changed, enter_joint, leave_joint, restore, simple
+from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, ConfState, Transition
+from rewinddb.consensus.tracker import Membership, Progress, Tracker
 
 CHANGE = st.builds(Change, st.sampled_from(ChangeKind), st.integers(0, 6))
 STEP = st.tuples(st.sampled_from(["simple", "enter", "leave"]), st.lists(CHANGE, max_size=4), st.booleans())
@@ -99,3 +100,84 @@ def test_a_change_touches_neither_the_tracker_nor_its_progress() -> None:
     enter_joint(tracker, 10, [Change(ChangeKind.ADD_LEARNER, 1), Change(ChangeKind.ADD_VOTER, 2)], True)
     assert (tracker.membership, tracker.progress) == (membership, progress)
     assert not tracker.progress[1].is_learner
+
+
+KINDS = {"v": ChangeKind.ADD_VOTER, "l": ChangeKind.ADD_LEARNER, "r": ChangeKind.REMOVE, "u": ChangeKind.UPDATE}
+GROUP = ConfState((1, 2), (3,))
+JOINT = ConfState((1, 4), (3,), (1, 2, 5), (2,))
+
+
+def tracker_of(state: ConfState) -> Tracker:
+    return Tracker(10).switched(*restore(Tracker(10), 10, state))
+
+
+def change_of(text: str, transition: Transition = Transition.AUTO) -> ConfChange:
+    """ "v4 r2": 4 becomes a voter, 2 is removed."""
+    return ConfChange(tuple(Change(KINDS[word[0]], int(word[1])) for word in text.split()), transition)
+
+
+@pytest.mark.parametrize(
+    ("state", "asked", "after"),
+    [
+        (GROUP, change_of("v4"), "voters=(1 2 4) learners=(3)"),
+        (GROUP, change_of("v3"), "voters=(1 2 3)"),
+        (GROUP, change_of("l2"), "voters=(1) learners=(2 3)"),
+        (GROUP, change_of("l4"), "voters=(1 2) learners=(3 4)"),
+        (GROUP, change_of("r2"), "voters=(1) learners=(3)"),
+        (GROUP, change_of("r3"), "voters=(1 2)"),
+        *((GROUP, change_of(text), "voters=(1 2) learners=(3)") for text in ("v2", "l3", "r9", "u2", "v0")),
+        (GROUP, change_of("v0 v3"), "voters=(1 2 3)&&(1 2) autoleave"),
+        (GROUP, change_of("v3", Transition.JOINT_IMPLICIT), "voters=(1 2 3)&&(1 2) autoleave"),
+        (GROUP, change_of("", Transition.JOINT_EXPLICIT), "voters=(1 2)&&(1 2) learners=(3)"),
+        (GROUP, change_of("l2 v3"), "voters=(1 3)&&(1 2) learners_next=(2) autoleave"),
+        (GROUP, change_of("l2 v2 r3"), "voters=(1 2)&&(1 2) autoleave"),
+        (GROUP, change_of("l2 r2 r3"), "voters=(1)&&(1 2) autoleave"),
+        (GROUP, change_of("v4 l4"), "voters=(1 2)&&(1 2) learners=(3 4) autoleave"),
+        (JOINT, change_of(""), "voters=(1 4) learners=(2 3)"),
+    ],
+)
+def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str) -> None:
+    tracker = tracker_of(state)
+    for known in tracker.progress.values():
+        known.match, known.next = 7, 8
+    membership, progress = changed(tracker, 10, asked)
+    assert str(membership) == after
+    assert {member: (each.is_learner, each.match, each.next) for member, each in progress.items()} == {
+        member: (member in membership.learners, *((7, 8) if member in tracker.progress else (0, 10)))
+        for member in membership.all_voters | membership.learners
+    }
+
+
+@pytest.mark.parametrize(
+    ("state", "asked", "reason"),
+    [
+        (GROUP, change_of(""), "non-joint"),
+        (GROUP, change_of("r1 l2"), "removed all voters"),
+        (JOINT, change_of("v6"), "simple config change in joint"),
+        (JOINT, change_of("v6 v7"), "already joint"),
+        (ConfState(), change_of("v1 v2"), "zero-voter"),
+    ],
+)
+def test_a_change_that_does_not_fit_is_refused(state: ConfState, asked: ConfChange, reason: str) -> None:
+    with pytest.raises(BadConfChange, match=reason):
+        changed(tracker_of(state), 10, asked)
+
+
+@pytest.mark.parametrize(
+    ("fields", "marked", "reason"),
+    [
+        *(({name: {9}}, 0, "no progress for 9") for name in ("voters", "outgoing", "learners", "learners_next")),
+        ({"outgoing": {1}, "learners_next": {2}}, 0, "but not Voters"),
+        ({"outgoing": {2}, "learners_next": {2}}, 2, "already marked"),
+        ({"learners": {1}}, 1, "among the voters"),
+        ({"learners": {2}}, 0, "not marked"),
+        ({"auto_leave": True}, 0, "only a joint config"),
+    ],
+)
+def test_a_membership_that_contradicts_itself_is_not_changed(
+    fields: dict[str, object], marked: int, reason: str
+) -> None:
+    tracker = Tracker(10, membership=Membership(**{"voters": frozenset({1}), **fields}))  # type: ignore[arg-type]
+    tracker.progress = {each: Progress(1, tracker.new_inflights(), is_learner=each == marked) for each in (1, 2)}
+    with pytest.raises(BadConfChange, match=reason):
+        simple(tracker, 10, [])

@@ -85,8 +85,9 @@ class LogModel(RuleBasedStateMachine):
     def the_log_reads_as_the_list(self) -> None:
         log = self.log
         assert (log.last_index, log.last_term) == (self.last, self.term_at(self.last))
-        first = max(log.first_index(), self.start + 1)
-        for index in range(max(first - 1, self.start), self.last + 1):
+        first = self.start + 1
+        assert log.first_index() == first
+        for index in range(self.start, self.last + 1):
             assert log.term(index) == self.term_at(index)
         with pytest.raises(Unavailable):
             log.term(self.last + 1)
@@ -97,6 +98,8 @@ class LogModel(RuleBasedStateMachine):
         if first > 1:
             with pytest.raises(Compacted):
                 log.slice(first - 1, first, 10)
+            with pytest.raises(Compacted):
+                log.term(first - 2)
 
 
 TestLogModel: Any = LogModel.TestCase
@@ -192,3 +195,79 @@ def test_what_is_handed_out_and_not_applied_yet_counts_too() -> None:
     assert handed_out == [1, 2, 3]
     log.applied_to(2, 44)
     assert [entry.index for entry in log.next_committed(True)] == [4]
+
+
+@pytest.mark.parametrize(
+    ("index", "raft_term", "synced"), [(1, 1, 2), (2, 1, 2), (2, 3, 2), (3, 2, 3), (4, 3, 4), (4, 2, 2), (5, 3, 2)]
+)
+def test_only_the_sync_of_an_entry_that_the_log_has_lets_it_be_applied(index: int, raft_term: int, synced: int) -> None:
+    log = log_of(1, 1)
+    fresh = [Entry(3, 2), Entry(4, 3)]
+    log.append(fresh)
+    log.commit_to(4)
+    log.stable_to(index, raft_term)
+    assert (log.appliable_index(False), log.next_unstable()) == (synced, fresh[synced - 2 :])
+
+
+@pytest.mark.parametrize("first", range(1, 8))
+def test_what_replaces_entries_is_written_wherever_those_were(first: int) -> None:
+    """Entries 1 and 2 are on disk, 3 and 4 on their way there, 5 and 6 only in memory."""
+    log = log_of(1, 1)
+    old = [Entry(index, 1) for index in range(1, 7)]
+    log.append(old[2:4])
+    log.accept_unstable()
+    log.append(old[4:])
+    new = [Entry(first, 2), Entry(first + 1, 2)]
+    assert log.try_append(0, 0, old[: first - 1] + new, 0) == first + 1
+    assert log.read_from(1, 1 << 20) == old[: first - 1] + new
+    assert log.next_unstable() == old[4 : first - 1] + new
+
+
+def test_a_leaders_own_entry_ends_the_log() -> None:
+    log = log_of(1, 1)
+    assert log.append_next(3, b"x") == 3
+    assert (log.term(3), log.next_unstable()) == (3, [Entry(3, 3, data=b"x")])
+
+
+def test_a_snapshot_takes_the_place_of_all_that_is_on_its_way_to_the_disk() -> None:
+    log = log_of(1, 1)
+    for index in (10, 20):
+        log.append([Entry(log.last_index + 1, 2)])
+        log.accept_unstable()
+        log.restore(Snapshot(index, 3))
+        assert (log.next_snapshot(), log.next_unstable(), log.committed) == (Snapshot(index, 3), [], index)
+    log.append([Entry(21, 3)])
+    log.stable_snapshot_to(10)
+    assert (log.first_index(), log.read_from(21, 1 << 20), log.next_committed(True)) == (21, [Entry(21, 3)], [])
+    log.storage.apply_snapshot(Snapshot(20, 3))  # type: ignore[attr-defined]
+    for _ in range(2):
+        log.stable_snapshot_to(20)
+        assert (log.first_index(), log.snapshot) == (21, None)
+
+
+def test_of_released_entries_only_the_term_of_the_last_is_known() -> None:
+    storage = MemoryStorage()
+    storage.append([Entry(index, index + 1) for index in range(1, 6)])
+    storage.compact(3)
+    log = RaftLog(storage)
+    assert (log.committed, log.applied) == (3, 3)
+    assert [log.term_or_zero(index) for index in range(2, 7)] == [0, 4, 5, 6, 0]
+    assert [log.matches(index, index + 1) for index in range(2, 7)] == [False, True, True, True, False]
+    assert log.conflict_by_term(5, 1) == (2, 0)
+
+
+def test_a_storage_that_gives_fewer_entries_than_it_might_leaves_no_gap() -> None:
+    log = log_of(1, 1)
+    log.append([Entry(3, 1)])
+    log.storage.entries = lambda low, high, max_bytes: [Entry(low, 1)]  # type: ignore[method-assign]
+    assert log.slice(1, 4, 1 << 20) == [Entry(1, 1)]
+
+
+def test_what_is_applied_never_goes_back_and_is_not_handed_out_again() -> None:
+    log = log_of(1, 1, 1)
+    log.commit_to(3)
+    for _ in range(2):
+        log.applied_to(2, 0)
+    assert log.next_committed(False) == [Entry(3, 1)]
+    with pytest.raises(Corrupt, match="2 to 3"):
+        log.applied_to(1, 0)

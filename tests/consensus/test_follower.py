@@ -1,0 +1,232 @@
+"""What a member that does not lead answers, what it passes on, and when it asks for votes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from rewinddb.consensus.messages import (
+    Change,
+    ChangeKind,
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    Kind,
+    Message,
+    Snapshot,
+    encode_conf_change,
+)
+from rewinddb.consensus.state import Role
+from rewinddb.model.errors import NotLeader
+from tests.consensus.lone import Lone
+
+TERM = 7
+OF_A_LEADER: dict[Kind, tuple[dict[str, Any], Kind, dict[str, Any]]] = {  # its fields, the answer, and those of that
+    Kind.APPEND: ({"index": 3, "log_term": 3, "entries": [Entry(4, TERM)]}, Kind.APPEND_REPLY, {"index": 4}),
+    Kind.HEARTBEAT: ({"context": b"reads"}, Kind.HEARTBEAT_REPLY, {"context": b"reads"}),
+    Kind.SNAPSHOT: ({"snapshot": Snapshot(9, TERM, ConfState((1, 2, 3)))}, Kind.APPEND_REPLY, {"index": 9}),
+}
+
+
+def ticks_with_messages(member: Lone, count: int) -> list[int]:
+    return [tick for tick in range(1, count + 1) if member.tick()]
+
+
+@pytest.mark.parametrize("kind", OF_A_LEADER, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("is_candidate", [False, True])
+def test_each_word_of_a_leader_is_answered_with_its_stamp_and_begins_the_timeout_anew(
+    kind: Kind, is_candidate: bool
+) -> None:
+    member = Lone(terms=(1, 2, 3), hard_state=HardState(TERM - is_candidate), dice=lambda sides: 2)
+    if is_candidate:
+        member.core.campaign()
+    member.tick(9)
+    fields, reply, reply_fields = OF_A_LEADER[kind]
+    assert member.tell(kind, 2, TERM, stamp=55, **fields) == [Message(reply, 2, 1, TERM, stamp=55, **reply_fields)]
+    assert ticks_with_messages(member, 12) == [12]
+
+
+@pytest.mark.parametrize(
+    ("index", "log_term", "answer"),
+    [
+        (1, 1, (False, 2, 0, 0)),  # before what is committed
+        (2, 1, (False, 3, 0, 0)),
+        (5, 4, (False, 6, 0, 0)),
+        (5, 3, (True, 5, 3, 2)),
+        (9, 6, (True, 9, 5, 4)),
+        (9, 1, (True, 9, 2, 1)),
+    ],
+)
+def test_entries_are_taken_or_it_is_said_where_the_logs_may_agree(
+    index: int, log_term: int, answer: tuple[bool, int, int, int]
+) -> None:
+    member = Lone(terms=(1, 1, 2, 4, 4), hard_state=HardState(TERM, 0, 2))
+    (reply,) = member.tell(Kind.APPEND, 2, TERM, index=index, log_term=log_term, entries=[Entry(index + 1, TERM)])
+    assert (reply.reject, reply.index, reply.hint, reply.log_term) == answer
+
+
+def test_a_snapshot_of_what_the_log_has_released_changes_nothing() -> None:
+    member = Lone(terms=[1] * 5, hard_state=HardState(1, 0, 5))
+    member.settle()
+    member.storage.compact(4)
+    (reply,) = member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(2, 1, ConfState((1, 2))))
+    assert (reply.index, member.log_terms(), member.core.others) == (5, [1], (2, 3))
+
+
+def test_after_a_snapshot_a_leader_keeps_to_its_window() -> None:
+    member = Lone(max_inflight_messages=2)
+    member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(9, 1, ConfState((1, 2))))
+    member.lead(2)
+    member.acknowledge()
+    for _ in range(5):
+        member.core.propose(b"xyz")
+    assert len(member.take()) == 2
+
+
+def test_who_takes_a_snapshot_does_not_campaign_meanwhile() -> None:
+    member = Lone()
+    member.core.step(Message(Kind.SNAPSHOT, 1, 2, 1, snapshot=Snapshot(9, 1, ConfState((1, 2, 3)))))
+    member.core.campaign()
+    assert member.core.role is Role.FOLLOWER
+
+
+@pytest.mark.parametrize("kind", [Kind.PROPOSE, Kind.READ_INDEX])
+def test_what_is_for_the_leader_goes_to_it_in_the_name_of_who_asked_or_nowhere(kind: Kind) -> None:
+    """It has no term, so it is good with whoever leads as it arrives."""
+    member, entries = Lone(forward_proposals=True), [Entry(0, 0, data=b"x")]
+    assert member.tell(kind, 3, 0, entries=entries) == []
+    member.tell(Kind.HEARTBEAT, 2, TERM)
+    assert member.tell(kind, 3, 0, entries=entries) == [Message(kind, 2, 3, entries=entries)]
+
+
+def test_a_refused_proposal_names_the_leader() -> None:
+    member = Lone()
+    with pytest.raises(NotLeader, match="No leader is known"):
+        member.core.propose(b"x")
+    member.tell(Kind.HEARTBEAT, 2, TERM)
+    with pytest.raises(NotLeader, match="Member 2 leads"):
+        member.core.propose_conf_change(ConfChange())
+    assert member.take() == []
+
+
+@pytest.mark.parametrize("count", [0, 2])
+def test_an_answer_that_names_not_one_read_confirms_none(count: int) -> None:
+    member = Lone(hard_state=HardState(TERM))
+    member.core.step(Message(Kind.READ_INDEX_REPLY, 1, 2, TERM, index=3, entries=[Entry(0, 0, data=b"read")] * count))
+    assert not member.core.has_ready()
+
+
+def test_a_joint_configuration_is_left_by_the_leader_alone() -> None:
+    member = Lone()
+    joint = encode_conf_change(ConfChange(tuple(Change(ChangeKind.ADD_LEARNER, new) for new in (4, 5))))
+    member.tell(Kind.APPEND, 2, TERM, entries=[Entry(1, TERM, EntryKind.CONF_CHANGE_V2, joint)], commit=1)
+    assert (member.core.tracker.membership.is_joint, member.core.last_index) == (True, 1)
+
+
+# -- elections
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_all_voters_of_both_halves_are_asked_once_in_each_timeout_with_the_end_of_the_log(pre_vote: bool) -> None:
+    member = Lone(terms=(1, 4, 4), learners=(5,), hard_state=HardState(TERM), pre_vote=pre_vote, dice=lambda sides: 3)
+    member.core.apply_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4), Change(ChangeKind.REMOVE, 2))))
+    kind = Kind.PRE_VOTE if pre_vote else Kind.VOTE
+    assert member.tick(12) == []
+    assert member.tick() == [Message(kind, to, 1, TERM + 1, log_term=4, index=3) for to in (2, 3, 4)]
+    assert ticks_with_messages(member, 30) == [13, 26]
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_the_votes_of_one_attempt_do_not_count_in_the_next(pre_vote: bool) -> None:
+    member = Lone(voters=(1, 2, 3, 4, 5), pre_vote=pre_vote)
+    for voter in (2, 3):
+        member.core.campaign()
+        asked = member.take()[0]
+        member.tell(Kind.PRE_VOTE_REPLY if pre_vote else Kind.VOTE_REPLY, voter, asked.raft_term)
+    assert member.core.role is (Role.PRE_CANDIDATE if pre_vote else Role.CANDIDATE)
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_who_is_refused_by_a_majority_follows_nobody_in_the_same_term(pre_vote: bool) -> None:
+    member = Lone(hard_state=HardState(TERM if pre_vote else TERM - 1), pre_vote=pre_vote)
+    member.core.campaign()
+    roles = []
+    for voter in (2, 3):
+        member.tell(Kind.PRE_VOTE_REPLY if pre_vote else Kind.VOTE_REPLY, voter, TERM, reject=True)
+        roles.append(member.core.role is Role.FOLLOWER)
+    assert (roles, member.core.raft_term, member.core.leader_id) == ([False, True], TERM, 0)
+
+
+def test_who_asks_first_and_is_refused_learns_the_newer_term() -> None:
+    member = Lone(pre_vote=True)
+    member.core.campaign()
+    member.tell(Kind.PRE_VOTE_REPLY, 2, TERM, reject=True)
+    assert (member.core.role, member.core.raft_term, member.core.leader_id) == (Role.FOLLOWER, TERM, 0)
+
+
+def test_who_knows_the_leader_of_a_term_gives_no_vote_in_it() -> None:
+    member = Lone()
+    member.tell(Kind.HEARTBEAT, 2, TERM)
+    assert [member.tell(kind, 3, TERM)[0].reject for kind in (Kind.VOTE, Kind.PRE_VOTE)] == [True, True]
+
+
+@pytest.mark.parametrize(("kind", "left"), [(Kind.VOTE, 10), (Kind.PRE_VOTE, 4)])
+def test_a_vote_begins_the_timeout_anew_but_not_the_promise_of_one(kind: Kind, left: int) -> None:
+    member = Lone(hard_state=HardState(TERM), dice=lambda sides: 0)
+    member.tick(6)
+    assert not member.tell(kind, 3, TERM)[0].reject
+    assert ticks_with_messages(member, 10) == [left]
+
+
+@pytest.mark.parametrize("kind", [Kind.VOTE, Kind.PRE_VOTE])
+@pytest.mark.parametrize(
+    ("check_quorum", "holds", "has_run", "has_leader", "deaf_ticks"),
+    [
+        (True, True, True, False, 10),
+        (True, True, False, False, 0),
+        (True, False, True, False, 0),
+        (True, False, True, True, 10),
+        (False, True, True, True, 0),
+    ],
+)
+def test_for_how_long_a_lease_may_hold_back_a_vote(
+    kind: Kind, check_quorum: bool, holds: bool, has_run: bool, has_leader: bool, deaf_ticks: int
+) -> None:
+    state = HardState(1) if has_run else None
+    member = Lone(hard_state=state, check_quorum=check_quorum, hold_votes_at_start=holds, dice=lambda sides: sides - 1)
+    if has_leader:
+        member.tell(Kind.HEARTBEAT, 2, 1)
+    ticks = 0
+    while ticks < 15 and not member.tell(kind, 3, TERM):
+        member.tick()
+        ticks += 1
+    assert ticks == deaf_ticks
+
+
+@pytest.mark.parametrize("kind", [Kind.APPEND, Kind.HEARTBEAT, Kind.VOTE])
+@pytest.mark.parametrize("setting", ["check_quorum", "pre_vote", "forward_proposals"])
+def test_a_leader_of_an_older_term_is_told_where_no_election_would_tell_it(kind: Kind, setting: str) -> None:
+    member = Lone(hard_state=HardState(TERM), **{setting: True})  # type: ignore[arg-type]
+    is_told = kind is not Kind.VOTE and setting != "forward_proposals"
+    assert member.tell(kind, 2, TERM - 1) == [Message(Kind.APPEND_REPLY, 2, 1, TERM)] * is_told
+
+
+def test_members_without_dice_draw_timeouts_of_their_own() -> None:
+    """With the same ones they would split each vote."""
+    drawn = [ticks_with_messages(Lone(member_id=member_id), 150) for member_id in (1, 2, 3)]
+    assert len({tuple(ticks) for ticks in drawn}) == 3
+
+
+@pytest.mark.parametrize(("applied", "role"), [(0, Role.FOLLOWER), (1, Role.CANDIDATE)])
+def test_a_change_holds_back_an_election_only_until_it_is_applied(applied: int, role: Role) -> None:
+    member = Lone(hard_state=HardState(1))
+    member.storage.append([Entry(1, 1, EntryKind.CONF_CHANGE_V2), Entry(2, 1)])
+    member.storage.set_hard_state(HardState(1, 0, 2))
+    member.config = replace(member.config, applied=applied)
+    member.restart()
+    member.core.campaign()
+    assert member.core.role is role
