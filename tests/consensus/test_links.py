@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from hashlib import sha256
+from hashlib import blake2b, sha256
 
 import pytest
+from cryptography.hazmat.primitives.poly1305 import Poly1305
 from hypothesis import given
 from hypothesis import strategies as st
 from OpenSSL import SSL
@@ -134,6 +135,64 @@ def test_a_member_that_is_not_known_is_refused() -> None:
     ends = Ends(admit=lambda member, server: f"no member {member} on {server}")
     ends.talk()
     assert all("no member 1 on server-1" in refusal for refusal in ends.refusals)
+
+
+def test_only_who_is_called_asks_whether_the_other_is_linked_already() -> None:
+    ends = Ends()
+    ends.dialer = Greeting(ONE, b"d" * 32, dials=2, is_there=lambda hello: True)
+    ends.talk()
+    assert (ends.refusals, ends.dialer.peer) == ([], links.Peer(2, "server-2", 2))
+
+
+def test_a_server_of_another_cluster_is_told_just_that() -> None:
+    ends = Ends(ONE, replace(TWO, cluster_id="other"))
+    ends.talk()
+    reason = "Member 1 belongs to another cluster (cluster)."
+    assert ends.refusals == [reason, f"The other server refuses the link: {reason}"]
+
+
+@pytest.mark.parametrize(
+    ("versions", "agreed"), [((1, 2), 2), ((2, 9), 2), ((1, 9), 2), ((1, 1), None), ((3, 3), None)]
+)
+def test_the_newest_version_that_both_speak_is_used(
+    versions: tuple[int, int], agreed: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ends = Ends()
+    monkeypatch.setattr(links, "VERSIONS", versions)
+    ends.listener = Greeting(TWO, b"l" * 32)
+    ends.talk()
+    assert [end.peer and end.peer.version for end in (ends.dialer, ends.listener)] == [agreed, agreed]
+
+
+@pytest.mark.parametrize(("magic", "nonce"), [(b"Another link", b"d" * 32), (links.MAGIC, b"d" * 31)])
+def test_a_hello_of_another_form_gets_no_answer(magic: bytes, nonce: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patches:
+        patches.setattr(links, "MAGIC", magic)
+        hello, answers = Greeting(ONE, nonce, dials=2).begin(), list[bytes]()
+    with pytest.raises(LinkBroken, match="does not speak"):
+        list(Greeting(TWO, b"l" * 32).receive(hello, answers.append))
+    assert answers == []
+
+
+@pytest.mark.parametrize("size", [100, links.LARGE_BYTES])
+def test_a_frame_may_have_as_much_as_the_limit_in_both_directions(size: int) -> None:
+    ends = Ends(max_bytes=size)
+    ends.talk()
+    ends.to_listener = [ends.dialer.outgoing.pack(Channel.RAFT, bytes(size))]
+    ends.to_dialer = [ends.listener.outgoing.pack(Channel.PONG, bytes(size))]
+    ends.talk()
+    assert ends.heard == [(Channel.RAFT, bytes(size)), (Channel.PONG, bytes(size))]
+    with pytest.raises(LinkBroken, match="limit"):
+        list(ends.listener.receive(ends.dialer.outgoing.pack(Channel.RAFT, bytes(size + 1)), bytes))
+
+
+def test_large_frames_begin_at_the_size_and_have_the_code_that_earlier_versions_know() -> None:
+    key, payload, frames = b"a key of the link's", bytes(16 << 10), Frames()
+    frames.use_key(key, 1 << 20)
+    made = [frames.pack(Channel.RAFT, payload), frames.begin(Channel.RAFT, payload).step(1 << 20)]
+    for number, frame in enumerate(made):
+        own_key = blake2b(bytes([number, *bytes(7), Channel.RAFT]), key=key, digest_size=32, person=b"large frame")
+        assert frame[5:21] == Poly1305.generate_tag(own_key.digest(), payload)
 
 
 def test_a_version_that_does_not_fit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -467,3 +467,97 @@ def test_a_full_disk_is_told_and_remembered(opened):
     opened.store.close()  # without another word of it
     opened.disk.fail_at = None
     assert contents(LogStore(FOLDER, files=opened.disk))[:3] == entries(1, 3)
+
+
+def test_what_counts_as_synced_is_what_the_log_still_has_of_it():
+    """Others read the files up to there."""
+    opened = Opened(LossyDisk(), cache_bytes=0)
+    store, seen = opened.store, []
+    opened.append(entries(1, 4))
+    for fresh in (entries(5, 2), entries(3, 1, 2), entries(4, 2, 2)):
+        store.append(fresh, None, None)
+    for _ in range(2):
+        seen.append(store.synced_index)
+        store.close()
+        store.mark_synced()
+    assert (seen, store.synced_index) == ([2, 2], 3)
+
+
+def test_entries_that_a_snapshot_has_replaced_never_count_as_synced(opened):
+    opened.store.append(entries(1, 30), None, None)
+    opened.store.restart_after(Snapshot(20, 3))
+    opened.store.mark_synced()
+    assert opened.store.synced_index == 20
+    opened.store.close()
+
+
+def test_a_full_cache_keeps_what_is_not_synced_and_the_newest_of_the_rest():
+    opened = Opened(LossyDisk(), cache_bytes=entries_bytes(entries(1, 4)))
+    store = opened.store
+    opened.append(entries(1, 5))
+    assert store._cache == entries(3, 3)
+    for fresh in (entries(6, 1), entries(7, 9)):
+        store.append(fresh, None, None)
+    store.mark_synced()
+    assert store._cache == entries(7, 9)
+    store.close()
+
+
+@pytest.mark.parametrize(
+    ("state", "is_written"), [(HardState(2, 1, 0), True), (HardState(1, 2, 0), True), (HardState(1, 1, 1), False)]
+)
+def test_a_term_or_a_vote_is_written_without_entries_and_once(opened, state, is_written):
+    opened.append(entries(1, 1), HardState(1, 1, 0))
+    assert [opened.store.append([], state, None) for _ in range(2)] == [is_written, False]
+    assert opened.reopened().store.initial_state()[0] == state
+
+
+def test_after_a_snapshot_there_is_always_a_sync_to_wait_for(opened):
+    opened.append(entries(1, 1), HardState(1, 1, 0))
+    opened.store.restart_after(Snapshot(20, 1))
+    assert opened.store.append([], None, None)
+    opened.store.close()
+
+
+@pytest.mark.parametrize(("written", "state"), [(entries(1, 1), None), ([], HardState(1))])
+def test_a_log_that_has_anything_takes_no_first_configuration(opened, written, state):
+    opened.append(written, state)
+    with pytest.raises(RewindError, match="already belongs to a group"):
+        opened.store.bootstrap(ConfState(voters=(1,)))
+    opened.store.close()
+
+
+def test_what_is_applied_is_committed_also_where_no_state_was_written(opened):
+    opened.append(entries(1, 3))
+    assert opened.reopened(applied_index=2).store.initial_state()[0] == HardState(commit=2)
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "applied_index", "log"),
+    [
+        (Snapshot(5, 1), 5, (1, 5)),
+        (Snapshot(5, 2), 5, (6, 5)),
+        (Snapshot(1, 2), 1, (2, 1)),
+        (Snapshot(6, 1), 6, (7, 6)),
+        (Snapshot(9, 2), 3, (1, 5)),  # the state machine had not taken it yet
+    ],
+)
+def test_the_log_restarts_only_for_a_snapshot_that_is_applied_and_not_in_it(opened, snapshot, applied_index, log):
+    opened.append(entries(1, 5))
+    store = opened.reopened(applied_index, installed=snapshot).store
+    assert (store.first_index(), store.last_index()) == log
+    store.close()
+
+
+def test_a_sealed_file_is_released_once_none_of_its_entries_is_needed(opened):
+    for first in (1, 4, 7):
+        opened.append(entries(first, 3))
+        opened.store.roll()
+    opened.append(entries(10, 1))
+    firsts = []
+    for index in (3, 4, 2, 9, 10):
+        opened.store.release_before(index)
+        firsts.append(opened.store.first_index())
+    assert firsts == [1, 4, 4, 7, 10]
+    with pytest.raises(Corrupt, match="as of entry 8"):
+        opened.reopened(applied_index=8)

@@ -93,3 +93,35 @@ def test_a_pause_of_catching_up_says_nothing_of_its_speed() -> None:
     assert pace.times == 1
     pace.reached(2, 9000, 71.0)
     assert pace.times == 1
+
+
+def test_small_messages_share_a_burst_and_what_is_left_of_it_is_not_kept() -> None:
+    pace = Pace()
+    pace.sent(BURST_BYTES - 1, 0.0)
+    assert sends(pace, 0.1) == 1
+    pace.sent(1, 5.0)
+    assert sends(pace, 10.0) == BURST_BYTES // MESSAGE
+
+
+@pytest.mark.parametrize(
+    ("after_s", "came", "grew", "times"),
+    [
+        (LOOK_S, 19, 10, 8),
+        (LOOK_S, 20, 10, 4),
+        (LOOK_S, 40, 10, 4),
+        (LOOK_S, 41, 10, 2),
+        (LOOK_S, 0, 10, 8),
+        (LOOK_S, -1, 10, 4),
+        (LOOK_S / 2, 1, 10, 4),
+        (2 * LOOK_S + PERIOD_S / 2, 1, 10, 8),
+        (2 * LOOK_S + 2 * PERIOD_S, 1, 10, 4),
+    ],
+)
+def test_a_member_is_to_come_on_two_to_four_times_as_fast_as_the_log(
+    after_s: float, came: int, grew: int, times: int
+) -> None:
+    pace = Pace()
+    pace.times = 4
+    pace.reached(100, 5000, 10.0)
+    pace.reached(100 + came, 5000 + grew, 10.0 + after_s)
+    assert pace.times == times
