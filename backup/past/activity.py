@@ -25,6 +25,7 @@ from rewinddb.backup.past.own_log import LogPlace, own_past
 from rewinddb.backup.past.sources import vault_past
 from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.backup.vaults.timeline import Walk, format_time
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import Wrong, right_ms, wrong_times
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, unpacked
 from rewinddb.model.scratch import is_scratch
@@ -33,7 +34,7 @@ from rewinddb.storage.documents import creation_effects
 MINUTE_MS: Final = 60_000
 LOOK_S: Final = 8.0  # how long one run reads the log; the next one continues
 MAX_STEPS: Final = 2000
-COUNTED_AS: Final = 2  # what `Known` holds; counts of another kind are made anew
+COUNTED_AS: Final = 3  # what `Known` holds; counts of another kind are made anew
 KEPT_KINDS: Final = (Kind.CREATE_DATABASE, Kind.CREATE_TABLE)
 
 
@@ -76,8 +77,9 @@ class Count:
 
     def _count_span(self, span: KnownSpan) -> bool:
         known, image = self.known, span.plan.image
-        if image.log_index > known.log_index or not known.catalog:
-            if known.log_index:
+        # An image of the very entry that was counted last may know tables that are older than the log before it.
+        if image.log_index > known.log_index or (image.log_index == known.log_index and not lacks_tables(image)):
+            if 0 < known.log_index < image.log_index:
                 known.gaps.append((known.time_ms, image.time_ms))
             if lacks_tables(image):
                 image = with_tables(span, image_catalog(replace(image, catalog=tuple(known.catalog)))).plan.image
@@ -95,7 +97,8 @@ class Count:
             ),
         )
         walk = Walk(plan, span.read(plan), unpacks=False)
-        walk.before = lambda log_index, effect: self._note_drop(walk, log_index, effect)
+        dropped: list[tuple[str, str]] = []  # by the entry that is being read, whose time is not known yet
+        walk.before = lambda log_index, effect: dropped.extend(_dropped_by(walk.catalog, effect))
         is_all = True
         large = LargeWriteReader(known.large)
         with sound_effects():
@@ -103,6 +106,8 @@ class Count:
                 time_ms = right_ms(self.wrong, step.log_index, walk.time_ms)
                 if step.time_ms:
                     self._count(step.log_index, time_ms, step.effects)
+                while dropped:
+                    known.drops.append(Dropped(step.log_index, time_ms, *dropped.pop(0)))
                 large.read(step.log_index, time_ms, step.effects, walk.catalog)
                 if time.monotonic() > self.until_s:
                     is_all = False
@@ -120,21 +125,20 @@ class Count:
             minute[0] += written
             minute[1] += deleted
 
-    def _note_drop(self, walk: Walk, log_index: int, effect: Any) -> None:
-        """Of tables that had a name: what an unfinished restore left is nobody's."""
-        databases = walk.catalog.databases_by_uuid
-        if effect[0] == Kind.DROP_TABLE:
-            tables = [walk.catalog.tables[effect[1]]]
-        elif effect[0] == Kind.DROP_DATABASE:
-            tables = list(databases[effect[1]].tables.values())
-        else:
-            return
-        for table in tables:
-            database = databases[table.database]
-            if not is_scratch(database):
-                name = f"{database.name}.{table.name}"
-                time_ms = right_ms(self.wrong, log_index, walk.time_ms)
-                self.known.drops.append(Dropped(log_index, time_ms, name, table.uuid))
+
+def _dropped_by(catalog: Catalog, effect: Any) -> Iterator[tuple[str, str]]:
+    """(name, UUID) of the tables that an effect is about to drop. What an unfinished restore left is nobody's."""
+    databases = catalog.databases_by_uuid
+    if effect[0] == Kind.DROP_TABLE:
+        tables = [catalog.tables[effect[1]]]
+    elif effect[0] == Kind.DROP_DATABASE:
+        tables = list(databases[effect[1]].tables.values())
+    else:
+        return
+    for table in tables:
+        database = databases[table.database]
+        if not is_scratch(database):
+            yield f"{database.name}.{table.name}", table.uuid
 
 
 def _rows_in(effects: Sequence[Any]) -> tuple[int, int]:

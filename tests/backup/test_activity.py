@@ -5,14 +5,17 @@ import random
 import pytest
 
 from rewinddb.backup.past import activity
-from rewinddb.backup.past.activity import find_activity
+from rewinddb.backup.past.activity import MAX_STEPS, find_activity
 from rewinddb.backup.vaults.access import access_to_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import slices_of
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from tests.backup.past_history import History
+from tests.backup.small_past import HIDDEN, HIDE, SmallPast, delete_row, drop_table, make_table, put_row, second
 from tests.backup.test_query_changes import Server
 
 MINUTE = 60_000
@@ -148,3 +151,186 @@ def test_times_are_those_that_the_log_knows_by_now(past):
     log["clock_steps"] = [step]
     assert past.ask(log=log)["written"] == [0, 57, 43, 0]
     assert past.ask(log=log, from_ms=90_000, to_ms=150_000, step_ms=1000)["written"] == [1] * 60
+
+
+@pytest.fixture
+def small(tmp_path):
+    return SmallPast(tmp_path)
+
+
+def asked(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):
+    times = {"from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
+    file = small.folder / "not yet" / "kept"
+    told = find_activity({**times, "file": str(file), **(source or {"vault": small.access})}, None)
+    assert list(file.parent.iterdir()) == [file]
+    return told
+
+
+def write_at(small, time_ms, *effects):
+    small.later_ms = time_ms - 1000 * (small.last_index + 1)
+    return small.write(*effects)
+
+
+def test_a_drop_has_the_time_of_its_own_entry(small):
+    """The console brings the table back as it was a millisecond earlier: that has to be behind its last write."""
+    small.image(1)
+    small.write(put_row(1, 1))
+    write_at(small, 3 * MINUTE, drop_table(1))
+    small.ship()
+    drop = {"log_index": 3, "time": second(180), "table": "shop.orders", "uuid": "t1"}
+    assert asked(small)["drops"] == asked(small, 3 * MINUTE, 3 * MINUTE + 1)["drops"] == [drop]
+    assert asked(small, to_ms=3 * MINUTE)["drops"] == asked(small, 3 * MINUTE + 1)["drops"] == []
+    step = {"first_index": 3, "doubted_index": 3, "last_index": 3, "by_ms": -MINUTE}
+    corrected = asked(small, log={**small.own_log(), "clock_steps": [step]})
+    assert corrected["drops"] == [{**drop, "time": second(120)}]
+
+
+def test_a_database_takes_its_tables_with_it_and_what_a_restore_left_is_not_missed(small):
+    small.image(1)
+    small.write(HIDE, make_table(8, "0_orders", HIDDEN), make_table(9, "1_notes", HIDDEN))
+    small.write(drop_table(8), (int(Kind.DROP_DATABASE), HIDDEN), (int(Kind.DROP_DATABASE), "d"))
+    small.write((int(Kind.CREATE_DATABASE), "e", "other"))
+    small.ship()
+    assert [(drop["log_index"], drop["table"]) for drop in asked(small)["drops"]] == [
+        (3, "shop.orders"),
+        (3, "shop.notes"),
+    ]
+
+
+def test_each_step_has_the_rows_of_its_time(small):
+    """Steps of a minute and more have whole minutes, shorter ones are exact."""
+    small.image(1)
+    times = [59_999, 60_000, 60_001, 61_000, 119_999, 120_000, 240_000, 299_000]
+    for number, time_ms in enumerate(times, 1):
+        write_at(small, time_ms, *[put_row(1, 1)] * (number % 4), *[delete_row(1, 2)] * number)
+        small.write()
+    small.ship((2, 3), (4, 4), (5, 12), (13, 17))
+    for from_ms, to_ms, step_ms, steps in (
+        (0, 5 * MINUTE, MINUTE, 5),
+        (MINUTE, 2 * MINUTE, MINUTE, 1),
+        (MINUTE, 2 * MINUTE + 1, MINUTE, 2),
+        (90_000, 4 * MINUTE, 2 * MINUTE, 2),
+        (MINUTE, MINUTE, MINUTE, 1),
+        (0, 1 << 40, MINUTE, MAX_STEPS),
+        (59_999, 60_002, 1, 3),
+        (60_001, 61_000, 333, 3),
+        (MINUTE, 2 * MINUTE, 30_000, 2),
+        (100_000, 300_000, 59_999, 4),
+        (180_000, 200_000, 10_000, 2),
+    ):
+        written, deleted = [0] * steps, [0] * steps
+        for number, time_ms in enumerate(times, 1):
+            if step_ms >= MINUTE:
+                minute_ms = time_ms - time_ms % MINUTE
+                time_ms = from_ms if minute_ms <= from_ms < minute_ms + MINUTE else minute_ms
+            if (place := (time_ms - from_ms) // step_ms) in range(steps):
+                written[place] += number % 4
+                deleted[place] += number
+        told = asked(small, from_ms, to_ms, step_ms)
+        assert (told["written"], told["deleted"], told["is_complete"]) == (written, deleted, True), (from_ms, step_ms)
+        assert (told["since"], told["until"], told["log_index"]) == (second(1), second(299), 17)
+
+
+def test_only_what_is_new_or_is_looked_at_closely_is_read_again(small):
+    small.image(1)
+    for minute in range(4):
+        write_at(small, minute * MINUTE + 5000, put_row(1, 1))
+        small.write(put_row(1, 1))
+    names = small.ship((2, 3), (4, 4), (5, 5), (6, 7), (8, 9))
+    assert asked(small)["written"] == [2, 2, 2, 2]
+    for name in (names[0], *names[3:]):
+        small.damage(name)
+    small.fill(10).ship((10, 10))
+    assert asked(small)["written"] == [2, 2, 2, 3]
+    assert asked(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
+
+
+def test_a_look_that_is_out_of_time_says_so_and_the_next_one_goes_on(small, monkeypatch):
+    small.image(1)
+    small.fill(3).ship()
+    write_at(small, MINUTE, put_row(1, 1))
+    small.ship((4, 4))
+    monkeypatch.setattr(activity, "LOOK_S", -1.0)
+    looks = [asked(small) for _ in range(4)]
+    assert [(told["log_index"], told["is_complete"]) for told in looks] == [
+        (2, False),
+        (3, False),
+        (4, False),
+        (4, True),
+    ]
+    for from_ms, is_complete in ((0, False), (MINUTE, True)):
+        told = asked(small, from_ms, from_ms + MINUTE, 30_000)
+        assert (told["written"], told["is_complete"]) == ([1, 0], is_complete)
+
+
+def test_all_is_counted_anew_where_the_log_ends_earlier_or_reaches_further_back(small):
+    small.fill(6)
+    for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 4, 5)):
+        told = asked(small, log=small.own_log(first, last))
+        assert (told["written"][0], told["log_index"], told["since"], told["gaps"]) == (
+            written,
+            last,
+            second(since),
+            [],
+        )
+
+
+def test_counts_of_another_kind_are_made_anew(small, monkeypatch):
+    small.image(1)
+    [name] = small.fill(3).ship()
+    asked(small)
+    small.damage(name)
+    monkeypatch.setattr(activity, "COUNTED_AS", activity.COUNTED_AS + 1)
+    with pytest.raises(UnfitArchive, match="damaged"):
+        asked(small)
+
+
+def test_a_log_without_a_time_has_no_beginning_and_no_end(small):
+    told = asked(small, log=small.own_log(small.write()))
+    assert (told["since"], told["until"], told["written"]) == (None, None, [0] * 4)
+
+
+def test_tables_keep_their_names_behind_a_gap_which_is_told_for_its_time(small):
+    """The vault ends with entry 3, and the server's log begins with 7."""
+    small.image(1)
+    [name] = small.fill(3).ship()
+    small.fill(7).write(drop_table(2))
+    both = {"vault": small.access, "log": small.own_log(7)}
+    told = asked(small, **both)
+    assert (told["written"][0], [drop["table"] for drop in told["drops"]]) == (3, ["shop.notes"])
+    assert asked(small, 0, 9000, 1000, **both)["written"] == [0, 0, 1, 1, 0, 0, 0, 1, 0]
+    small.damage(name)  # a gap that stays is no reason to read it again
+    for from_ms, to_ms, is_told in ((0, 3000, False), (0, 3001, True), (6999, 9000, True), (7000, 9000, False)):
+        assert asked(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_told
+
+
+def test_a_large_write_is_followed_from_look_to_look(small):
+    small.image(1)
+    query = WritingQuery("anna", "10.0.0.1", "clean")
+    for deleted in ([], [30], [45]):
+        index = small.by(query, *(delete_row(2, number) for number in range(15)))
+        small.ship((index, index))
+        large = asked(small)["large"]
+        assert [(one["query"], one["time"], one["user"], one["tables"], one["deleted"]) for one in large] == [
+            ("2", second(2), "anna", ["shop.notes"], rows) for rows in deleted
+        ]
+    assert asked(small, from_ms=2001)["large"] == []
+
+
+def test_a_server_without_any_database_is_not_counted_twice(small):
+    small.image(1)
+    small.fill(2).write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
+    small.ship()
+    before = asked(small)
+    small.write((int(Kind.CREATE_DATABASE), "e", "shop"))
+    small.ship((4, 4))
+    assert asked(small) == {**before, "log_index": 4, "until": second(4)}
+
+
+def test_tables_that_are_older_than_the_servers_log_are_known_from_its_first_checkpoint_on(small):
+    small.fill(4).write(drop_table(2))
+    small.by(WritingQuery("anna", "10.0.0.1", "clean"), *(delete_row(1, number) for number in range(30)))
+    told = asked(small, log=small.own_log(3, checkpoints=[4]))
+    assert [drop["table"] for drop in told["drops"]] == ["shop.notes"]
+    assert [one["tables"] for one in told["large"]] == [["shop.orders"]]
+    assert (told["written"][0], told["deleted"][0], told["gaps"]) == (2, 30, [])
