@@ -266,7 +266,7 @@ class FindWrites:
         if one is None or (is_new and time_ms - one.last_ms > APART_MS):
             if one is not None:
                 self._keep([one])
-            one = self._running[name] = Written(part.query, part.origin, time_ms)
+            one = self._running[name] = Written(part.query, part.origin, time_ms, time_ms)
             if len(self._running) > MOST_RUNNING:
                 self._end_oldest()
         one.last_ms = time_ms

@@ -21,6 +21,19 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch import SCRATCH_NAME, SCRATCH_UUID
+from tests.backup.small_past import (
+    HIDDEN,
+    HIDE,
+    Listener,
+    SmallPast,
+    delete_row,
+    drop_table,
+    make_table,
+    put_packed,
+    put_row,
+    rename_table,
+    second,
+)
 from tests.backup.test_query_changes import ANNA, BOB, Server
 
 FUNCTION = {"function": [69, [[2, [1]], [170, [[10, [1]], "b"]]]]}
@@ -292,3 +305,160 @@ def test_times_are_those_that_the_log_knows_by_now(tmp_path: Path) -> None:
     assert {int(one["query"]): one["time"] for one in found} == dict(zip(rows, map(format_time, times), strict=True))
     late = ask(tmp_path, server, log=log, each=True, from_ms=times[1], to_ms=times[1])["writes"]
     assert [int(one["query"]) for one in late] == [rows[1]]
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> SmallPast:
+    """The vault has an image of its first entry, and the server the log behind that."""
+    small = SmallPast(tmp_path)
+    small.image(1)
+    return small
+
+
+def asked(small: SmallPast, first: int = 2, line: Any = None, **fields: Any) -> dict[str, Any]:
+    job = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "ids": None, "user": None, "address": None, "key": None}
+    job |= {"each": False, "largest": False, "limit": 1000, "vault": small.access, "log": small.own_log(first)}
+    return find_writes({**job, **fields}, line or Line())
+
+
+def names(found: dict[str, Any]) -> list[str]:
+    return [one["query"] for one in found["writes"]]
+
+
+def test_rows_count_as_inserted_changed_or_deleted_within_what_is_asked_for(small: SmallPast) -> None:
+    anna = WritingQuery(*ANNA, "replace")
+    small.by(anna, delete_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(1, 4), delete_row(2, 4), new=2)
+    small.by(anna, put_row(1, 5), put_row(2, 4), new=1)
+    small.by(WritingQuery("anna", "10.0.0.9", "insert"), put_row(2, 2), new=1)
+    small.write(put_packed(2, 4, 7, 8))
+    packed, away = ("5", "", 1, 3, 0, 0), ("4", "anna", 1, 1, 0, 0)
+    for fields, told in (
+        ({}, [packed, away, ("2", "anna", 1, 3, 2, 2)]),
+        ({"largest": True}, [("2", "anna", 1, 3, 2, 2), packed, away]),
+        ({"tables": ["shop"], "address": "10.0.0.9"}, [away]),
+        ({"user": "bob", "address": "10.0.0.9"}, []),
+        ({"tables": ["stock"]}, []),
+        ({"ids": [1]}, [("2", "anna", 1, 3, 1, 1)]),
+        ({"ids": [1], "tables": ["shop.notes"]}, []),
+        ({"ids": []}, []),
+        ({"key": [4]}, [("5", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 2, 1)]),
+        ({"key": [3], "tables": ["shop.orders"]}, [("2", "anna", 1, 1, 0, 0)]),
+        ({"from_ms": 3000, "to_ms": 3999}, [("2", "anna", 1, 1, 1, 0)]),
+    ):
+        assert brief(asked(small, **fields)) == told, fields
+    assert asked(small)["writes"][-1]["tables"] == ["shop.notes", "shop.orders"]
+    assert [(len(found["writes"]), found["more"]) for found in (asked(small, limit=n) for n in (2, 3, 4))] == [
+        (2, 1),
+        (3, 0),
+        (3, 0),
+    ]
+
+
+def test_a_pause_of_more_than_a_minute_parts_queries_but_not_the_writes_of_one(small: SmallPast) -> None:
+    slow = WritingQuery(*ANNA, "update")
+    small.by(slow, put_row(1, 1))
+    for pause_ms, query in ((APART_MS, None), (10 * APART_MS, slow), (APART_MS + 1, None)):
+        small.later_ms += pause_ms - 1000
+        small.by(query or WritingQuery(*ANNA, "update"), put_row(1, 1))
+    assert brief(asked(small)) == [("5", "anna", 1, 0, 1, 0), ("2..3", "anna", 2, 0, 3, 0)]
+    assert names(asked(small, each=True)) == ["5", "3", "2"]
+
+
+def test_those_that_wrote_last_go_on_when_there_are_too_many(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(written, "MOST_RUNNING", 4)
+    for text in "abcdaeabcd":
+        small.by(WritingQuery(*ANNA, text), put_row(1, 1))
+    assert names(asked(small)) == ["11", "10", "9", "7", "5", "4", "3", "2..8"]
+
+
+def test_tables_have_their_last_names_and_none_while_they_are_restored(small: SmallPast) -> None:
+    small.by(WritingQuery(*ANNA, "early"), put_row(1, 1), put_row(2, 1))
+    small.write(rename_table(1, "old"), drop_table(2), HIDE, make_table(8, "0_orders", HIDDEN))
+    small.by(WritingQuery(*BOB, "late"), put_row(1, 1), put_row(8, 1))
+    found = asked(small)["writes"]
+    assert [one["tables"] for one in found] == [["shop.old"], [], ["shop.notes", "shop.old"]]
+    assert brief(asked(small, tables=["shop.old"])) == [("4", "bob", 1, 0, 1, 0)]
+    assert brief(asked(small, tables=["shop.orders"])) == [("2", "anna", 1, 0, 1, 0)]
+
+
+def test_of_what_no_user_did_to_the_catalog_only_drops_of_data_are_told(small: SmallPast) -> None:
+    small.write((int(Kind.CREATE_INDEX), 1, 9, "by_n", FUNCTION), (int(Kind.PUT_SYSTEM), "backups", "b", {}))
+    small.write((int(Kind.DROP_INDEX), 1, 9), (int(Kind.DELETE_SYSTEM), "backups", "b"))
+    small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
+    found = asked(small)["writes"]
+    assert [[change["name"] for change in one["changes"]] for one in found] == [
+        ["shop.orders", "shop.notes", "shop"],
+        ["shop.orders.by_n"],
+    ]
+    assert asked(small, key=[1])["writes"] == []
+
+
+def test_only_so_many_changes_of_a_query_are_told_each_once(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(written, "MOST_CHANGES", 3)
+    query = WritingQuery(*ANNA, "many")
+    for changes in ([(int(Kind.ALTER_TABLE), 1, {})] * 2, [make_table(at, f"t{at}") for at in range(5, 9)]):
+        query.began(small.write(catalog_mark(query), *changes), 0)
+    small.write(catalog_mark(query), drop_table(2))
+    [told] = asked(small)["writes"]
+    assert [change["name"] for change in told["changes"]] == ["shop.orders", "shop.t5", "shop.t6"]
+
+
+def test_packed_rows_are_of_whoever_made_their_table_or_follows_into_it(small: SmallPast) -> None:
+    small.write(catalog_mark(WritingQuery(*ANNA, "restore")), make_table(8, "copy"))
+    small.by(WritingQuery("", "10.0.0.5", "following"), put_row(1, 1))
+    small.by(WritingQuery(*BOB, "update"), put_row(1, 2), put_row(8, 2))
+    small.write(put_row(1, 3), put_row(8, 3))
+    for table_id in (1, 8, 1):
+        small.write(put_packed(table_id, 4, 5))
+    assert [(one["query"], one["text"], one["inserted"], one["changed"]) for one in asked(small)["writes"]] == [
+        ("5", "", 0, 2),
+        ("4", "update", 0, 2),
+        ("3..8", "following", 4, 1),
+        ("2", "restore", 2, 0),
+    ]
+
+
+def test_a_gap_within_the_time_is_told_and_tables_keep_their_names_behind_it(small: SmallPast) -> None:
+    """The vault ends with entry 3, and the server's log begins with 6."""
+    small.fill(3).ship()
+    small.fill(6).write(drop_table(2))
+    for from_ms, to_ms, since in ((0, 9000, second(6)), (6000, 9000, None), (0, 2500, second(1)), (1000, 2500, None)):
+        assert asked(small, 6, from_ms=from_ms, to_ms=to_ms)["since"] == since
+    found = asked(small, 6, each=True)
+    assert names(found) == ["7", "6", "3", "2"]
+    assert [change["name"] for change in found["writes"][0]["changes"]] == ["shop.notes"]
+
+
+def test_a_late_log_refuses_only_tables_that_it_does_not_know(small: SmallPast) -> None:
+    small.write(make_table(7, "new"))
+    small.by(WritingQuery(*ANNA, "update"), put_row(7, 1), put_row(1, 1))
+    for tables, changed in (([], 2), (["shop"], 1), (["shop.new"], 1)):
+        assert brief(asked(small, vault=None, tables=tables)) == [("3", "anna", 1, 0, changed, 0)]
+    with pytest.raises(NoBaseImage, match=r"which writes were to shop\.orders"):
+        asked(small, vault=None, tables=["shop.new", "shop.orders"])
+    assert asked(small, tables=["shop.never"])["writes"] == []
+
+
+@pytest.mark.parametrize("limit", ["CHAPTER_ENTRIES", "CHAPTER_BYTES"])
+def test_rows_that_are_more_than_a_chapter_too_old_are_not_unpacked(
+    small: SmallPast, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    """Changes of the catalog among them are, and entries of new leaders do not end the search."""
+    small.write(rename_table(1, "renamed"))
+    small.write()
+    unreadable = small.write((PUT_ROW, 1, b"key", b"{}", 7))  # a mark that is none
+    for _ in range(4):
+        last = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1))
+    sizes = {"CHAPTER_ENTRIES": 3, "CHAPTER_BYTES": sum(len(entry[3]) for entry in small.log[unreadable:-1])}
+    monkeypatch.setattr(written, limit, sizes[limit])
+    [told] = asked(small, from_ms=last * 1000)["writes"]
+    assert (told["query"], told["user"], told["tables"]) == (str(last), "anna", ["shop.renamed"])
+
+
+def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
+    small: SmallPast, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(written, "TOLD_EVERY", 2)
+    line = Listener()
+    assert names(asked(small.fill(9), line=line, to_ms=6500)) == ["2..6"]
+    assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
