@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.past.joined_log import OtherHistory
-from rewinddb.backup.past.own_log import LogPlace
+from rewinddb.backup.past.joined_log import OtherHistory, check_same, joined, mended
+from rewinddb.backup.past.own_log import LogPlace, OwnSlice, own_past
 from rewinddb.backup.past.restore_plan import Planned, plan_from
+from rewinddb.backup.past.sources import past_of
 from rewinddb.backup.vaults.manifest import LogSlice, SliceName, encode_slice
-from rewinddb.backup.vaults.plan import EndsEarly, LogGap
+from rewinddb.backup.vaults.plan import EndsEarly, LogGap, Stop
 from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import look
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.clock_steps import ClockStep
+from rewinddb.model.errors import RewindError, UnfitArchive
 from tests.backup.past_history import CLUSTER
+from tests.backup.small_past import SmallPast, put_row, second
 from tests.backup.test_query_changes import Server
 
 IMAGE = 20  # the entry that the vault's image is of
@@ -143,3 +147,128 @@ def test_the_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault
     with pytest.raises(EndsEarly):
         plan(vault, "index:50", place)
     server.close()
+
+
+@pytest.fixture
+def holes(tmp_path: Path) -> SmallPast:
+    """Of 16 entries the vault lacks 6 and 7, 10 and 11, and those from 14 on."""
+    past = SmallPast(tmp_path).fill(16)
+    past.ship((3, 4), (5, 5), (8, 9), (12, 13))
+    return past
+
+
+def from_the_server(past: SmallPast, place: LogPlace, *moments: str) -> list[tuple[int, int]]:
+    known = joined(past_of(past.vault), place, *(parse_moment(words, 0) for words in moments))
+    parts = [part for part in known.contents.slices if isinstance(part, OwnSlice)]
+    assert all((one.first_ms, one.last_ms) == (one.first_index * 1000, one.last_index * 1000) for one in parts)
+    return [(part.first_index, part.last_index) for part in parts]
+
+
+def test_the_server_gives_just_what_the_vault_lacks_up_to_the_moments(holes: SmallPast) -> None:
+    holes.image(2)
+    place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
+    for moments, parts in (
+        (["image:image-2"], []),
+        (["index:5"], []),
+        (["index:6"], [(6, 6)]),
+        (["index:9"], [(6, 7)]),
+        (["index:10"], [(6, 7), (10, 10)]),
+        (["index:13"], [(6, 7), (10, 11)]),
+        (["index:14"], [(6, 7), (10, 11), (14, 14)]),
+        (["index:99"], everything),
+        (["latest"], everything),
+        ([second(4.999)], []),
+        ([second(5)], [(6, 7)]),
+        ([second(7.999)], [(6, 7)]),
+        ([second(8)], [(6, 7), (10, 11)]),
+        ([second(12)], everything),
+        (["index:3", "latest"], everything),
+        (["index:10", "index:3"], [(6, 7), (10, 10)]),
+    ):
+        assert from_the_server(holes, place, *moments) == parts, moments
+
+
+def test_the_server_gives_no_more_than_it_has(holes: SmallPast) -> None:
+    holes.image(2)
+    for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
+        assert from_the_server(holes, holes.place(first, last), "latest") == parts
+
+
+def test_what_the_vault_lacks_before_its_newest_image_of_everything_is_not_needed(holes: SmallPast) -> None:
+    place = holes.place()
+    holes.image(2, "shop.orders")
+    holes.image(13, "shop.notes")
+    assert from_the_server(holes, place, "latest") == [(6, 7), (10, 11), (14, 16)]
+    holes.image(6)
+    holes.image(10)
+    for moment, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
+        assert from_the_server(holes, place, moment) == parts
+
+
+def test_the_server_knows_that_nothing_was_written_until_now_and_how_its_clock_was_set(holes: SmallPast) -> None:
+    holes.image(13)
+    place = holes.place()
+    assert plan(holes.vault, second(16.5), place).plan.last_index == 16
+    with pytest.raises(EndsEarly):
+        plan(holes.vault, second(16.501), place)
+    known, place = past_of(holes.vault), replace(place, clock_steps=(ClockStep(1, 1, 3, 60_000),))
+    for both in (*(joined(known, place, parse_moment(to, 0)) for to in ("index:13", "latest")), mended(known, place)):
+        assert both.contents.clock_steps == place.clock_steps
+    assert mended(known, None) is known and mended(None, place) is None
+
+
+def test_an_image_is_continued_with_the_servers_log_if_it_is_of_the_same_term(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path).fill(5)
+    image = past.image(3)
+    for first in (1, 4):
+        assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
+    past.store(image, raft_term=2)
+    for first in (1, 4):
+        with pytest.raises(OtherHistory, match=r"another entry 3 .* `--to index:3`"):
+            entries_of(plan(past.vault, "latest", past.place(first)))
+
+
+def test_nothing_is_read_behind_the_first_entry_that_is_too_late(tmp_path: Path) -> None:
+    """What only the server has is the entry of a new leader, which has no time."""
+    past = SmallPast(tmp_path).fill(5)
+    past.image(1)
+    past.ship()
+    past.write()
+    assert [entry[0] for entry in entries_of(plan(past.vault, second(3.5), past.place()))] == [2, 3]
+
+
+def test_each_entry_comes_once_whichever_slice_is_damaged_or_gone(tmp_path: Path) -> None:
+    for number in range(3):
+        past = SmallPast(tmp_path).fill(8)
+        past.image(1)
+        names = past.ship((2, 3), (4, 4), (5, 8))
+        known, first = past_of(past.vault), (2, 4, 5)[number]
+        whole = known.plan(Stop(newest=True))
+        for spoil in (past.damage, past.vault.delete):
+            spoil(names[number])
+            assert [entry[0] for entry in mended(known, past.place(first)).read(whole)] == list(range(2, 9))
+            with pytest.raises(RewindError, match=names[number]):
+                list(mended(known, past.place(first + 1)).read(whole))
+
+
+def test_two_logs_are_compared_in_the_last_entry_that_both_have(tmp_path: Path) -> None:
+    """The vault has the entries 1 to 6, and from 4 on the server has others."""
+    other, server = SmallPast(tmp_path).fill(6), SmallPast(tmp_path).fill(3)
+    names = other.ship((1, 3), (4, 6))
+    for _ in range(5):
+        server.write(put_row(2, 1))
+
+    def differs(first: int, last: int, *until: int) -> int | None:
+        try:
+            check_same(past_of(other.vault), own_past(server.place(first, last)), *until)
+        except OtherHistory as error:
+            return int(error.message.split()[5])
+        return None
+
+    assert differs(1, 8) is None, "without an image nothing is read of the vault"
+    other.image(1)
+    assert [differs(1, 8, until) for until in (1, 3, 4, 5, 6, 7)] == [None, None, 4, 5, 6, 6]
+    assert [differs(1, last) for last in (3, 4, 5, 8)] == [None, 4, 5, 6]
+    assert [differs(first, 8) for first in (6, 7)] == [6, None]
+    other.damage(names[1])
+    assert differs(1, 8) is None

@@ -20,6 +20,7 @@ from rewinddb.model.effect import PUT_ROW, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.image import Image
 from tests.backup.past_history import History
+from tests.backup.small_past import SmallPast, drop_table, make_table, open_in, put_row, rename_table
 
 LATEST = parse_moment("latest", 0)
 
@@ -202,3 +203,25 @@ def test_a_damaged_backup_leaves_nothing_and_names_the_one_that_will_do(
     again = plan_parts(vault, LATEST, without={newer})
     assert again is not None
     assert rebuild_parts(again, tmp_path / "back", nothing)[0].rows == 4
+
+
+def test_each_table_comes_from_the_newest_backup_that_has_it(tmp_path: Path) -> None:
+    """The older one may be damaged there. What is missed has the newest name that a backup tells."""
+    past = SmallPast(tmp_path)
+    older = past.image(past.write(put_row(1, 1), put_row(2, 1), make_table(3, "logs")), "shop.notes", "shop.orders")
+    past.damage(older.tables[0].blocks[0].name)
+    past.write(rename_table(3, "events"), make_table(7, "gone"), drop_table(7))
+    past.image(past.write(put_row(1, 2)), "shop.orders")
+    past.image(past.write(put_row(2, 2)), "shop.events")
+    past.raft_term = 2
+    past.write(put_row(1, 3))
+    past.ship()
+    parts = plan_parts(past.vault, LATEST, without=["image-5"])
+    assert parts is not None
+    rebuilt, not_back = rebuild_parts(parts, tmp_path / "back", nothing)
+    assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2)}
+    assert (rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries) == (6, 2, 6000, 4)
+    assert (rebuilt.catalog.next_id, not_back) == (8, NotBack(("shop.events",), 0, False))
+    assert open_in(tmp_path) == []
+    earlier = plan_parts(past.vault, parse_moment("index:4", 0))
+    assert earlier is not None and [one.plan.image.image for one in earlier.planned] == ["image-4", "image-2"]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.past.rebuild import Chosen, LogReplay, rebuild
+from rewinddb.backup.past.own_log import own_past
+from rewinddb.backup.past.rebuild import Chosen, LogReplay, Rebuilt, rebuild
 from rewinddb.backup.past.restore_plan import plan_from
 from rewinddb.backup.past.sources import source_of
 from rewinddb.backup.past.survey import BUCKET, NotThen, choose, narrowed, survey
@@ -17,11 +19,13 @@ from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import look
 from rewinddb.model.effect import PUT_ROW, Kind, encode
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.image import Image
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
 from tests.backup.past_history import FIELD_B, History, random_history
+from tests.backup.small_past import SmallPast, delete_row, open_in, put_packed, put_row, unheard
 from tests.memory_engine import MemoryEngine
 
 
@@ -211,3 +215,90 @@ def test_changes_of_the_catalog_far_from_a_tables_rows_count(tmp_path: Path) -> 
     assert (rebuilt.catalog.tables[3].name, set(rebuilt.catalog.tables[3].indexes)) == ("renamed", {"b"})
     assert rebuilt.entries < history.last_index - BUCKET
     history.close()
+
+
+def test_large_rows_are_applied_piece_by_piece_however_few_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rewinddb.backup.past.rebuild.MERGED_BYTES", 2500)
+    machine = Machine(MemoryEngine())
+    table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
+    machine.apply([(1, encode([(int(Kind.CREATE_DATABASE), "d", "shop"), table], 0))])
+    told: list[tuple[str, int, int]] = []
+    replay = LogReplay(machine, None, 9, lambda *step: told.append(step))
+    effects = [put_row(1, 1, "9" * 1000), delete_row(1, 2)]
+    replay.apply((index, 1, index, encode(effects, 0)) for index in range(2, 10))
+    assert told == [("log", 3, 8), ("log", 6, 8), ("log", 8, 8)]
+
+
+def moment_of(rebuilt: Rebuilt) -> tuple[int, int, int, int]:
+    return rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries
+
+
+def test_the_moment_is_that_of_the_last_entry_or_else_of_the_image(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.raft_term = 3
+    past.image(past.write(put_row(1, 1)))
+    past.raft_term = 4
+    past.write()
+    past.fill(4).write()
+    past.ship()
+    for moment in ((2, 3, 2000, 0), (3, 4, 2000, 1), (5, 4, 4000, 3)):
+        assert moment_of(rebuild(past.source(f"index:{moment[0]}"), tmp_path / str(moment[0]), unheard)) == moment
+    assert open_in(tmp_path) == []
+
+
+def test_rows_of_tables_that_are_not_chosen_are_not_written(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(1)
+    past.write(put_row(1, 1), put_row(2, 1), put_row(2, 2))
+    past.write(put_packed(1, 2, 3))
+    past.write(put_packed(2, 4))
+    past.write(delete_row(2, 1))
+    past.ship()
+    surveyed, told = survey(source := past.source()), []
+    chosen = Chosen(surveyed, choose(surveyed, [TableName("shop", "notes")]))
+    assert rebuild(source, tmp_path / "back", lambda *step: told.append(step), chosen).counts == {2: 2}
+    assert (rows_of(tmp_path / "back", 1), rows_of(tmp_path / "back", 2)) == ({}, past.state(5)[1][2])
+    assert told[-1] == ("checked", 2, 2)
+
+
+def test_what_an_interrupted_attempt_left_is_not_in_the_way(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path).fill(2)
+    past.image(2)
+    (tmp_path / "back.rebuilding").mkdir()
+    (tmp_path / "back.rebuilding" / "CURRENT").write_text("MANIFEST-000099\n")
+    assert rebuild(past.source(), tmp_path / "back", unheard).rows == 1
+    assert list(tmp_path.glob("back*")) == [tmp_path / "back"]
+
+
+def test_rows_that_do_not_get_onto_the_disk_are_not_told_as_rebuilt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An engine that is closed only warns of that, since a server has its log."""
+    past, flush = SmallPast(tmp_path).fill(2), RocksEngine.flush
+    past.image(1)
+    past.ship()
+
+    def full_behind_the_image(engine: RocksEngine) -> int:
+        if engine.applied_index > 1:
+            raise DiskFull("No space left on device")
+        return flush(engine)
+
+    monkeypatch.setattr(RocksEngine, "flush", full_behind_the_image)
+    with pytest.raises(DiskFull):
+        rebuild(past.source(), tmp_path / "back", unheard)
+    assert list(tmp_path.glob("back*")) == open_in(tmp_path) == []
+
+
+def test_rows_that_this_server_wrote_are_not_read_a_second_time(tmp_path: Path) -> None:
+    """Others are, and there have to be as many as are counted."""
+    past = SmallPast(tmp_path).fill(2)
+    known = own_past(past.place(checkpoints=[2]))
+    surveyed = survey(source := known.source(known.plan(Stop(newest=True))))
+    chosen, told = Chosen(surveyed, choose(surveyed, [])), []
+    assert rebuild(source, tmp_path / "back", lambda what, *_: told.append(what), chosen).counts == {1: 1, 2: 0}
+    assert "checked" not in told
+    for count in (0, 2):
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(Image, "count", lambda image, table_id, count=count: count)
+            with pytest.raises(UnfitArchive, match=rf"shop\.orders has 1 rows, but {count} were counted"):
+                rebuild(replace(source, is_trusted=False), tmp_path / "other", unheard, chosen)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import stat
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from rewinddb.backup.images import capture_tables
 from rewinddb.backup.past import row_chunks
 from rewinddb.backup.past.handover import MAX_AHEAD, file_of, hand_over
 from rewinddb.backup.past.restore_plan import plan_from
+from rewinddb.backup.past.row_checks import check_rows
 from rewinddb.backup.past.row_chunks import CHUNK_BYTES, RowChunk, chunks_of
 from rewinddb.backup.past.sources import source_of
 from rewinddb.backup.past.survey import choose, survey
@@ -28,6 +30,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_plain, unpack_rows
 from rewinddb.model.packed_rows import rows_in as rows_in_plain
 from tests.backup.past_history import History, random_history
+from tests.backup.small_past import Listener, SmallPast, put_row, row_of
 
 
 def no_progress(what: str, done: int, total: int) -> None:
@@ -210,3 +213,51 @@ def test_the_server_is_given_no_more_than_it_can_take(tmp_path: Path) -> None:
     assert MAX_AHEAD * 2 * CHUNK_BYTES <= 64 << 20
     sizes = {"packed": len(pieces[3].packed), "plain": len(plain[3])}
     assert server.told[3] == {"event": "chunk", "number": 3, "table_id": 2, "bytes": 2, **sizes}
+
+
+def pieces_of(past: SmallPast, *blocks: list[int], is_own: bool = False) -> list[RowChunk]:
+    """Of an image whose orders are in these blocks."""
+    image = past.image(past.write())
+    rows = [[(primary_key_bytes(number), row_of(number)) for number in block] for block in blocks]
+    stored = tuple(past.block(f"images/{image.image}/t1/{at}", dict(part)) for at, part in enumerate(rows))
+    past.store(image, tables=(replace(image.tables[0], blocks=stored, rows=sum(map(len, blocks))),))
+    surveyed = survey(source := replace(past.source(), is_own=is_own))
+    tables = choose(surveyed, [TableName("shop", "orders")])
+    return list(chunks_of(source, surveyed, tables, past.folder, no_progress)[1])
+
+
+def test_each_key_has_to_be_behind_all_before_it_and_a_block_without_rows_gives_nothing(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    for is_own in (False, True):
+        assert [piece.rows for piece in pieces_of(past, [1, 2], [], [3], is_own=is_own)] == [2, 1]
+    for blocks in (([2, 1],), ([1, 3, 2],), ([1, 2], [2, 3]), ([1, 3], [2, 4]), ([3], [], [2])):
+        with pytest.raises(UnfitArchive, match="not in the order of their keys"):
+            pieces_of(past, *blocks)
+
+
+def test_rebuilt_rows_come_in_pieces_that_are_full_and_no_larger(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 3 * len(row_of(1)))
+    past = SmallPast(tmp_path)
+    past.image(1)
+    past.write(put_row(1, 0, "9" * 100), *(put_row(1, number) for number in range(1, 8)))
+    past.ship()
+    surveyed = survey(source := past.source())
+    total, chunks = chunks_of(source, surveyed, choose(surveyed, []), tmp_path / "scratch", no_progress)
+    pieces = list(chunks)
+    assert (total, [piece.rows for piece in pieces], rows_in(pieces)) == (8, [1, 3, 3, 1], {1: past.state(2)[1][1]})
+
+
+def test_any_row_that_is_not_under_its_own_key_is_found() -> None:
+    keys, name = [primary_key_bytes(number) for number in (1, 2)], TableName("shop", "orders")
+    check_rows(name, "n", keys, [b'{"n":1}', b'{"id":1,"n":2}'])
+    for row in (b'{"n":1}', b'{"n":3}', b'{"id":2}', b"[2]", b'{"n":null}', b"{"):
+        with pytest.raises(UnfitArchive, match=r"shop\.orders holds a row"):
+            check_rows(name, "n", keys, [b'{"n":1}', row])
+
+
+def test_rows_that_are_handed_over_are_for_nobody_else_to_read(tmp_path: Path) -> None:
+    folder = tmp_path / "not yet" / "there"
+    hand_over(Listener(), folder, [RowChunk(1, b"packed", b"plain", 1, 2)])
+    assert stat.S_IMODE(file_of(folder, 0).stat().st_mode) == 0o600
