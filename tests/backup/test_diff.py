@@ -8,7 +8,17 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.past import diff
-from rewinddb.backup.past.diff import CHANGED, DELETED, INSERTED, Difference, Page, TooManyChanges, compare
+from rewinddb.backup.past.diff import (
+    CHANGED,
+    DELETED,
+    INSERTED,
+    Difference,
+    Page,
+    TooManyChanges,
+    changed_fields,
+    compare,
+)
+from rewinddb.backup.past.restore_jobs import compare_moments
 from rewinddb.backup.past.sources import past_of
 from rewinddb.backup.past.survey import NotThen
 from rewinddb.backup.selection import TableName
@@ -19,6 +29,18 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.past_history import History, Model, random_history
+from tests.backup.small_past import (
+    HIDDEN,
+    HIDE,
+    Listener,
+    SmallPast,
+    delete_row,
+    drop_table,
+    make_table,
+    put_packed,
+    put_row,
+    rename_table,
+)
 
 
 def difference(vault: Vault, first: int, second: int, *names: TableName) -> Difference:
@@ -144,3 +166,87 @@ def test_more_rows_than_fit_into_memory_are_not_compared(tmp_path: Path, monkeyp
     with pytest.raises(TooManyChanges, match="More than 3 rows"):
         difference(vault, 1, 7)
     history.close()
+
+
+def compared(past: SmallPast, first: int, last: int, *names: str, **fields: object) -> dict:
+    job = {"vault": past.access, "from": f"index:{first}", "to": f"index:{last}", "names": names, "now_ms": 0}
+    return compare_moments({**job, **fields}, Listener())
+
+
+def counts(found: dict) -> list[tuple]:
+    return [tuple(table[name] for name in ("before", "after", INSERTED, DELETED, CHANGED)) for table in found["tables"]]
+
+
+def test_a_name_means_its_table_at_either_moment_and_tables_come_by_their_newer_names(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(past.write((int(Kind.CREATE_DATABASE), "s", "stock"), make_table(3, "items", "s"), put_row(2, 1)))
+    past.write(rename_table(1, "old", "s"), make_table(4, "orders"), put_row(4, 1), put_row(3, 1), drop_table(2))
+    past.ship()
+    gone, new = ("shop.notes", None, 0, 1, 0), (None, "shop.orders", 1, 0, 0)
+    items, moved = ("stock.items", "stock.items", 1, 0, 0), ("shop.orders", "stock.old", 0, 0, 0)
+    for names, tables in (
+        ((), [gone, new, items, moved]),
+        (("shop",), [gone, new, moved]),
+        (("shop.orders",), [new, moved]),
+        (("stock.old", "shop.notes"), [gone, moved]),
+    ):
+        assert counts(compared(past, 2, 3, *names)) == tables
+
+
+def test_a_dropped_table_lost_the_rows_that_it_had_at_the_first_moment(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(past.write(*(put_row(table_id, number) for table_id in (1, 2) for number in range(4 + table_id))))
+    past.write(put_row(1, 0, 1), delete_row(1, 1), delete_row(1, 9), put_row(2, 8), (int(Kind.ALTER_TABLE), 1, {}))
+    past.write(put_packed(1, 5, 6, 7))
+    past.write()
+    past.write(put_row(1, 10), delete_row(2, 0))
+    past.write(drop_table(1))
+    past.ship()
+    assert counts(compared(past, 5, 7)) == [("shop.notes", "shop.notes", 0, 1, 0), ("shop.orders", None, 0, 7, 0)]
+
+
+def test_a_restore_under_way_at_the_first_moment_brings_its_rows_and_no_others(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(1)
+    past.write(HIDE, make_table(8, "0_copy", HIDDEN))
+    past.write(put_row(8, 1), put_row(8, 2), put_row(1, 1))
+    past.write(delete_row(8, 2), put_row(8, 3), rename_table(8, "copy"))
+    past.ship()
+    assert counts(compared(past, 3, 4)) == [(None, "shop.copy", 2, 0, 0)]
+
+
+def test_a_late_log_counts_the_older_tables_that_were_changed_between_the_moments(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.write(*(make_table(table_id, f"t{table_id}") for table_id in (3, 4, 5)))
+    past.write(put_row(1, 1), rename_table(2, "early"), HIDE, make_table(8, "0_copy", HIDDEN))
+    for effect in (rename_table(3, "late"), drop_table(4), put_row(5, 1), put_row(3, 1), drop_table(8)):
+        past.write(effect)
+    own = {"vault": None, "log": past.own_log(3)}
+    assert [compared(past, 3, last, **own)["older_tables"] for last in range(3, 9)] == [0, 1, 2, 3, 3, 3]
+    assert compared(past, 0, 1, vault=None, log=past.own_log())["from"] == {"log_index": 0, "time": None}
+
+
+def test_pages_have_each_key_once_with_its_rows(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(1)
+    past.write(*(put_row(1, number) for number in reversed(range(5))))
+    past.ship()
+    for skip, most, keys, more in (
+        (0, None, [0, 1, 2, 3, 4], 0),
+        (1, 3, [1, 2, 3], 1),
+        (3, 3, [3, 4], 0),
+        (9, 1, [], 0),
+    ):
+        [table] = compared(past, 1, 2, skip=skip, most_keys=most, rows=True)["tables"]
+        assert (table["inserted"], table["more_keys"]) == (5, more)
+        assert table["keys"] == [
+            {"key": key, "change": INSERTED, "old_val": None, "new_val": {"id": key, "v": 0}} for key in keys
+        ]
+    assert compared(past, 1, 2)["tables"][0]["keys"] == [{"key": key, "change": INSERTED} for key in range(5)]
+
+
+def test_fields_differ_as_a_whole_unless_both_are_objects() -> None:
+    old = {"same": 1, "gone": 1, "less": 2, "more": 1, "flat": {"a": 1}, "deep": 1, "both": {"a": {"b": 1}, "c": 1}}
+    new = {"new": 1, "same": 1, "less": 1, "more": 2, "flat": 1, "deep": {"a": 1}, "both": {"a": {"b": 2}, "c": 1}}
+    paths = [("gone",), ("less",), ("more",), ("flat",), ("deep",), ("both", "a", "b"), ("new",)]
+    assert list(changed_fields(old, new)) == paths

@@ -19,12 +19,15 @@ from rewinddb.backup.past.history import (
     DROPPED,
     STOOD,
     KnownSpan,
+    NotKnown,
+    all_spans,
     documents_at,
     known_spans,
     versions,
     with_own_log,
 )
 from rewinddb.backup.past.image_rows import VaultRows
+from rewinddb.backup.past.joined_log import OtherHistory
 from rewinddb.backup.past.own_log import LogPlace, own_past
 from rewinddb.backup.past.restore_jobs import bring_back, compare_moments
 from rewinddb.backup.past.sources import past_of, source_of
@@ -38,8 +41,21 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch import SCRATCH_NAME, SCRATCH_UUID
 from tests.backup.past_history import History, random_history
+from tests.backup.small_past import (
+    HIDDEN,
+    HIDE,
+    SmallPast,
+    delete_row,
+    drop_table,
+    make_table,
+    put_packed,
+    put_row,
+    rename_table,
+    row_of,
+)
 
 
 def spans(vault: Vault) -> list[KnownSpan]:
@@ -437,3 +453,165 @@ def test_rows_are_found_in_any_blocks(blocks: list[list[int]], wanted: list[int]
     table = TableImage(1, "t1", "shop", "orders", len(numbers), 0, "", tuple(stored))
     found = VaultRows(vault, None).find(table, {primary_key_bytes(number) for number in wanted})
     assert found == {primary_key_bytes(n): b'{"id":%d}' % n for n in wanted if n in numbers}
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> SmallPast:
+    return SmallPast(tmp_path)
+
+
+def extent(found: list[KnownSpan]) -> list[tuple[int, int, bool]]:
+    """From where to where the spans go, and whether they are joined; each gives all of its entries, once."""
+    for span in found:
+        indexes = range(span.plan.image.log_index + 1, span.plan.last_index + 1)
+        assert [entry[0] for entry in span.read(span.plan)] == list(indexes)
+    return [(span.plan.image.log_index, span.plan.last_index, span.is_joined) for span in found]
+
+
+def test_the_servers_log_fills_what_a_vault_lacks_before_between_and_behind_its_spans(small: SmallPast) -> None:
+    small.fill(16).ship((4, 5), (6, 6), (11, 13))
+    for index in (3, 5, 6, 10):
+        small.image(index)
+    small.image(8, "shop.notes")
+    vault = past_of(small.vault)
+    assert extent(all_spans(vault, None)) == [(3, 6, False), (10, 13, False)]
+    for first, last, kept, expected in (
+        (1, 16, [], [(0, 3, False), (3, 10, True), (10, 16, True)]),
+        (3, 9, [], [(2, 3, False), (3, 9, True), (10, 13, False)]),
+        (4, 6, [], [(3, 6, False), (10, 13, False)]),
+        (7, 13, [], [(3, 10, False), (10, 13, True)]),
+        (8, 16, [], [(3, 6, False), (7, 10, False), (10, 16, True)]),
+        (8, 16, [9], [(3, 6, False), (7, 9, False), (9, 10, True), (10, 16, True)]),
+        (14, 16, [], [(3, 6, False), (10, 16, False)]),
+        (15, 16, [], [(3, 6, False), (10, 13, False), (14, 16, False)]),
+    ):
+        assert extent(all_spans(vault, own_past(small.place(first, last, kept)))) == expected, (first, last, kept)
+    assert extent(all_spans(None, own_past(small.place(8, 16, [9])))) == [(7, 9, False), (9, 16, True)]
+
+
+def test_spans_begin_with_the_last_image_before_the_moment_that_matters(small: SmallPast) -> None:
+    small.fill(9).ship()
+    for index in (2, 4, 6):
+        small.image(index)
+    vault, late = past_of(small.vault), own_past(small.place(8))
+    for index, begin in ((1, 2), (3, 2), (4, 4), (5, 4), (6, 6), (9, 6)):
+        for since in (Stop(index=index), Stop(time_ms=index * 1000)):
+            assert extent(all_spans(vault, late, since)) == [(begin, 9, False)], "a late log lacks the tables"
+
+
+def test_a_vault_that_another_server_wrote_into_is_not_put_together_with_the_log(small: SmallPast) -> None:
+    small.image(1)
+    small.fill(3).ship()
+    server = SmallPast(small.folder).fill(2)
+    server.write(put_row(2, 1))
+    with pytest.raises(OtherHistory):
+        all_spans(past_of(small.vault), own_past(server.place()))
+
+
+def story(found: list[KnownSpan], number: int, table: str = "orders") -> list[tuple[int, str, bool]]:
+    told = versions(found, TableName("shop", table), primary_key_bytes(number))
+    return [(version.log_index, version.change, version.gap) for version in told]
+
+
+def test_a_gap_is_told_with_the_first_version_behind_it(small: SmallPast) -> None:
+    """Entry 4 is lost, and there is an image of it."""
+    small.write(*(put_row(1, number) for number in range(1, 6)), put_row(2, 1))
+    small.write(delete_row(1, 4), delete_row(1, 5))
+    small.write(put_row(1, 2, 1), delete_row(1, 3), put_row(1, 5), put_row(1, 6), drop_table(2))
+    for value in (2, 3):
+        small.write(*(put_row(1, number, value) for number in range(1, 7)))
+    small.image(2)
+    small.image(4)
+    small.ship((3, 3), (5, 6))
+    found, stood, deleted, last = spans(small.vault), (2, STOOD, False), (3, DELETED, False), (6, CHANGED, False)
+    assert [story(found, number) for number in range(1, 7)] == [
+        [stood, (5, CHANGED, True), last],
+        [stood, (4, STOOD, True), (5, CHANGED, False), last],
+        [stood, (4, DELETED, True), (5, CREATED, False), last],
+        [stood, deleted, (5, CREATED, True), last],
+        [stood, deleted, (4, STOOD, True), (5, CHANGED, False), last],
+        [(4, STOOD, False), (5, CHANGED, False), last],
+    ]
+    assert story(found, 1, "notes") == [stood, (4, DROPPED, True)]
+
+
+def test_a_late_log_behind_a_gap_goes_on_with_the_tables_and_rows_that_were_known(small: SmallPast) -> None:
+    """Entry 3 is lost. Whether a row was there that is not known from before, only the log's marks tell."""
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1)))
+    small.write(put_row(1, 5), put_row(1, 6))
+    effects = [put_row(1, 4), put_row(1, 5, 1), delete_row(1, 6), put_row(1, 1), put_row(1, 2, 1)]
+    small.by(WritingQuery("anna", "", "replace"), *effects, new=1)
+    small.write(drop_table(2), make_table(7, "new"))
+    small.write(put_row(1, 6), put_row(7, 1))
+    found, stood = all_spans(past_of(small.vault), own_past(small.place(4))), (2, STOOD, False)
+    assert [story(found, number) for number in range(1, 7)] == [
+        [stood],
+        [stood, (4, CHANGED, True)],
+        [stood],
+        [(4, CREATED, False)],
+        [(4, CHANGED, False)],
+        [(4, DELETED, False), (6, CREATED, False)],
+    ]
+    assert [story(found, number, "notes") for number in (1, 2)] == [[stood, (5, DROPPED, True)], []]
+    assert story(found, 1, "new") == [(6, CREATED, False)]
+
+
+def test_an_image_behind_a_late_log_tells_what_that_could_not_and_no_more(small: SmallPast) -> None:
+    """Entry 3 is lost; the server's log has 4 and 5, and a checkpoint of 4."""
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
+    small.write(put_row(1, 2, 1), delete_row(1, 3))
+    small.write(put_row(2, 1))
+    small.write(put_row(1, 1, 2), put_row(1, 2, 2))
+    found, stood = all_spans(past_of(small.vault), own_past(small.place(4, checkpoints=[4]))), (2, STOOD, False)
+    assert [story(found, number) for number in (1, 2, 3)] == [
+        [stood, (5, CHANGED, False)],
+        [stood, (4, STOOD, True), (5, CHANGED, False)],
+        [stood, (4, DELETED, True)],
+    ]
+
+
+def test_a_table_that_is_not_found_may_be_older_than_what_is_known(small: SmallPast) -> None:
+    small.fill(4).image(2)
+    vault, whole, late = past_of(small.vault), own_past(small.place()), own_past(small.place(3))
+    for found, kind, is_late in (
+        (all_spans(None, whole), NotThen, False),
+        (all_spans(vault, whole), NotThen, False),
+        (all_spans(vault, None), NotKnown, False),
+        (all_spans(None, late), NotKnown, True),
+        (all_spans(vault, own_past(small.place(2))), NotKnown, True),
+    ):
+        with pytest.raises(NotThen, match=r"no table shop\.never") as caught:
+            story(found, 1, "never")
+        assert (type(caught.value), "does not tell of older tables" in caught.value.message) == (kind, is_late)
+    assert story([], 1) == []
+
+
+def test_a_version_is_what_an_entry_comes_to_under_the_name_of_that_time(small: SmallPast) -> None:
+    small.image(1)
+    small.write(put_packed(1, 0, 1, 2))
+    small.write(put_row(1, 1, 1), put_row(1, 1, 0))
+    small.write(rename_table(1, "old"))
+    small.write(put_row(1, 1, 1), put_row(1, 1, 2), put_row(2, 1))
+    small.write(put_packed(1, 0, 2))
+    small.write(HIDE, make_table(8, "0_orders", HIDDEN), put_row(8, 1))
+    small.write(drop_table(8))
+    small.by(WritingQuery("anna", "", "last"), put_row(1, 1, 3), (int(Kind.DROP_DATABASE), "d"))
+    small.ship()
+    for name in ("orders", "old"):
+        told = versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
+        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.query) for one in told] == [
+            (2, 2000, CREATED, "orders", row_of(1), ""),
+            (5, 5000, CHANGED, "old", row_of(1, 2), ""),
+            (9, 9000, DROPPED, "old", None, ""),
+        ]
+
+
+def test_documents_are_those_of_their_table_whatever_others_have_under_the_keys(small: SmallPast) -> None:
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1, 7), put_row(2, 4, 7)))
+    small.write(delete_row(1, 2), put_row(1, 9), delete_row(2, 1), put_row(2, 3, 7), (int(Kind.ALTER_TABLE), 1, {}))
+    small.write(put_packed(1, 5))
+    small.write()
+    small.ship()
+    surveyed, keys = survey(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
+    found = documents_at(source, surveyed, surveyed.reached.catalog.tables[1], keys)
+    assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))

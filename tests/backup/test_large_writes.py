@@ -12,6 +12,7 @@ from rewinddb.backup.past.large_writes import DAY_MS, LEAST_ROWS, MOST_OF_DAY, L
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark, marked
+from tests.backup.small_past import HIDDEN, HIDE, make_table
 
 HOUR_MS = 3_600_000
 
@@ -144,3 +145,72 @@ def test_nothing_is_made_up_of_a_log_that_tells_no_queries():
     for log_index in range(1, 5):
         reader.read(log_index, 0, [(PUT_ROW, 1, b"%d" % at, b"{}") for at in range(500)], log.catalog)
     assert log.told() == []
+
+
+def brief(log: Log, *times: int) -> list[tuple[Any, ...]]:
+    return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.told(*times)]
+
+
+def test_a_query_is_large_from_so_many_changed_and_deleted_rows_on():
+    log = Log()
+    for number, (puts, deletes) in enumerate(((10, LEAST_ROWS - 11), (10, LEAST_ROWS - 10), (0, LEAST_ROWS + 1))):
+        log.write(WritingQuery("anna", "", f"form {number}"), 0, puts, deletes)
+    assert brief(log) == [("3", 0, LEAST_ROWS + 1, 1), ("2", 10, LEAST_ROWS - 10, 1)]
+
+
+def test_a_time_has_the_queries_that_began_in_it(monkeypatch):
+    log, times = Log(), [DAY_MS - 1, DAY_MS, 2 * DAY_MS - 1, 2 * DAY_MS, 5 * DAY_MS]
+    for number, time_ms in enumerate(times):
+        query = WritingQuery("anna", "", f"form {number}")
+        log.write(query, time_ms, puts=10)
+        log.write(query, time_ms + DAY_MS, puts=20 - number)
+    for from_ms in times:
+        for to_ms in (*times, *(time_ms + 1 for time_ms in times)):
+            rows = [30 - number for number, time_ms in enumerate(times) if from_ms <= time_ms < to_ms]
+            assert [one["changed"] for one in log.told(from_ms, to_ms)] == rows
+    monkeypatch.setattr(large_writes, "MOST_TOLD", 2)
+    assert [one["changed"] for one in log.told()] == [30, 29]
+
+
+@pytest.mark.parametrize("looks", [1, 1000])
+def test_queries_of_one_user_and_text_count_once_each_and_the_largest_stands_for_them(looks):
+    log = Log(looks)
+    first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
+    for query, rows, told in (
+        (first, LEAST_ROWS, ("1", LEAST_ROWS, 0, 1)),
+        (first, 10, ("1", LEAST_ROWS + 10, 0, 1)),
+        (later, LEAST_ROWS, ("1", LEAST_ROWS + 10, 0, 2)),
+        (later, 10, ("1", LEAST_ROWS + 10, 0, 2)),
+        (later, 1, ("3", LEAST_ROWS + 11, 0, 2)),
+    ):
+        log.write(query, 0, puts=rows)
+        assert brief(log) == [told]
+    log.write(WritingQuery("anna", "a", "clean"), 0, puts=LEAST_ROWS)
+    assert [(one["user"], one["times"]) for one in log.told()] == [("cron", 2), ("anna", 1)]
+
+
+def test_rows_of_a_restore_under_way_and_of_unknown_tables_do_not_count():
+    log, query = Log(), WritingQuery("anna", "", "all over")
+    for effect in (HIDE, make_table(8, "0_items", HIDDEN)):
+        log.catalog.apply(effect)
+    effects = [(DELETE_ROW, table_id, b"%d" % at) for at in range(LEAST_ROWS) for table_id in (8, 9, 2)]
+    effects += [(int(Kind.ALTER_TABLE), 1, {"durability": "soft"})]
+    LargeWriteReader(log.known).read(1, 0, [catalog_mark(query), *effects], log.catalog)
+    assert [(one["tables"], one["changed"], one["deleted"]) for one in log.told()] == [(["shop.orders"], 0, LEAST_ROWS)]
+
+
+def test_nothing_is_kept_of_single_writes_and_others_are_kept_as_long_as_they_may_go_on(monkeypatch):
+    monkeypatch.setattr(large_writes, "OVER_ENTRIES", 4)
+    log, kept = Log(), []
+    for index in range(1, 13):
+        log.write(WritingQuery("app", "", "update"), 0, puts=2 if index in (4, 5) else 1)
+        kept.append("".join(log.known.running))
+    assert kept == ["", "", "", "4", "45", "45", "45", "5", "5", "5", "5", ""]
+
+
+def test_a_query_that_is_passed_over_at_first_counts_one_row_for_that():
+    log, query = Log(), WritingQuery("anna", "", "growing")
+    log.write(query, 0, deletes=1)
+    log.write(WritingQuery("app", "", "update"), 0, puts=1)
+    log.write(query, 0, deletes=LEAST_ROWS)
+    assert brief(log) == [("1", 0, LEAST_ROWS + 1, 1)]

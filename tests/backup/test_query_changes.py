@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -11,10 +12,12 @@ import pytest
 from rewinddb.backup.past import meant_queries, query_changes
 from rewinddb.backup.past.checkpoints import Checkpoint
 from rewinddb.backup.past.handover import file_of
+from rewinddb.backup.past.image_rows import VaultRows
 from rewinddb.backup.past.key_sorter import KeySorter
 from rewinddb.backup.past.meant_queries import NotInLog
 from rewinddb.backup.past.own_log import LogMoved
 from rewinddb.backup.past.query_changes import changes_of, read_changes
+from rewinddb.backup.past.restore_plan import DamagedImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
@@ -24,6 +27,7 @@ from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows, rows_in
 from rewinddb.model.taking_back import Change, changes_in
 from tests.backup.past_history import CLUSTER, History
+from tests.backup.small_past import Listener, SmallPast, delete_row, put_row, row_of
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
 Versions = dict[tuple[int, bytes], list[tuple[bytes | None, Any]]]
@@ -368,3 +372,101 @@ def test_the_server_gets_a_few_changes_at_once(server, tmp_path, monkeypatch):
             patched.setattr(query_changes, limit, value)
             found = read(tmp_path, log, name_of(server.wrong))
         assert (found.chunks, found.rows) == (expected, server.expected(server.wrong))
+
+
+@pytest.fixture
+def small(tmp_path):
+    return SmallPast(tmp_path)
+
+
+def read_small(small: SmallPast, first: int, *queries: Any, **fields: Any) -> Reader:
+    """With the vault, and the server's log from an entry on."""
+    return read(small.folder / "not yet", small.own_log(first), *queries, vault=small.access, **fields)
+
+
+def test_every_order_of_own_and_other_writes_to_a_row_gives_its_changes(small):
+    """Each row has one such order; half of them are in the image."""
+    orders = list(product(product((None, 0, 1), (True, False)), repeat=3))
+    rows = list(enumerate(product((None, 0), orders)))
+    small.image(small.write(*(put_row(1, number) for number, (stood, _) in rows if stood is not None)))
+    query = WritingQuery(*ANNA, "wrong")
+    for step in range(3):
+        for is_meant in (True, False):
+            values = [(number, order[step][0]) for number, (_, order) in rows if order[step][1] == is_meant]
+            effects = [
+                delete_row(1, number) if value is None else put_row(1, number, value) for number, value in values
+            ]
+            small.by(query if is_meant else WritingQuery(*BOB, "other"), *effects)
+    small.ship()
+    expected = {}
+    for number, (stood, order) in rows:
+        row = {None: None, 0: row_of(number, 0), 1: row_of(number, 1)}
+        changes = changes_in(row[stood], [(row[value], is_meant) for value, is_meant in order])
+        if any(change.before != change.after for change in changes):
+            expected[1, primary_key_bytes(number)] = changes
+    assert read_small(small, 3, query.entry).rows == expected
+
+
+def test_a_time_is_taken_back_only_if_all_since_its_beginning_is_known(small):
+    """The vault lacks the entries 5 and 6."""
+    for _ in range(8):
+        small.by(WritingQuery(*ANNA, "update"), put_row(1, small.last_index + 1))
+        small.marks.begin_chapter()
+    small.image(2)
+    small.image(6)
+    small.ship((3, 4), (7, 9))
+    for from_ms in (1999, 2000, 5999):
+        with pytest.raises(NotInLog, match="Not all that was written before 1970-01-01T00:00:06"):
+            read_small(small, 9, user="anna", from_ms=from_ms, to_ms=9000)
+    found = read_small(small, 9, user="anna", from_ms=6000, to_ms=8000)
+    assert list(found.rows) == [(1, primary_key_bytes(number)) for number in (7, 8)]
+    assert list(read_small(small, 9, 7).rows) == [(1, primary_key_bytes(7))], "the gap is before the query"
+
+
+def test_a_query_right_behind_an_image_has_the_rows_of_that_image_before_it(small):
+    """A late log of the server leads to the image, and knows no rows."""
+    small.fill(3).image(3)
+    index = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1, 9))
+    small.ship((4, 4))
+    assert read_small(small, 3, index).rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 3), row_of(1, 9))]}
+
+
+def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_if_it_is_damaged(small):
+    image = small.image(small.write(put_row(1, 1), put_row(1, 2)))
+    small.damage(image.tables[0].blocks[0].name)
+    small.write(put_row(1, 1, 1))
+    told, untold = (small.by(WritingQuery(*ANNA, "update"), put_row(1, number, 2)) for number in (1, 2))
+    assert read_small(small, 3, told).rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 1), row_of(1, 2))]}
+    with pytest.raises(DamagedImage) as caught:
+        read_small(small, 3, untold)
+    assert caught.value.image == image.image
+
+
+def test_only_so_many_rows_are_in_hand_at_once(small, monkeypatch):
+    small.image(1)
+    index = small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(7)), put_row(2, 1))
+    for limit, value in (("TOGETHER_ROWS", 3), ("TOGETHER_BYTES", 3 * len(row_of(1)) - 1)):
+        asked: list[int] = []
+        with monkeypatch.context() as patched:
+            patched.setattr(query_changes, limit, value)
+            patched.setattr(VaultRows, "find", lambda rows, table, keys, asked=asked: asked.append(len(keys)) or {})
+            assert read_small(small, 2, index).chunks == [7, 1]
+        assert asked == [3, 3, 1, 1]
+    monkeypatch.setattr(query_changes, "CHUNK_BYTES", 1)
+    assert read_small(small, 2, index).chunks == [1] * 8
+
+
+def test_only_rows_that_the_queries_touched_are_sorted_and_it_is_told_how_far_that_is(small, monkeypatch):
+    monkeypatch.setattr(query_changes, "KeySorter", lambda folder: KeySorter(folder, 0))  # a file for each
+    monkeypatch.setattr(query_changes, "TOLD_EVERY", 2)
+    small.image(small.write())
+    index = small.by(WritingQuery(*ANNA, "insert"), put_row(1, 1))
+    small.write(put_row(1, 1, 5), put_row(2, 1), *(put_row(1, number) for number in range(2, 40)))
+    small.fill(7)
+    job = {"user": None, "address": None, "from_ms": 0, "to_ms": 0, "done": None, "scratch": str(small.folder / "s")}
+    job |= {"queries": [str(index)], "vault": small.access, "log": small.own_log(3)}
+    line = Listener()
+    assert read_changes(job, line) == {"log_index": 7}
+    assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "by chance another row may be taken for one"
+    assert line.steps == [("rows", 2, 5), ("rows", 4, 5)]
+    assert read_changes({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) == {"log_index": 7}

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 import random
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from rewinddb.backup.past import restore_jobs
+from rewinddb.backup.past.joined_log import OtherHistory
 from rewinddb.backup.past.rebuild import rebuild
-from rewinddb.backup.past.restore_jobs import bring_back, compare_moments, find_versions
-from rewinddb.backup.past.restore_plan import Planned, from_sound_image, hinting_at_other_images, plan_from
+from rewinddb.backup.past.restore_jobs import bring_back, compare_moments, find_source, find_versions
+from rewinddb.backup.past.restore_plan import (
+    DamagedImage,
+    Planned,
+    from_sound_image,
+    hinting_at_other_images,
+    plan_from,
+)
 from rewinddb.backup.past.survey import NotThen
 from rewinddb.backup.vaults.access import access_to_url
 from rewinddb.backup.vaults.plan import EndsEarly, NoBaseImage
@@ -21,7 +29,8 @@ from rewinddb.backup.vaults.vault_contents import look
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
-from tests.backup.past_history import History
+from tests.backup.past_history import FIELD_B, History
+from tests.backup.small_past import Listener, SmallPast, put_row, row_of, second
 from tests.backup.test_query_changes import Server
 
 
@@ -189,3 +198,129 @@ def test_moments_are_compared_also_where_only_the_server_has_the_log(tmp_path: P
     assert found["to"]["log_index"] == server.last_index > compare_moments(vault_only, Line())["to"]["log_index"]
     assert found == compare_moments(whole, Line())
     server.close()
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> SmallPast:
+    return SmallPast(tmp_path)
+
+
+def job_of(small: SmallPast, **fields: Any) -> dict[str, Any]:
+    """What any of the three jobs needs."""
+    job = {"vault": small.access, "names": [], "now_ms": 0, "from": "index:2", "to": "latest", "dry_run": True}
+    return {**job, "table": "shop.orders", "key": 1, **fields}
+
+
+def test_the_server_hears_of_the_tables_then_of_the_number_of_rows_and_then_gets_them(small: SmallPast) -> None:
+    hook, options = {"function": [1], "query": "x"}, {"durability": "soft"}
+    small.write((int(Kind.CREATE_INDEX), 2, 9, "b", FIELD_B), (int(Kind.SET_WRITE_HOOK), 2, hook))
+    small.image(small.write((int(Kind.ALTER_TABLE), 2, options), put_row(2, 1), put_row(2, 2)))
+    small.fill(4).ship()
+    line = Listener(small.folder / "scratch")
+    job = job_of(small, scratch=str(line.scratch))
+    assert bring_back(job, line) == {"log_index": 4, "time_ms": 4000}
+    [(event, surveyed)], planned = line.events, find_source(job)[0]
+    assert (event, surveyed["plan"], surveyed["lines"]) == ("surveyed", planned.as_plain(), planned.describe())
+    same = {"db": "shop", "db_uuid": "d", "primary_key": "id"}
+    extras = {"options": options, "write_hook": hook, "indexes": [{"name": "b", "definition": FIELD_B}]}
+    assert surveyed["tables"] == [
+        {"table_id": 1, "uuid": "t1", "table": "orders", **same, "options": {}, "write_hook": None, "indexes": []},
+        {"table_id": 2, "uuid": "t2", "table": "notes", **same, **extras},
+    ]
+    line.events.clear()
+    found, size = bring_back({**job, "dry_run": False}, line), len(row_of(1))
+    assert found["tables"] == [{"table_id": 2, "rows": 2, "bytes": 2 * size}, {"table_id": 1, "rows": 1, "bytes": size}]
+    assert [event for event, _ in line.events] == ["surveyed", "counted", "chunk", "chunk"]
+    assert (line.told("counted"), line.rows) == ([{"rows": 3}], small.state(4)[1])
+    assert ("log 1/1", 1, 0) in line.steps
+
+
+def test_signs_of_life_come_every_few_seconds(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+    small.image(1)
+    small.fill(9).ship()
+    seconds, line = iter(range(100, 999, 2)), Listener()
+    monkeypatch.setattr(restore_jobs, "time", SimpleNamespace(monotonic=lambda: next(seconds)))
+    bring_back(job_of(small), line)
+    assert line.told("reading") == [{"log_index": 4}, {"log_index": 7}]
+
+
+def test_a_document_that_lies_under_another_key_is_not_given_out(small: SmallPast) -> None:
+    small.image(small.write((PUT_ROW, 1, primary_key_bytes(2), row_of(1)), put_row(1, 3)))
+    job = job_of(small, names=["shop.orders"])
+    assert bring_back({**job, "keys": []}, Listener())["documents"] == []
+    with pytest.raises(UnfitArchive, match=r"shop\.orders holds a row under a key that is not its own"):
+        bring_back({**job, "keys": [3, 2]}, Listener())
+
+
+def test_a_vault_with_another_history_is_read_only_if_it_was_chosen_or_up_to_where_they_part(small: SmallPast) -> None:
+    small.image(1)
+    small.fill(4).ship()
+    server = SmallPast(small.folder).fill(3)
+    server.write(put_row(2, 1))
+    job = job_of(small, log=server.own_log())
+    for task in (bring_back, compare_moments, find_versions):
+        with pytest.raises(OtherHistory, match="another entry 4"):
+            task(job, Listener())
+    assert bring_back({**job, "is_chosen": True}, Listener())["log_index"] == 4
+    assert bring_back({**job, "to": "index:3"}, Listener())["log_index"] == 3
+    assert compare_moments({**job, "to": "index:3"}, Listener())["to"]["log_index"] == 3
+
+
+def test_the_image_is_the_one_that_is_named_or_the_newest_that_is_not_left_out(small: SmallPast) -> None:
+    small.fill(4).ship()
+    for index in (2, 3):
+        small.image(index)
+    small.image(4, "shop.notes")
+    for fields, image in (
+        ({}, "image-3"),
+        ({"image": "image-2"}, "image-2"),
+        ({"without": ["image-3"]}, "image-2"),
+        ({"names": ["shop.notes"]}, "image-4"),
+    ):
+        planned, source = find_source(job_of(small, **fields))
+        assert (planned.plan.image.image, source.is_own, source.is_trusted) == (image, False, False)
+    assert find_source(job_of(small, to="-2s", now_ms=5000))[0].plan.until_ms == 3000
+    own = job_of(small, vault=None, log=small.own_log(checkpoints=[3]))
+    assert find_source(own)[0].plan.image.log_index == 3
+    assert find_source({**own, "without": [small.checkpoint(3).name]})[0].plan.image.log_index == 0
+
+
+@pytest.mark.parametrize("task", [compare_moments, find_versions])
+def test_a_question_names_a_damaged_image_so_that_it_is_asked_again_without_it(small: SmallPast, task: Any) -> None:
+    small.fill(5).ship()
+    images = {image.image: image for image in (small.image(2), small.image(3))}
+    job, without = job_of(small, **{"from": "index:3"}), []
+    for image in images.values():
+        small.damage(image.tables[0].blocks[0].name)
+    for _ in images:
+        with pytest.raises(DamagedImage) as caught:
+            task({**job, "without": without}, Listener())
+        without.append(caught.value.as_plain()["image"])
+    assert sorted(without) == list(images)
+    with pytest.raises(NoBaseImage, match="All images in the vault are damaged"):
+        task({**job, "without": without}, Listener())
+
+
+def test_a_damaged_manifest_is_named_as_the_reason_why_the_past_is_not_known(small: SmallPast) -> None:
+    small.fill(4).ship()
+    small.damage(f"images/{small.image(1).image}/manifest")
+    small.image(3)
+    for task in (compare_moments, find_versions):
+        with pytest.raises((NoBaseImage, NotThen), match="since damaged: 1, first images/image-1/manifest") as caught:
+            task(job_of(small, table="shop.never"), Listener())
+        assert caught.value.hint == ""
+
+
+def test_versions_have_the_times_that_the_log_knows_by_now(small: SmallPast) -> None:
+    step = {"first_index": 1, "doubted_index": 1, "last_index": 2, "by_ms": 60_000}
+    log = {**small.fill(3).own_log(), "clock_steps": [step]}
+    found = find_versions(job_of(small, vault=None, log=log), Listener())
+    assert [version["time"] for version in found.pop("versions")] == [second(62), second(3)]
+    assert found == {"table": "shop.orders", "key": 1, "known_since": None, "known_since_log_index": 0}
+    nothing = find_versions(job_of(small), Listener())
+    assert nothing == {**found, "known_since_log_index": None, "versions": []}
+
+
+def test_a_late_log_does_not_say_of_an_older_table_that_there_was_none_to_compare(small: SmallPast) -> None:
+    with pytest.raises(NoBaseImage, match="does not tell of older tables"):
+        compare_moments(job_of(small, vault=None, log=small.fill(4).own_log(3), names=["shop.orders"]), Listener())
