@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.backup.archives.older_servers import Version, create_index, has_write_hooks
 from rewinddb.backup.cut_over.fence import fence_of
-from rewinddb.backup.driver_link import Session, r
+from rewinddb.backup.driver_link import LOST, NoConnection, Session, r
 from rewinddb.backup.selection import SYSTEM_DATABASE
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ToolFailed
@@ -82,7 +82,7 @@ class Replay:
         try:
             _CHANGES[effect[0]](self, *effect[1:])
         except ToolFailed as error:
-            if not self._session.connection.is_open():
+            if isinstance(error, NoConnection) or isinstance(error.__cause__, LOST):  # it may be back by now
                 raise
             self.problem(f"{Kind(effect[0]).name.lower()} {effect[1]}", str(error))
         self.is_changed = True
