@@ -14,7 +14,7 @@ import select
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from rewinddb.backup.driver_link import wire_of
+from rewinddb.backup.driver_link import r, wire_of
 
 QUESTIONS: Final = 2
 
@@ -63,7 +63,10 @@ class Arrival:
                     self._number = asked.number
                     self._proved(asked.number)
             elif _has_data(wire, asked.over):
-                return
+                if len(cursor.conn._cursor_cache) <= 1:
+                    return
+                # It may be a late answer to a question, after which the driver would wait for a change, deaf to rounds.
+                r.expr(1).run(connection)  # reads all that has come
 
 
 def _has_data(wire: Any, over: int) -> bool:

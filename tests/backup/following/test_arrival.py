@@ -1,8 +1,10 @@
 """A feed proves that it has told all: on its own connection, and not while something still comes."""
 
+import select
 import socket
 from collections import deque
 from threading import Thread
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,6 +19,7 @@ class Cursor:
         self.error = None
         self.to_come = deque(to_come)
         self.fetched = 0
+        self.conn = SimpleNamespace(_cursor_cache={1: self})
 
     def _maybe_fetch_batch(self):
         self.fetched += 1
@@ -83,3 +86,26 @@ def test_a_feed_that_has_ended_is_not_waited_for(connection):
     here, asked, proved = arrival(Rounds(), cursor)
     here.rest(connection, cursor)
     assert asked == proved == []
+
+
+def test_what_tls_has_received_already_is_not_waited_for(monkeypatch):
+    """The socket has nothing to read then. More is asked for before anything is waited for."""
+    wire, cursor = SimpleNamespace(pending=lambda: 5), Cursor()
+    monkeypatch.setattr("rewinddb.backup.following.arrival.wire_of", lambda connection: wire)
+    here, asked, _ = arrival(Rounds(), cursor)
+    here.rest(object(), cursor)
+    assert (cursor.fetched, asked) == (1, [])
+
+
+def is_readable(file):
+    poll = select.poll()
+    poll.register(file, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def test_each_round_ends_the_one_before_and_no_other():
+    rounds, asked = Rounds(), []
+    for number in (1, 2, 3):
+        asked.append(rounds.asked.over)
+        rounds.ask(number)
+        assert [is_readable(file) for file in (*asked, rounds.asked.over)] == [True] * number + [False]
