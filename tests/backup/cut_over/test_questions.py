@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from queue import SimpleQueue
 from typing import Any
@@ -9,8 +10,11 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.cut_over import questions as module
+from rewinddb.backup.cut_over.fence import AT_ONCE
 from rewinddb.backup.cut_over.questions import SourceQuestions
 from rewinddb.backup.driver_link import Target
+from tests.backup.small_peer import SmallPeer
 from tests.whole_server import WholeServer, in_thread, whole_server
 
 ROWS, PLAIN = r.table("rows"), r.table("plain")
@@ -121,3 +125,28 @@ def test_a_lost_connection_is_made_anew_and_a_refusal_is_told(source):
     refused = Asking(source, "copier")("fence", former=hooks, where="new:28015")
     assert refused.startswith("The source refuses it: ") and "`config` permission" in refused
     assert source.ask(PLAIN.insert({"id": 1}))["inserted"] == 1
+
+
+def test_one_thread_answers_in_turn_over_connections_that_last_from_the_beginning_to_the_end():
+    peer, heard = SmallPeer(), SimpleQueue[Any]()
+
+    def tell(event, **answer):
+        heard.put((threading.current_thread(), answer, peer.open_connections, len(peer.connections)))
+
+    questions, before = SourceQuestions(peer, tell, set), set(threading.enumerate())
+    names = ("end", "connect", "hooks", "end", "end", "connect")
+    for number, name in enumerate(names):
+        questions.ask({"ask": name, "number": number, "tables": []})
+    threads, answers, still_open, opened = zip(*(heard.get(timeout=30) for _ in names), strict=True)
+    assert [(answer["number"], "error" in answer) for answer in answers] == [(at, False) for at in range(len(names))]
+    assert still_open == (0, AT_ONCE, AT_ONCE, 0, 0, AT_ONCE)
+    assert opened == (0, *[AT_ONCE] * 4, 2 * AT_ONCE)
+    assert {thread for thread in set(threading.enumerate()) - before if thread.name == "questions"} == {threads[0]}
+
+
+def test_the_ports_of_the_child_and_of_the_server_are_nobody_elses(monkeypatch):
+    heard = SimpleQueue[Any]()
+    monkeypatch.setattr(module, "survey", lambda target, own_ports: own_ports())
+    questions = SourceQuestions(SmallPeer(), lambda event, **answer: heard.put(answer), lambda: [1, 2])
+    questions.ask({"ask": "survey", "number": 1, "ports": [3]})
+    assert heard.get(timeout=30) == {"number": 1, "result": {1, 2, 3}}

@@ -13,6 +13,7 @@ from rethinkdb import r
 from rewinddb.backup.cut_over import write_back as module
 from rewinddb.backup.cut_over.write_back import MOST_BYTES, MOST_ROWS, write_back
 from rewinddb.model.errors import ToolFailed
+from tests.backup.small_peer import SmallPeer
 from tests.server.backups.world import World
 from tests.whole_server import WholeServer, in_thread, whole_server
 
@@ -250,3 +251,83 @@ def test_questions_are_answered_while_the_server_gives_no_orders(there, here):
     with pytest.raises(Over):
         write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
     assert pipe.told == [{"event": "answer", "number": 7, "result": None}]
+
+
+class Stream(Pipe):
+    """A server that makes changes while the child runs. steps: queries, of which it tells at once, or an order."""
+
+    def __init__(self, here: World, *steps: Any) -> None:
+        super().__init__(*steps)
+        self._here = here
+
+    def next_order(self, timeout_s: float) -> dict[str, Any]:
+        step = super().next_order(timeout_s)
+        if isinstance(step, dict):
+            return step
+        for query in step:
+            self._here.ask(query)
+        last = self._here.log.applied_index
+        return {"first_index": 1, "last_index": last, "terms": self._here.log.store.term_runs(1, last)}
+
+
+def streamed(peer: SmallPeer, here: World, monkeypatch: pytest.MonkeyPatch, *steps: Any) -> list[dict[str, Any]]:
+    monkeypatch.setattr(module, "reached", lambda *place: peer)
+    pipe, document = Stream(here, *steps), {**NOTHING, "index": here.log.applied_index}
+    job = {"log": here.log.store.folder, "document": document, "url": "", "where": "new:28015"}
+    with pytest.raises(Over):
+        write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
+    return pipe.told
+
+
+def test_each_table_that_was_written_to_is_put_on_disk_before_that_is_told(here, monkeypatch):
+    """Under the name that it has by then, and not again until it is written to again."""
+    monkeypatch.setattr(module, "CLIENTS", 2)
+    peer, settle, synced = SmallPeer(), {"settle": True}, list[list[str]]()
+
+    def send_event(pipe: Stream, event: str, **fields: Any) -> None:
+        if event == "settled":
+            synced.append(sorted(query._args[0]._args[1].data for query in peer.asked_of("sync")))
+            peer.asked.clear()
+        pipe.told.append(fields)
+
+    monkeypatch.setattr(Stream, "send_event", send_event)
+    told = streamed(
+        peer,
+        here,
+        monkeypatch,
+        [r.db_create("shop"), *(SHOP.table_create(name) for name in "abcde")],
+        [SHOP.table(name).insert({"id": 1}) for name in "abcd"],
+        [SHOP.table("a").config().update({"name": "z"}), SHOP.table_drop("d")],
+        settle,
+        settle,
+        [SHOP.table("b").delete()],
+        settle,
+    )
+    assert synced == [["b", "c", "z"], [], ["b"]]
+    written = [(event["rows"], "state" in event) for event in told if "rows" in event]
+    assert written == [(0, True), (4, False), (0, True), (1, False)]
+    assert shown(peer.run) == shown(here.ask)
+
+
+@pytest.mark.parametrize(
+    ("most_rows", "most_bytes", "queries"), [(3, 1000, 3), (100, 2 * len('{"id":0}'), 4), (9, 1, 7)]
+)
+def test_a_query_has_so_many_rows_and_bytes_and_one_row_at_least(here, monkeypatch, most_rows, most_bytes, queries):
+    for name, value in (("MOST_ROWS", most_rows), ("MOST_BYTES", most_bytes), ("CLIENTS", 2)):
+        monkeypatch.setattr(module, name, value)
+    peer, items = SmallPeer(), SHOP.table("items")
+    rows = [{"id": at} for at in range(7)]
+    streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), items.insert(rows)])
+    assert peer.run(items.order_by("id")) == rows
+    assert (len(peer.asked_of("insert")), peer.asked_of("delete")) == (queries, [])
+
+
+def test_rows_that_cannot_be_written_end_the_child_and_rows_of_unknown_tables_are_passed_over(here, monkeypatch):
+    peer = SmallPeer()
+    [told] = streamed(peer, here, monkeypatch, [r.table_create("own"), r.table("own").insert({"id": 1})])
+    assert (told["rows"], peer.asked_of("insert")) == (0, [])
+    peer.loses = lambda query: ".insert(" in str(query)
+    with pytest.raises(ToolFailed, match=r"shop\.items cannot be written to: Connection is closed"):
+        streamed(
+            peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), SHOP.table("items").insert({})]
+        )

@@ -1,20 +1,26 @@
 """A moment from a vault goes into a server that has gone on since."""
 
+import threading
+from functools import partial
+
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.driver_link import Session, Target
+from rewinddb.backup.driver_link import TRIES, Session, Target
 from rewinddb.backup.past.restore_plan import plan_from
 from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import Selection, TableName
 from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.write_back import moment_tables, writing
+from rewinddb.backup.write_back.changes import changes
 from rewinddb.backup.write_back.driver_side import DriverSide
 from rewinddb.backup.write_back.moment_tables import tables_at
 from rewinddb.backup.write_back.writing import WriteBack
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.server.backups.vault_tables import tables_in
+from tests.backup.small_peer import SmallPeer
 from tests.server.backups.world import World
 from tests.whole_server import in_thread, whole_server
 
@@ -182,3 +188,108 @@ def test_what_cannot_be(target, vault):
         write_back(target, vault, name="other")
     with pytest.raises(ToolFailed, match=r"no table shop\.none to put documents into"):
         write_back(target, vault, name="none", keys=[1])
+
+
+# ---- small tables, of which ranges have few rows ------------------------------------------------------------------
+
+T = r.db("test").table("t")
+THEN = [{"key": at, "n": at} for at in range(12)]
+
+
+@pytest.fixture
+def then():
+    """The server at the moment: `test.t` with the rows THEN, an index and a hook."""
+    peer = SmallPeer()
+    peer.make_table("t", THEN, primary_key="key")
+    peer.run(T.index_create("n"))
+    peer.run(T.set_write_hook(hook))
+    return peer
+
+
+@pytest.fixture
+def past(then, monkeypatch):
+    monkeypatch.setattr(writing, "changes", partial(changes, rows=2))
+    monkeypatch.setattr(moment_tables, "Session", lambda server, options: Session(server))
+    [table] = tables_at(then, "then", Selection.parse([]))
+    return table
+
+
+def now_with(rows):
+    peer = SmallPeer()
+    peer.make_table("t", rows, primary_key="key")
+    return peer
+
+
+def carried_out(past, now, keys=None):
+    """The plan, once it is written."""
+    back, bar = WriteBack(now, [(past, past.name)], keys and list(map(primary_key_bytes, keys))), Bar("write", 0, False)
+    try:
+        [plan] = back.survey(bar)
+        back.write([plan], bar, pytest.fail)
+    finally:
+        back.close()
+    return plan
+
+
+def test_ranges_that_differ_are_joined_and_written_and_then_all_is_put_on_disk(past):
+    now = now_with([*({**row, "n": -1} if row["key"] in (2, 5, 9) else row for row in THEN), {"key": 20}])
+    plan = carried_out(past, now)
+    assert [tuple(end and key_from_bytes(end) for end in ends) for ends in plan.ranges] == [(1, 5), (7, 9), (11, None)]
+    assert (plan.inserted, plan.changed, plan.deleted) == (0, 3, 1)
+    assert now.run(T.order_by("key")) == THEN
+    assert now.asked_of("sync") == now.asked[-1:]
+    assert now.open_connections == 0
+    assert (now.run(T.index_list()), now.run(T.get_write_hook())) == ([], None), "a table with rows keeps what it has"
+
+
+def test_a_table_without_rows_gets_what_it_lacks_and_keeps_its_own_index_and_hook(past, then):
+    now = now_with([])
+    now.run(T.index_create("n", r.row["other"]))
+    now.run(T.set_write_hook(lambda context, old, new: r.error("Nothing goes.")))
+    own = r.expr([T.index_status("n").pluck("query"), T.get_write_hook()])
+    before = now.run(own)
+    carried_out(past, now)
+    assert (now.run(T.order_by("key")), now.run(own)) == (THEN, before)
+    now.run(T.insert({"key": 20}, ignore_write_hook=True))
+    carried_out(past, now)
+    assert now.run(T.order_by("key")) == THEN
+
+
+def test_single_documents_bring_nothing_else_with_them(past):
+    now = now_with([])
+    plan = carried_out(past, now, keys=[3, 30])
+    assert (plan.inserted, plan.not_there) == (1, [30])
+    assert (now.run(T), now.run(T.index_list()), now.run(T.get_write_hook())) == ([THEN[3]], [], None)
+    assert carried_out(past, now, keys=[30]).not_there == [30]
+    assert now.run(T) == [THEN[3]]
+
+
+def test_a_moment_that_cannot_be_read_is_told_and_no_writer_is_left(past, then):
+    now, threads, tries = now_with([]), set(threading.enumerate()), []
+    then.loses = lambda query: query.statement == "get_all" and not tries.append(query)
+    with pytest.raises(ToolFailed, match=r"connection was lost while test\.t was read: Connection is closed"):
+        carried_out(past, now)
+    assert len(tries) == TRIES
+    assert [thread for thread in set(threading.enumerate()) - threads if thread.name == "write rows"] == []
+    assert now.asked_of("sync") == []
+
+
+def test_rows_are_read_although_the_connection_is_lost_some_times(past, then):
+    losses = [True] * (TRIES - 1)
+    then.loses = lambda query: bool(losses) and losses.pop()
+    assert past.side.rows([primary_key_bytes(3)]) == [b'{"key":3,"n":3}']
+
+
+def test_a_table_of_a_moment_tells_how_many_rows_it_had_and_whether_it_was_in_step(past, then):
+    assert (past.name, past.primary_key, past.rows, past.gap) == (TableName("test", "t"), "key", len(THEN), None)
+    then.tells = lambda query, value: {**value, "not_in_step": {"since": 5}} if query.statement == "info" else value
+    [behind] = tables_at(then, "then", Selection.parse([]))
+    assert behind.gap == {"table": "test.t", "since": 5}
+
+
+def test_rows_that_the_server_does_not_take_are_told_of(past):
+    now = now_with([THEN[0]])
+    now.tells = lambda query, value: {"errors": 1, "first_error": "No room."} if query.statement == "insert" else value
+    with pytest.raises(ToolFailed, match="No room"):
+        carried_out(past, now, keys=[3])
+    assert now.asked_of("sync") == []
