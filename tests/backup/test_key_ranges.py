@@ -1,10 +1,14 @@
 """KeyRanges of tables: each key is in one of them, however they are cut and whoever reads them."""
 
+import threading
 from threading import Thread
+from types import SimpleNamespace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rewinddb.backup import key_ranges
 from rewinddb.backup.key_ranges import KeyRanges
 
 KEYS = st.binary(max_size=12)
@@ -67,3 +71,62 @@ def test_who_waits_is_told_of_the_end():
     pieces.end()
     waiting.join()
     assert told == [None, None]
+
+
+def all_that_wait(pieces):
+    """Their bounds, in the order in which they are given out."""
+    return [(piece.low, piece.high) for piece, _ in read_all(pieces, [], 1)]
+
+
+@pytest.mark.parametrize(
+    ("ranges", "readers", "waiting"),
+    [
+        ([], 2, []),
+        ([(b"0", b"8")], 1, [(b"0", b"8")]),
+        ([(b"0", b"8")], 2, [(b"0", b"4"), (b"4", b"8")]),
+        ([(b"0", b"8"), (b"a", b"f")], 2, [(b"0", b"8"), (b"a", b"f")]),
+        ([(b"0", b"8"), (b"a", b"f")], 3, [(b"0", b"4"), (b"a", b"f"), (b"4", b"8")]),
+        ([(b"a", b"a\0")], 3, [(b"a", b"a\0")]),
+    ],
+)
+def test_ranges_are_cut_at_first_until_each_reader_has_one(ranges, readers, waiting):
+    assert all_that_wait(KeyRanges([(1, *bounds) for bounds in ranges], readers)) == waiting
+
+
+@pytest.mark.parametrize(("taken", "rest"), [(1, [(b"2", b"8")]), (2, [(b"2", b"5"), (b"5", b"8")])])
+def test_a_rest_is_cut_only_where_another_reader_would_have_nothing(taken, rest):
+    pieces = KeyRanges([(1, b"0", b"8"), (2, b"a", b"f")], 2)
+    first, *others = [pieces.next_range() for _ in range(taken)]
+    for other in others:
+        pieces.give_back(other, None)
+    pieces.give_back(first, b"2")
+    assert all_that_wait(pieces) == [(b"a", b"f")] * (2 - taken) + rest
+
+
+@pytest.mark.parametrize("what", ["a rest", "nothing", "the end"])
+def test_who_waits_is_woken_for(monkeypatch, what):
+    waits, told = threading.Event(), []
+
+    class Ready(threading.Condition):
+        def wait(self):
+            waits.set()
+            super().wait()
+
+    monkeypatch.setattr(key_ranges, "threading", SimpleNamespace(Condition=Ready))
+    pieces = KeyRanges([(1, b"0", b"8")], 1)
+    piece = pieces.next_range()
+    waiting = Thread(target=lambda: told.append(pieces.next_range()), daemon=True)
+    waiting.start()
+    assert waits.wait(10)
+    if what == "the end":
+        pieces.end()
+    else:
+        pieces.give_back(piece, b"2" if what == "a rest" else None)
+    waiting.join(10)
+    assert [found and found.low for found in told] == [b"2" if what == "a rest" else None]
+
+
+def test_after_the_end_no_range_is_given_out():
+    pieces = KeyRanges([(1, b"0", b"8")], 2)
+    pieces.end()
+    assert pieces.next_range() is None

@@ -80,3 +80,19 @@ def test_dropped_changes_are_an_error(pipe):
     with pytest.raises(RewindError, match="dropped"):
         answer(pipe, RANGE).add([event({"id": 1}), b'{"error":"Changefeed cache over array size limit"}'])
     assert pipe.events == []
+
+
+@pytest.mark.parametrize("kind", [RANGE, "rows"])
+def test_a_row_that_is_deleted_while_it_waits_here_is_told_as_gone(pipe, kind):
+    answer(pipe, kind).add([event({"id": 1}), event({"id": 2}), event(None, {"id": 1}), READY])
+    assert pipe.rows == {1: None, 2: '{"id":2}'}
+
+
+def test_what_was_told_is_not_told_again_and_the_next_rows_wait_for_their_block(pipe, monkeypatch):
+    monkeypatch.setattr("rewinddb.backup.following.answer.BLOCK_BYTES", 3 * len('{"id":1}'))
+    told, found = answer(pipe, RANGE), []
+    for batch in ([event({"id": 1}), event(None, {"id": 0})], *([event({"id": at})] for at in (2, 3, 4)), [READY]):
+        told.add(batch)
+        found.append(sorted(pipe.rows))
+        pipe.rows.clear()
+    assert found == [[], [], [0, 1, 2, 3], [], [4]]

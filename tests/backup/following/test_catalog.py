@@ -1,13 +1,18 @@
 """What a source lists, and what is concluded from what it does not list."""
 
+from types import SimpleNamespace
+
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
-from rewinddb.backup.following.catalog import CatalogReader
+from rewinddb.backup.cut_over.fence import MARK
+from rewinddb.backup.following import catalog
+from rewinddb.backup.following.catalog import INDEXES_EVERY_S, CatalogReader
 from rewinddb.backup.following.gone import GONE_S
 from rewinddb.backup.selection import Selection
 from rewinddb.model.errors import ToolFailed
+from tests.backup.small_peer import SmallPeer
 from tests.whole_server import in_thread, whole_server
 
 
@@ -18,6 +23,7 @@ class Source:
         self.databases = {"d1": "shop"}
         self.tables = {"a": ("shop", "orders"), "b": ("shop", "people")}
         self.users = ["admin", "app"]
+        self.permissions = []
         self.changes = {}  # of rows of `table_config`
         self.followed = None  # the source's own sources; a RethinkDB has no table of those
         self.now_s = 0.0
@@ -30,7 +36,7 @@ class Source:
             "db_config": lambda: [{"id": key, "name": name} for key, name in self.databases.items()],
             "table_config": lambda: [self._config(key, *place) for key, place in self.tables.items()],
             "users": lambda: [{"id": name} for name in self.users],
-            "permissions": list,
+            "permissions": lambda: self.permissions,
         }
         if self.followed is not None:
             answers["sources"] = lambda: self.followed
@@ -74,7 +80,15 @@ def test_a_table_of_a_deleted_database_stops_no_other(source):
     assert "c" in told["all_tables"]
 
 
-@pytest.mark.parametrize("changes", [{"error": "None of the replicas can be reached."}, {"write_hook": {}}])
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"error": "None of the replicas can be reached."},
+        {"write_hook": {}},
+        {"write_hook": {"function": "no binary"}},
+        {"write_hook": {"function": {"data": "AA=="}, "query": f"r.error('{MARK}')"}},  # it hides the table's own
+    ],
+)
 def test_a_table_that_cannot_be_understood_stops_no_other(source, changes):
     source.changes["a"] = changes
     told = reader(source).read()
@@ -156,6 +170,81 @@ def test_a_lost_connection_says_nothing_of_the_source(source):
         source.is_open, source.followed = lambda: True, ["rethinkdb://first:28015"]
         with pytest.raises(ToolFailed, match="is a copy itself"):
             asked.read()
+
+
+def test_databases_are_told_of_that_are_chosen_or_have_a_chosen_table(source):
+    source.databases = {"d3": "logs", "d2": "empty", "d1": "shop"}
+    source.tables = {"c": ("logs", "errors"), **source.tables}
+    for only, databases, tables in (
+        ([], ["shop", "empty", "logs"], ["orders", "people", "errors"]),
+        (["empty", "shop.people"], ["shop", "empty"], ["people"]),
+    ):
+        told = reader(source, only).read()
+        assert (names(told, "databases"), names(told)) == (databases, tables)
+        assert (told["all_databases"], told["all_tables"]) == (["d1", "d2", "d3"], ["a", "b", "c"])
+
+
+def test_chosen_names_that_the_source_does_not_have_are_told_with_those_that_it_has(source):
+    told = reader(source, ["shop", "shop.people", "shop.peopel", "shpo"]).read()
+    hints = {row["name"]: row["hint"] for row in told["missing"]}
+    assert hints.keys() == {"shop.peopel", "shpo"}
+    assert "shop.people" in hints["shop.peopel"] and "shop" in hints["shpo"]
+
+
+def test_a_table_of_which_nobody_knows_why_it_was_chosen_stays_so(source):
+    asked = reader(source, only=["shop.people"], followed={"a": None})
+    assert [(row["name"], row["chosen"]) for row in asked.read()["tables"]] == [
+        ("orders", None),
+        ("people", "shop.people"),
+    ]
+
+
+def test_a_table_that_is_not_listed_is_told_of_by_its_last_name(source):
+    asked = reader(source, followed={"c": "shop.notes.old", "d": None})
+    source.tables["a"] = ("shop", "renamed")
+    asked.read()
+    del source.tables["a"]
+    assert asked.read()["unavailable"] == [
+        {"id": "a", "db": "shop", "name": "renamed"},
+        {"id": "c", "db": "shop", "name": "notes.old"},
+        {"id": "d", "db": "", "name": ""},
+    ]
+
+
+def test_permissions_are_told_in_order_and_not_those_of_a_user_who_is_not_listed_yet(source):
+    keys = (["app", "d1", "a"], ["late"], ["app"], ["app", "d1"])
+    source.permissions = [{"id": key, "permissions": {"read": True}} for key in keys]
+    told = reader(source).read()
+    assert told["users"] == {"admin": [], "app": [[place, {"read": True}] for place in ([], ["d1"], ["d1", "a"])]}
+    assert told["users_error"] is None
+
+
+def test_indexes_are_asked_for_when_settings_change_and_else_now_and_then(monkeypatch):
+    """And a source without a table of sources is asked for that once."""
+    now_s, peer, table = 100.0, SmallPeer(), r.table("t")
+    monkeypatch.setattr(catalog, "time", SimpleNamespace(monotonic=lambda: now_s))
+    for name in ("t", "plain"):
+        peer.make_table(name, [])
+    peer.run(table.index_create("a"))
+    asked = CatalogReader(peer.connect(), Selection.parse([]), {})
+
+    def look():
+        """Whether the told indexes are the table's, and how often they were asked for."""
+        told = asked.read()["tables"][0]["indexes"]
+        present = peer.run(table.index_status())
+        wanted = [{"name": index["index"], "function": index["function"]["data"]} for index in present]
+        return told == wanted, len(peer.asked_of("index_status"))
+
+    assert [look(), look()] == [(True, 1)] * 2
+    peer.run(table.index_create("b"))
+    assert [look(), look()] == [(True, 2)] * 2
+    peer.run(table.index_drop("a"))
+    peer.run(table.index_create("a", r.row["other"]))
+    now_s += INDEXES_EVERY_S - 1
+    assert look() == (False, 2)
+    now_s += 1
+    assert look() == (True, 3)
+    assert sum("'sources'" in str(query) for query in peer.asked) == 1
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from rewinddb.backup.following import comparison
-from rewinddb.backup.following.comparison import STABLE_S, Comparison
+from rewinddb.backup.following.comparison import LOOK_EVERY_S, STABLE_S, Comparison
 from rewinddb.backup.following.merge import Fetch, Measure, ReadRange
 from tests.backup.following.test_merge import KEYS, Copy, Reading, Source, digest, in_range
 
@@ -119,4 +119,93 @@ def test_two_quite_different_tables_are_not_read_to_the_end(monkeypatch: pytest.
     comparing.comparison = Comparison(comparing.copy, digest, lambda: comparing.now_s, range_rows=2)
     comparing.run(writes=0)
     assert comparing.comparison.is_cut
-    assert 4 <= len(comparing.comparison.different) < len(KEYS)
+    assert 4 <= len(comparing.comparison.different) < 8
+    assert comparing.comparison.next_question() is None
+
+
+class Looking:
+    """A comparison of a copy with one row, of which the source has told another version."""
+
+    def __init__(self) -> None:
+        self.copy, self.now_s = Copy(), 0.0
+        self.copy.rows[KEYS[0]] = b"here"
+        self.comparison = Comparison(self.copy, digest, lambda: self.now_s)
+        self.comparison.next_question()
+        self.comparison.measured(1, None)
+        self.comparison.told([(KEYS[0], digest(b"there"))])
+        self.comparison.answered()
+
+    def look(self, there: bytes | None, heard: tuple[bytes | None, bytes | None] | None = None) -> None:
+        """The row is read again when it is time, and not before; meanwhile the feed may tell of it."""
+        self.now_s += LOOK_EVERY_S / 2
+        assert self.comparison.next_question() is None
+        self.now_s += LOOK_EVERY_S / 2
+        assert self.comparison.next_question() == Fetch((KEYS[0],))
+        if heard is not None:
+            self.comparison.changed([(KEYS[0], *heard)])
+        self.comparison.told([] if there is None else [(KEYS[0], there)])
+        assert not self.comparison.is_over
+        self.comparison.answered()
+
+
+@pytest.mark.parametrize("side", ["there", "here"])
+def test_a_difference_has_to_last_anew_when_one_side_changes(side: str) -> None:
+    looking, rows = Looking(), {"there": b"there", "here": b"here"}
+    looking.look(b"there")
+    rows[side] = b"changed"
+    looking.copy.rows[KEYS[0]] = rows["here"]
+    while not looking.comparison.is_over:
+        looking.look(rows["there"])
+    assert looking.now_s == 2 * LOOK_EVERY_S + STABLE_S
+    assert looking.comparison.different == {KEYS[0]: (digest(rows["there"]), digest(rows["here"]))}
+    assert (looking.comparison.rows, looking.comparison.is_cut) == (1, False)
+
+
+@pytest.mark.parametrize(
+    ("there", "heard", "is_settled"),
+    [
+        (b"here", None, True),
+        (b"later", (b"later", b"latest"), True),
+        (b"later", (b"earlier", b"later"), True),
+        (None, (b"earlier", None), True),
+        (b"later", (b"earlier", b"other"), False),
+        (None, None, False),
+    ],
+)
+def test_a_doubt_ends_when_both_are_equal_or_the_feed_tells_of_what_was_read(there, heard, is_settled) -> None:
+    looking = Looking()
+    looking.look(there, heard)
+    assert (looking.comparison.is_over, looking.comparison.different) == (is_settled, {})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_settled"), [(b"a", b"there", True), (b"there", b"b", True), (b"a", b"b", False)]
+)
+def test_a_doubt_ends_between_two_looks_when_the_feed_tells_of_what_was_read(old, new, is_settled) -> None:
+    comparison = Looking().comparison
+    comparison.changed([(KEYS[1], None, b"there"), (KEYS[0], old, new)])
+    assert comparison.is_over == is_settled
+
+
+def test_a_range_has_its_last_key_and_what_the_feed_tells_of_it_meanwhile_is_no_difference() -> None:
+    now_s = 0.0
+    asked = Comparison(Copy(), digest, lambda: now_s, range_rows=2)
+    for after, keys, upto in ((None, KEYS[:2], KEYS[1]), (KEYS[1], KEYS[2:3], None)):
+        assert (asked.next_question(), asked.is_asking) == (Measure(after, 2), True)
+        assert asked.measured(len(keys), keys[-1]) == ReadRange(after, upto, is_whole=False)
+        asked.changed([(key, None, b"new") for key in keys])
+        asked.told([(key, digest(b"new")) for key in keys])
+        asked.answered()
+    assert (asked.is_over, asked.is_asking, asked.rows, asked.next_question()) == (True, False, 3, None)
+
+
+def test_a_comparison_that_is_stopped_asks_nothing_more() -> None:
+    looking = Looking()
+    looking.now_s += LOOK_EVERY_S
+    looking.comparison.stop()
+    assert looking.comparison.next_question() is None
+
+
+def test_a_table_that_was_read_to_its_end_is_not_called_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(comparison, "MOST_DIFFERENT", 1)
+    assert not Looking().comparison.is_cut

@@ -2,6 +2,7 @@
 
 import queue
 import threading
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,8 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 from rewinddb.backup.following import follow_job
 from rewinddb.backup.following.follow_job import _ids_of_servers, follow
 from rewinddb.model.errors import RewindError, ToolFailed
+from rewinddb.server.system_tables import SystemTable
+from tests.backup.small_peer import SmallPeer
 from tests.whole_server import in_thread, whole_server
 
 SYSTEM = r.db("rethinkdb")
@@ -66,6 +69,17 @@ def test_a_source_that_tells_of_no_members_is_one_server(source):
         assert _ids_of_servers(connection) == {own}
 
 
+def test_all_members_of_the_sources_cluster_count_unless_the_connection_is_lost():
+    peer = SmallPeer()
+    peer.system.add(SystemTable("members", lambda env, form: [{"id": 1, "server_id": "member"}]))
+    connection = peer.connect()
+    connection.server = lambda: {"id": "own"}
+    assert _ids_of_servers(connection) == {"own", "member"}
+    connection.close()
+    with pytest.raises(ReqlDriverError):
+        _ids_of_servers(connection)
+
+
 class Over(Exception):
     """The server wants to know no more."""
 
@@ -100,7 +114,8 @@ class Pipe:
 @in_thread
 def test_a_table_is_followed_as_long_as_the_server_wants_it(source, monkeypatch):
     monkeypatch.setattr(follow_job, "LOOK_EVERY_S", 0.01)
-    table = r.table("followed")
+    table, taken = r.table("followed"), []
+    monkeypatch.setattr(follow_job.Outbox, "taken", lambda outbox, size: taken.append(size))
     source.ask(r.table_create("followed"), table.insert([{"id": 1}, {"id": 2}]))
 
     def orders(pipe):
@@ -111,7 +126,9 @@ def test_a_table_is_followed_as_long_as_the_server_wants_it(source, monkeypatch)
         yield {"follow": [found], "unavailable": []}
         about = {"table": found["id"], "feed": pipe.until("opened")["feed"]}
         yield {"ask": "range", "after": None, "upto": None, "is_comparison": False, **about}
-        yield {"taken": pipe.until("rows")["size"]}
+        size = pipe.until("rows")["size"]
+        yield {"taken": size}
+        assert taken == [size]
         yield {"prove": 3}
         assert pipe.until("arrived")["round"] == 3
         yield {"question": {"ask": "end", "number": 5}}
@@ -161,3 +178,29 @@ def test_a_source_that_is_silent_for_long_ends_the_child(source, monkeypatch):
     monkeypatch.setattr(follow_job, "SILENT_S", -1.0)
     with pytest.raises(RewindError, match="The source has not answered for"):
         follow(job_for(source), Pipe(lambda pipe: iter([None])))
+
+
+@in_thread
+def test_a_source_that_answers_is_followed_however_long_that_takes_in_all(source, monkeypatch):
+    """Also over a connection that would tell of its own death, and with a rest after each look."""
+    now_s, rests, goes_on, kept = [0.0], queue.SimpleQueue(), threading.Semaphore(0), []
+    others = set(threading.enumerate())
+
+    def rest(seconds):
+        if threading.current_thread() in others:  # left by another test
+            return time.sleep(seconds)
+        rests.put(seconds)
+        goes_on.acquire()
+
+    def orders(pipe):
+        for _ in range(3):
+            assert rests.get(timeout=20) == follow_job.LOOK_EVERY_S
+            now_s[0] += 0.6 * follow_job.SILENT_S
+            yield None
+            goes_on.release()
+
+    monkeypatch.setattr(follow_job, "time", SimpleNamespace(monotonic=lambda: now_s[0], sleep=rest))
+    monkeypatch.setattr(follow_job, "keep_alive", kept.append)
+    with pytest.raises(Over):
+        follow(job_for(source), Pipe(orders))
+    assert len(kept) == 1

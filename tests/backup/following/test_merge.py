@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from rewinddb.backup.following import merge as module
 from rewinddb.backup.following.merge import RANGE_ROWS, Fetch, Measure, Question, ReadRange, TableMerge
 
 KEYS = [b"k%02d" % number for number in range(30)]
@@ -294,3 +295,95 @@ def test_a_row_that_was_missing_is_believed_to_be_new_after_a_while() -> None:
     copy.write(merge.changed([(KEYS[1], None, b"new")]))
     assert merge.is_in_step
     assert copy.rows == {KEYS[0]: b"new", KEYS[1]: b"new"}
+
+
+def reading(rows: dict[bytes, bytes], there: int, last: bytes | None = None) -> tuple[Copy, TableMerge]:
+    """A copy with these rows whose first range is asked for, in which the source has so many."""
+    copy = Copy()
+    copy.rows = dict(rows)
+    merge = TableMerge(copy, digest, range_rows=there if last else RANGE_ROWS)
+    merge.next_question()
+    merge.measured(there, last)
+    return copy, merge
+
+
+@pytest.mark.parametrize(("there", "is_whole"), [(0, False), (3, False), (4, True)])
+def test_a_range_is_read_whole_where_the_copy_has_half_of_it_at_most(there: int, is_whole: bool) -> None:
+    copy = Copy()
+    copy.rows = dict.fromkeys(KEYS[:2], b"old")
+    merge = TableMerge(copy, digest)
+    merge.next_question()
+    assert merge.measured(there, KEYS[9]) == [ReadRange(None, None, is_whole)]
+    told = b"new" if is_whole else digest(b"new")
+    assert merge.told([(KEYS[0], told)]) == ([(KEYS[0], b"new")] if is_whole else [])
+
+
+def test_one_range_is_measured_ahead_and_all_rows_that_were_read_are_counted() -> None:
+    merge = TableMerge(Copy(), digest, range_rows=2)
+    assert (merge.next_question(), merge.next_question(), merge.under_way) == (Measure(None, 2), None, 1)
+    assert merge.measured(2, KEYS[1]) == [Measure(KEYS[1], 2), ReadRange(None, KEYS[1], True)]
+    assert (merge.measured(2, KEYS[3]), merge.under_way) == ([ReadRange(KEYS[1], KEYS[3], True)], 2)
+    assert merge.next_question() == Measure(KEYS[3], 2)
+    assert merge.measured(1, None) == [ReadRange(KEYS[3], None, True)]
+    assert (merge.next_question(), merge.under_way) == (None, 3)
+    counted = []
+    for keys in (KEYS[:2], KEYS[2:4], KEYS[4:5]):
+        assert merge.told_new(keys[:1])
+        merge.told([(key, b"row") for key in keys[1:]])
+        merge.answered()
+        counted.append((merge.rows_checked, merge.has_read_all, merge.is_in_step))
+    assert counted == [(2, False, False), (4, False, False), (5, True, True)]
+    assert (merge.next_question(), merge.under_way) == (None, 0)
+
+
+def test_a_row_that_is_deleted_while_its_range_is_read_is_deleted_here() -> None:
+    _, merge = reading({KEYS[0]: b"old"}, there=1)
+    merge.told([(KEYS[0], digest(b"old"))])
+    merge.told([(KEYS[0], None)])
+    assert merge.answered() == [(KEYS[0], None)]
+    assert merge.rows_checked == 0
+
+
+@pytest.mark.parametrize(("key", "is_believed"), [(KEYS[0], False), (KEYS[1], False), (KEYS[2], True)])
+def test_the_feed_is_believed_whatever_it_begins_with_where_nothing_was_read_yet(key: bytes, is_believed: bool) -> None:
+    """The range that was read has its last key, too."""
+    copy, merge = reading({}, there=2, last=KEYS[1])
+    copy.write(merge.told([(KEYS[0], b"read"), (KEYS[1], b"read")]))
+    merge.answered()
+    assert merge.changed([(key, b"before", b"heard")]) == ([(key, b"heard")] if is_believed else [])
+    assert merge.next_question() == (None if is_believed else Fetch((key,)))
+
+
+def test_a_row_that_the_feed_has_brought_since_is_not_fetched() -> None:
+    _, merge = reading(dict.fromkeys(KEYS[:2], b"old"), there=2)
+    merge.told([(KEYS[0], digest(b"newer")), (KEYS[1], digest(b"old"))])
+    merge.answered()
+    merge.doubt([KEYS[1]])
+    assert merge.has_read_all and not merge.is_in_step
+    writes = merge.changed([(KEYS[0], b"newer", b"newest"), (KEYS[1], b"old", b"newest")])
+    assert writes == [(key, b"newest") for key in KEYS[:2]]
+    assert merge.is_in_step and merge.next_question() is None
+
+
+def test_rows_in_doubt_are_fetched_some_at_a_time_and_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "FETCHED_ROWS", 2)
+    _, merge = reading({}, there=0)
+    merge.answered()
+    merge.doubt(reversed(KEYS[:3]))
+    assert [merge.next_question() for _ in range(3)] == [Fetch(tuple(KEYS[:2])), Fetch((KEYS[2],)), None]
+    merge.told([(KEYS[0], b"row")])
+    assert (merge.answered(), merge.is_in_step) == ([], False)
+    assert (merge.answered(), merge.is_in_step, merge.rows_checked) == ([], True, 0)
+
+
+@pytest.mark.parametrize("forgotten", [0, 1])
+def test_a_row_that_was_missing_is_in_doubt_for_a_whole_while_or_until_it_is_read(forgotten: int) -> None:
+    copy, merge = reading({KEYS[0]: b"old"}, there=0)
+    copy.write(merge.answered())
+    for _ in range(forgotten):
+        merge.forget_missing()
+    assert merge.changed([(KEYS[0], None, b"new")]) == []
+    assert merge.next_question() == Fetch((KEYS[0],))
+    copy.write(merge.told([(KEYS[0], b"new")]))
+    merge.answered()
+    assert merge.changed([(KEYS[0], b"new", b"newer")]) == [(KEYS[0], b"newer")]

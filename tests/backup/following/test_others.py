@@ -7,7 +7,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError
 
 from rewinddb.backup.following import questions
-from rewinddb.backup.following.others import Others, answered_queries
+from rewinddb.backup.following.others import CountingTarget, Others, answered_queries
 from rewinddb.backup.following.packing import Outbox
 from tests.whole_server import in_thread, whole_server
 
@@ -34,6 +34,8 @@ def test_own_queries_do_not_count():
     assert not source.after(1, own=10, others=2)
     assert not source.after(10, own=10, others=20)
     assert source.after(0.1, own=10, others=20)
+    assert not source.after(0.1, own=10, others=2), "a few in a moment are not many in a second"
+    assert not source.after(1, own=0, others=0)
 
 
 def test_a_source_that_does_not_tell_is_used():
@@ -67,6 +69,12 @@ def test_a_running_source_tells_how_many_queries_it_answered(server):
         for _ in range(20):
             r.expr(1).run(connection)
         assert 20 <= answered_queries(connection) - first < 40
+        target = CountingTarget("127.0.0.1", server.port)
+        with target.connect() as own:
+            first = answered_queries(own)
+            assert len(list(r.range(30).run(own, max_batch_rows=5))) == 30
+            assert target.sent.total >= answered_queries(own) - first >= 2, "requests for more count, too"
+            assert target.sent.total > 5 and target.sent.ports == {own.client_port()}
         assert answered_queries(of_eve) is None
         of_eve.close()
         with pytest.raises(ReqlDriverError):
@@ -74,13 +82,13 @@ def test_a_running_source_tells_how_many_queries_it_answered(server):
 
 
 def test_a_reader_compares_what_the_source_answered_with_what_it_sent(monkeypatch):
-    asked = []
+    asked, looks = [], []
 
     def others(answered, sent, seconds):
         asked.append((answered(), sent()))
-        return SimpleNamespace(are_there=lambda: True)
+        return SimpleNamespace(are_there=lambda: looks.append(None))
 
     monkeypatch.setattr(questions, "Others", others)
     monkeypatch.setattr(questions.Reader, "_answered_queries", lambda reader: 7)
     questions.Reader(SimpleNamespace(sent=SimpleNamespace(total=5)), {}, Outbox(None), 0, full_speed=False)
-    assert asked == [(7, 5)]
+    assert asked == [(7, 5)] and len(looks) == 1, "the first look is what the next one is compared with"

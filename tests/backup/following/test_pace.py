@@ -2,7 +2,19 @@
 
 import pytest
 
-from rewinddb.backup.following.pace import LITTLE_ROWS, LONGEST_REST_S, PARTS_PER_S, Pace
+from rewinddb.backup.following.pace import (
+    ANSWERS_PER_S,
+    FIRST_LOOK_S,
+    LITTLE_ROWS,
+    LONGEST_REST_S,
+    LOOK_EVERY_S,
+    PARTS_PER_S,
+    PROBE_EVERY_S,
+    QUIET_PROBE_EVERY_S,
+    QUIET_PROBES,
+    Pace,
+)
+from rewinddb.backup.following.throttle import ENOUGH_ANSWERS
 
 WORK_S = 0.005
 
@@ -14,7 +26,7 @@ class Source:
         self.now_s = self.asked_s = 0.0
         self.quiet_s, self.busy_s = quiet_s, busy_s
         self.is_used = is_used
-        self.answers = 0
+        self.answers = self.looks = 0
         self.look_s = 0.0  # that it takes to tell of others
         self.is_behind = False  # the copy, on the same machine, with what it was given
 
@@ -31,6 +43,7 @@ class Source:
         self.is_behind = False
 
     def others(self):
+        self.looks += 1
         self.now_s += self.look_s
         return self.is_used
 
@@ -137,3 +150,60 @@ def test_a_stated_rate_is_kept(is_used):
     pace = source.pace(most_bytes_per_s=1000)
     pace.begin()
     assert source.read(pace, 200, size=500) == pytest.approx(200 * 0.5, rel=0.05)
+
+
+@pytest.mark.parametrize(("rate", "at_once"), [(0, None), (1, 1), (500 * ANSWERS_PER_S, 500)])
+def test_an_answer_brings_its_share_of_a_stated_rate(rate, at_once):
+    assert Source().pace(rate).bytes_at_once == at_once
+
+
+def test_neither_a_pause_nor_the_work_for_a_part_changes_a_stated_rate():
+    source = Source(is_used=False)
+    pace = source.pace(most_bytes_per_s=1000)
+    for _ in range(2):
+        source.now_s += 60
+        pace.begin()
+        assert source.read(pace, 3, size=500) == pytest.approx(1.5)
+
+
+@pytest.mark.parametrize("passed_s", [0.0, 0.1, 5.0])
+def test_others_are_looked_for_once_they_had_time_to_show_and_then_now_and_then(passed_s):
+    source = Source(is_used=False)
+    source.now_s = 100.0
+    pace = source.pace()
+    source.now_s += passed_s
+    for _ in range(3):
+        pace.begin()
+    assert (source.looks, source.now_s) == (1, pytest.approx(100 + max(FIRST_LOOK_S, passed_s)))
+    source.read(pace, int(3.5 * LOOK_EVERY_S / WORK_S))
+    assert (source.looks, source.answers) == (4, 0)
+
+
+def test_a_used_source_is_asked_how_it_is_seldom_and_with_rests():
+    """Enough before the copy begins; later once for some answers while it reads."""
+    source = Source(quiet_s=0.0, busy_s=0.0)
+    pace = source.pace()
+    pace.begin()
+    assert source.answers == ENOUGH_ANSWERS
+    assert source.now_s == pytest.approx(FIRST_LOOK_S + ENOUGH_ANSWERS * QUIET_PROBE_EVERY_S)
+    source.answers = 0
+    took_s = source.read(pace, 200)
+    busy, source.answers = source.answers, 0
+    assert 0.7 * took_s / PROBE_EVERY_S < busy <= took_s / PROBE_EVERY_S + 1
+    pace.begin()
+    assert source.answers == int(busy * QUIET_PROBES)
+    source.answers, source.is_behind = 0, True
+    pace.begin()
+    assert (source.answers, source.is_behind) == (0, True), "nothing is waited for"
+
+
+def test_a_source_that_others_have_left_is_not_asked_how_it_is():
+    source = Source()
+    pace = source.pace()
+    pace.begin()
+    source.is_used = False
+    source.read(pace, 300)
+    source.answers = 0
+    pace.begin()
+    assert source.read(pace, 100) == pytest.approx(100 * WORK_S)
+    assert source.answers == 0

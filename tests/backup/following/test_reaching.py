@@ -5,9 +5,11 @@ import socket
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.driver_link import NoConnection, Target
 from rewinddb.backup.following.reaching import reached
 from rewinddb.model.errors import ToolFailed
 from tests import pem
+from tests.backup.small_peer import SmallPeer
 from tests.backup.test_driver_link import Closing, Port, hurried  # noqa: F401  (a fixture)
 from tests.whole_server import in_thread, whole_server
 
@@ -72,3 +74,42 @@ def test_who_speaks_tls_to_a_source_without_it_or_the_other_way_round_is_told(tm
     with Closing(has_tls) as port, pytest.raises(ToolFailed) as failed:
         reached(f"rethinkdb://admin@127.0.0.1:{port.number}", "", certificate)
     assert hint in failed.value.hint
+
+
+def test_a_password_file_that_is_no_text_is_told(tmp_path, closed_port):
+    (tmp_path / "password").write_bytes(b"\xe4")
+    with pytest.raises(ToolFailed, match=r"The password file .*password: line 1 is not UTF-8 text") as failed:
+        reached(f"rethinkdb://127.0.0.1:{closed_port}", str(tmp_path / "password"), "")
+    assert failed.value.hint == "Save the file as UTF-8."
+
+
+@pytest.mark.parametrize(
+    ("reason", "has_tls", "hint"),
+    [
+        ("Connection refused.", False, ""),
+        ("Connection refused.", True, ""),
+        ("Connection is closed.", True, ""),
+        ("WRONG_VERSION_NUMBER", False, ""),
+        ("WRONG_VERSION_NUMBER", True, "The source does not speak TLS there: leave out the file of its CA."),
+    ],
+)
+def test_the_reasons_of_all_servers_are_told_and_a_hint_only_where_it_fits(
+    tmp_path, monkeypatch, reason, has_tls, hint
+):
+    def refuse(target):
+        raise NoConnection(f"{target.port}: {reason}")
+
+    monkeypatch.setattr(Target, "connect", refuse)
+    (tmp_path / "ca").touch()
+    with pytest.raises(ToolFailed) as failed:
+        reached("rethinkdb://127.0.0.1:1,127.0.0.1:2", "", str(tmp_path / "ca") if has_tls else "")
+    assert (failed.value.message, failed.value.hint) == (f"1: {reason} 2: {reason}", hint)
+
+
+def test_the_first_server_that_answers_is_taken_and_no_connection_is_left(tmp_path, monkeypatch):
+    peer = SmallPeer()
+    monkeypatch.setattr(Target, "connect", lambda target: peer.connect())
+    (tmp_path / "empty").touch()
+    empty = str(tmp_path / "empty")
+    assert reached("rethinkdb://ann@127.0.0.1:1,127.0.0.1:2", empty, empty) == Target("127.0.0.1", 1, "ann", "", empty)
+    assert (len(peer.connections), peer.open_connections) == (1, 0)

@@ -70,3 +70,47 @@ def test_after_a_failure_everything_is_measured():
     assert stride.guess(200) == 300
     stride.fail()
     assert stride.guess(300) is None
+
+
+def uuid(place):
+    return str(UUID(int=place))
+
+
+@pytest.mark.parametrize(
+    ("ends", "guesses"),
+    [
+        ((0, 100, 200), [300, 400]),
+        ((0, 100, 150), [200, 250]),
+        ((0, 100, 300), [500, 700]),
+        ((0, 100, 149), []),
+        ((0, 100, 301), []),
+        ((None, 100, 200), []),
+        ((5, 5, 5), []),
+        ((-1, 0, 1), [2, 3]),
+        ((-1, 0, True), []),
+        ((-1, False, True), []),
+        ((2**53 - 30, 2**53 - 20, 2**53 - 10), [2**53]),
+        (map(uuid, (0, 100, 200)), [uuid(300), uuid(400)]),
+        (map(uuid, (2**128 - 40, 2**128 - 30, 2**128 - 20)), [uuid(2**128 - 10)]),
+        ((0, 100, uuid(200)), []),
+        ((uuid(0xA0).upper(), uuid(0xB0).upper(), uuid(0xC0).upper()), []),
+    ],
+)
+def test_what_is_guessed_after_two_ranges(ends, guesses):
+    """No guess is of another kind than the keys are, and none is beyond what such keys can be."""
+    stride, (first, second, last), found = Stride(), ends, []
+    stride.measured(first, second)
+    stride.measured(second, last)
+    while len(found) < 2 and (last := stride.guess(last)) is not None:
+        found.append(last)
+    assert found == guesses
+
+
+@pytest.mark.parametrize(("rows", "guess"), [(49, None), (50, 300), (200, 300), (201, None)])
+def test_guesses_go_on_while_ranges_hold_about_as_many_rows_as_are_wanted(rows, guess):
+    stride = Stride()
+    stride.measured(0, 100)
+    stride.measured(100, 200)
+    stride.read(rows, WANTED)
+    assert stride.guess(150) is None, "as when all begins anew"
+    assert stride.guess(200) == guess

@@ -5,7 +5,18 @@ from statistics import fmean
 
 import pytest
 
-from rewinddb.backup.following.throttle import FIRST_SHARE, LEAST_SHARE, MOST_SLOWER, SLOW, Throttle
+from rewinddb.backup.following.throttle import (
+    CUT,
+    ENOUGH_ANSWERS,
+    FIRST_RAISE,
+    FIRST_SHARE,
+    LEAST_SHARE,
+    MOST_SLOWER,
+    RAISE,
+    SLOW,
+    UNNOTICED_S,
+    Throttle,
+)
 
 
 class Source:
@@ -75,3 +86,16 @@ def test_a_copy_begins_slowly_and_speeds_up_within_a_hundred_answers():
     _, shares = copy(Source(1, slice_s=0), throttle, 100)
     assert shares[0] == FIRST_SHARE
     assert shares[-1] > 0.9
+
+
+@pytest.mark.parametrize(("slow_s", "late_s"), [(0.1, 0.1 * MOST_SLOWER), (0.0001, 0.0001 + UNNOTICED_S)])
+def test_an_answer_is_late_if_it_is_much_slower_than_a_slow_one_and_anybody_would_notice(slow_s, late_s):
+    throttle = Throttle()
+    assert throttle.missing == ENOUGH_ANSWERS
+    for took_s in (60.0, slow_s, *[0.0] * 198):
+        throttle.quiet(took_s)
+    assert (throttle.missing, throttle.late_s) == (0, pytest.approx(late_s))
+    for took_s, factor in ((0.99 * late_s, FIRST_RAISE), (1.01 * late_s, CUT), (0.0, RAISE)):
+        before = throttle.share
+        throttle.busy(took_s)
+        assert throttle.share == pytest.approx(before * factor)
