@@ -7,7 +7,15 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from rewinddb.proxy.auth import Backoff, Credential, Credentials, UserDirectory, make_credential, passwordless_admin
+from rewinddb.proxy.auth import (
+    LOCKED,
+    Backoff,
+    Credential,
+    Credentials,
+    UserDirectory,
+    make_credential,
+    passwordless_admin,
+)
 
 
 class Clock:
@@ -51,6 +59,7 @@ def test_a_password_fits_in_each_form_that_drivers_send(password, forms):
     assert credential.fits(password)
     assert not credential.fits(password.encode("latin-1", "replace") + b"x")
     assert not credential.fits("p?sswort")
+    assert not credential.fits(password.encode("latin-1", "replace")) or "latin-1" in forms or password.isascii()
 
 
 def test_the_form_of_an_earlier_password_does_not_fit():
@@ -269,3 +278,58 @@ def test_the_directory_refuses_in_words(failures, refused):
         assert users.refusal("a", "admin", patience_s=0.25) is None
         assert users.join_queue("a", "admin") == 0.25
         assert users.refusal("a", "admin", patience_s=0.25)
+
+
+def test_a_new_credential_ends_a_lock_and_keeps_the_rest_of_a_document():
+    new = make_credential("new", 1)
+    assert new.put_into({LOCKED: True, "permissions": {"global": {}}}) == {
+        "permissions": {"global": {}},
+        **new.to_document(),
+    }
+
+
+def test_nobody_who_lacks_the_servers_secret_can_tell_a_made_up_salt():
+    one, other = (UserDirectory({}.get, secret).verifier("nobody") for secret in (b"one", b"other"))
+    assert one.salt != other.salt and one.stored_key != other.stored_key
+
+
+def test_whether_a_password_is_needed_is_worked_out_once(monkeypatch):
+    """The console asks at each request."""
+    users, worked_out = directory(admin=make_credential("hunter2", 3)), []
+    work_out = hashlib.pbkdf2_hmac
+    monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *wanted: worked_out.append(wanted) or work_out(*wanted))
+    assert [users.needs_password() for _ in range(3)] == [True] * 3
+    assert len(worked_out) == 1
+
+
+@pytest.mark.parametrize(("passed_s", "wait_s"), [(59.0, 0.25), (60.0, 0.0)])
+def test_a_failure_is_forgiven_after_its_time_and_not_before(passed_s, wait_s):
+    clock = Clock()
+    backoff = Backoff(clock)
+    for _ in range(4):
+        backoff.note("10.0.0.1", "admin", False)
+    clock.now += passed_s
+    backoff.note("10.0.0.1", "admin", False)
+    assert backoff.wait_s("10.0.0.1", "admin") == wait_s
+
+
+def test_a_long_rest_earns_no_more_free_failures_than_there_are_at_first():
+    clock = Clock()
+    backoff = Backoff(clock)
+    backoff.note("10.0.0.1", "admin", False)
+    clock.now += 100 * Backoff.PAIR[2]
+    for _ in range(Backoff.PAIR[0]):
+        assert backoff.wait_s("10.0.0.1", "admin") == 0.0
+        backoff.note("10.0.0.1", "admin", False)
+    assert backoff.wait_s("10.0.0.1", "admin") == Backoff.FIRST_WAIT_S
+
+
+def test_guesses_that_go_on_are_remembered_however_many_names_were_guessed_at_more_often_before(monkeypatch):
+    monkeypatch.setattr(Backoff, "MAX_ENTRIES", 12)
+    monkeypatch.setattr(Backoff, "COMPARED", 2)
+    backoff = Backoff(Clock())
+    for number in range(Backoff.PAIR[0]):
+        backoff.note("10.0.0.1", "admin", False)
+        for _ in range(10):
+            backoff.note(f"10.0.1.{number}", f"user{number}", False)
+    assert backoff.wait_s("10.0.0.1", "admin") == Backoff.FIRST_WAIT_S

@@ -21,6 +21,7 @@ from rewinddb.proxy.handshake import (
     WIRE_JSON,
     WIRE_PROTOBUF,
     CheckKey,
+    Elsewhere,
     Handshake,
     Hold,
     Ready,
@@ -63,13 +64,15 @@ def first(user="admin", nonce="abc", **changes):
     return message(**{name: value for name, value in (fields | changes).items() if value is not None})
 
 
-def final(server_first, user="admin", password="", nonce="abc", order="c=biws,r={}"):
+def final(server_first, user="admin", password="", nonce="abc", order="c=biws,r={}", first_bare=None, encoding="utf-8"):
     """The client's last word, and the signature that the server has to answer with."""
     attributes = dict(part.split("=", 1) for part in server_first.split(","))
-    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(attributes["s"]), int(attributes["i"]))
+    salted = hashlib.pbkdf2_hmac(
+        "sha256", password.encode(encoding), base64.b64decode(attributes["s"]), int(attributes["i"])
+    )
     client_key = hmac.digest(salted, b"Client Key", "sha256")
     bare = order.format(attributes["r"])
-    signed = f"n={user},r={nonce},{server_first},{bare}".encode()
+    signed = ",".join((first_bare or f"n={user},r={nonce}", server_first, bare)).encode()
     signature = hmac.digest(hashlib.sha256(client_key).digest(), signed, "sha256")
     proof = base64.b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True))).decode()
     server_key = hmac.digest(salted, b"Server Key", "sha256")
@@ -189,6 +192,8 @@ def test_any_cutting_gives_the_same_events(cuts, is_right):
         (10, "Invalid encoding", first(authentication="n,,n=admin,r=x,z=1")),
         (10, "Invalid encoding", first(authentication="n,,nn=admin,r=x")),
         (10, "Invalid encoding", first(authentication="n,,n=admin,r")),
+        (10, "Invalid encoding", first(authentication="n,,==1,m=1,n=admin,r=x")),
+        (1, "Expected a number for `protocol_version`.", first(protocol_version="0")),
         (11, "Extensions not supported", first(authentication="n,,m=1,n=admin,r=x")),
         (18, "Invalid username encoding", first(authentication="n,,n=a=2Xb,r=x")),
         (18, "Invalid username encoding", first(authentication="n,,n=a=,r=x")),
@@ -216,6 +221,8 @@ def test_refusals_of_the_first_message(code, words, data):
         (12, "Wrong password", lambda proof: proof.partition(",p=")[0] + ",p=A"),
         (12, "Wrong password", lambda proof: proof.partition(",p=")[0] + ",p="),
         (12, "Wrong password", lambda proof: proof.replace("r=abc", "r=abd")),
+        (12, "Wrong password", lambda proof: proof[:-1] + "A"),  # the right proof, and one more byte
+        (12, "Wrong password", lambda proof: proof.replace(",p=", ",p=!")),
     ],
 )
 def test_refusals_of_the_final_message(code, words, change):
@@ -398,3 +405,62 @@ def test_wrong_keys_of_old_drivers_count_as_wrong_passwords_do():
         talk.key_checked(False)
     talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
     assert b"Too many failed logins" in said(talk.receive(number(MAGIC_V0_4) + number(1) + b"x"))
+
+
+@pytest.mark.parametrize("said_first", ["n,,n=bob,r=abc", "n,,r=abc,n=bob", "n,,n=bob,r=abc,", "n,a=eve,n=bob,r=abc"])
+def test_the_challenge_has_the_clients_nonce_and_random_bytes_and_all_that_was_said_is_signed(said_first):
+    talk, _ = handshake()
+    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))[1])["authentication"]
+    salt = base64.b64encode(USERS["bob"].salt).decode()
+    assert server_first == f"r=abc{base64.b64encode(b'n' * 18).decode()},s={salt},i=2"
+    proof, expected = final(server_first, password="secret", first_bare=said_first.split(",", 2)[2])
+    reply, ready = talk.receive(message(authentication=proof))
+    assert (sent_json(reply)["authentication"], ready) == (expected, Ready("bob", False, b""))
+    assert talk.receive(message(authentication=proof)) == [], "the handshake is over"
+
+
+def test_the_longest_key_and_the_longest_message_are_taken():
+    talk, _ = handshake()
+    assert talk.receive(number(MAGIC_V0_4) + number(2048) + bytes(2048)) == [CheckKey("admin", bytes(2048))]
+    talk, _ = handshake()
+    longest = first().rjust(2047)
+    assert talk.receive(number(MAGIC_V1_0) + longest[:-1]) == [GREETING]
+    assert sent_json(talk.receive(b"\0")[0])["success"]
+
+
+def test_nothing_that_comes_meanwhile_ends_a_wait_or_passes_for_a_checked_key():
+    talk = after_failures(5, "admin")
+    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k") == [Hold(0.25)]
+    assert talk.receive(number(WIRE_JSON)) == []
+    assert talk.held() == [CheckKey("admin", b"k")]
+    assert talk.receive(b"rest") == []
+    assert talk.key_checked(True) == [b"SUCCESS\0", Ready("admin", False, b"rest")]
+
+
+@pytest.mark.parametrize(("failures", "kinds"), [(0, [Elsewhere]), (5, [Hold, Elsewhere]), (9, [bytes, Refuse])])
+def test_who_belongs_to_another_server_waits_for_failures_as_others_do_and_is_passed_on_once(failures, kinds):
+    directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
+    for _ in range(failures):
+        directory.note("127.0.0.1", "bob", False)
+    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_elsewhere=lambda user: True)
+    _, *events = talk.receive(number(MAGIC_V1_0) + first("bob") + first("bob"))
+    if isinstance(events[0], Hold):
+        events += talk.held()
+    assert [type(event) for event in events + talk.receive(first("bob"))] == kinds
+
+
+def test_a_login_that_succeeds_clears_the_failures_before_it():
+    talk, directory = handshake()
+    for _ in range(4):
+        directory.note("127.0.0.1", "bob", False)
+    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
+    talk.receive(message(authentication=final(server_first, "bob", "secret")[0]))
+    directory.note("127.0.0.1", "bob", False)
+    assert directory.refusal("127.0.0.1", "bob") is None
+
+
+def test_a_password_in_latin_1_is_answered_with_the_signature_of_that_form():
+    talk, _ = handshake()
+    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("élan"))[1])["authentication"]
+    proof, expected = final(server_first, "élan", "pässword", encoding="latin-1")
+    assert sent_json(talk.receive(message(authentication=proof))[0])["authentication"] == expected

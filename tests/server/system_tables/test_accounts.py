@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,7 +14,7 @@ from twisted.internet.defer import maybeDeferred
 
 from rewinddb.model.effect import Kind
 from rewinddb.proxy.auth import DEFAULT_ITERATIONS, LOCKED, Credential, make_credential
-from rewinddb.server.system_tables.accounts import CHEAP_ITERATIONS, MAX_ITERATIONS, make_in_thread
+from rewinddb.server.system_tables.accounts import CHEAP_ITERATIONS, MAX_ITERATIONS, MAX_LIMIT, make_in_thread
 from rewinddb.server.system_tables.table import system_table_uuid
 from tests.proxy.reql.conftest import DATABASE, SmallWorld
 
@@ -124,6 +125,7 @@ def test_wrong_users(complaint: Callable[..., str]) -> None:
     assert complaint(USERS.insert({"id": "", "password": False})) == "Empty username"
     assert complaint(USERS.insert({"id": "bob", "password": False, "x": 1})) == "Unexpected key(s) `x`."
     assert complaint(USERS.insert({"id": 5, "password": False})) == ("Expected a username as the primary key, got 5.")
+    assert complaint(USERS.insert({"password": False})).startswith("Expected a username as the primary key")
     assert complaint(USERS.get("admin").delete()) == "The user `admin` can't be deleted."
     assert complaint(USERS.get("nobody").delete()) == "User `nobody` not found."
 
@@ -179,6 +181,9 @@ def test_credentials_with_a_part_of_an_older_password_let_only_the_newer_one_in(
             ({"iterations": wrong}, f"Expected `iterations` to be an integer from 1 to {MAX_ITERATIONS}.")
             for wrong in (0, 1.5, True, "1", MAX_ITERATIONS + 1)
         ),
+        ({"salt": ""}, "Expected `salt` to be a key in base64."),
+        ({"salt": "eHh4" * 22}, "Expected `salt` to be a key in base64."),
+        ({"salt": "eHh4?"}, "Expected `salt` to be a key in base64."),
         ({"stored_key": "?"}, "Expected `stored_key` to be a key in base64."),
         ({"server_key": "eHg="}, "Expected `server_key` to be a key in base64."),
         ({"more": 1}, "Unexpected key(s): more"),
@@ -278,3 +283,93 @@ def test_grants_on_system_tables_are_shown_and_can_be_written(world: SmallWorld)
 )
 def test_wrong_permissions(complaint: Callable[..., str], row: dict[str, Any], message: str) -> None:
     assert complaint(PERMISSIONS.insert(row, conflict="replace")) == message
+
+
+def test_a_user_without_a_password_stays_as_it_is_and_gets_none_by_true(
+    world: SmallWorld, complaint: Callable[..., str]
+) -> None:
+    before = world.machine.catalog.revision
+    assert world.run(USERS.get("ann").update({"password": False}))["unchanged"] == 1
+    assert world.machine.catalog.revision == before
+    assert complaint(USERS.get("ann").update({"password": True})).endswith("to keep it unset, got true.")
+    assert world.run(USERS.get("ann").update({"password": ""}, return_changes="always"))["changes"][0]["new_val"] == {
+        "id": "ann",
+        "password": False,
+    }
+    assert complaint(USERS.insert({"id": "bob", "password": None})).endswith("got null.")
+
+
+def test_admin_gets_a_password_and_others_lose_their_limits_with_a_new_one(world: SmallWorld) -> None:
+    assert world.run(USERS.get("admin").update({"password": "secret", "max_connections": None}))["replaced"] == 1
+    assert credential(world, "admin").fits("secret")
+    for limit in (1, MAX_LIMIT):
+        assert world.run(USERS.get("ann").update({"max_connections": limit}))["replaced"] == 1
+    world.run(USERS.get("ann").replace({"id": "ann", "password": "new"}))
+    assert world.run(USERS.get("ann")) == {"id": "ann", "password": True}
+
+
+def test_credentials_that_are_put_give_a_password_and_keep_what_was_granted(world: SmallWorld) -> None:
+    world.run(r.grant("ann", {"read": True}))
+    row = {"id": "ann", **make_credential("secret", 1).to_document()}
+    assert world.run(CREDENTIALS.insert(row))["inserted"] == 1
+    assert (world.run(CREDENTIALS), world.run(USERS.get("ann")["password"])) == ([row], True)
+    assert world.run(PERMISSIONS.get(["ann"])["permissions"]) == {"read": True}
+
+
+@pytest.mark.parametrize("name", ["users", "db_config", "table_config", "table_status", "server_config"])
+def test_a_key_that_is_no_text_is_that_of_no_row(world: SmallWorld, name: str) -> None:
+    row = SYSTEM.table(name).get(["ann"])
+    assert world.run(row) is None
+    deleted = world.run(row.delete())
+    assert (deleted["deleted"], deleted["skipped"]) == (0, 0 if name in ("users", "table_status") else 1)
+
+
+def test_grants_on_what_was_dropped_or_taken_back_are_not_shown_as_if_they_held(world: SmallWorld) -> None:
+    gone = {"0de00000-0000-4000-8000-000000000000": {"read": True}}
+    world.apply((Kind.PUT_SYSTEM, "users", "ann", {"permissions": {"global": {}, "databases": gone, "tables": gone}}))
+    assert world.run(PERMISSIONS.filter({"user": "ann"}).without("id")) == [
+        {"user": "ann", "database": "__deleted_database__", "permissions": {"read": True}}
+    ]
+
+
+def test_a_row_of_permissions_changes_its_own_scope_and_only_if_it_differs(
+    world: SmallWorld, complaint: Callable[..., str]
+) -> None:
+    table = world.run(r.table("t").info()["id"])
+    for place in (r, r.db("test"), r.table("t")):
+        world.run(place.grant("ann", {"read": True}))
+    by_id = SYSTEM.table("permissions", identifier_format="uuid")
+    before = world.machine.catalog.revision
+    for rows in (PERMISSIONS, by_id):
+        assert world.run(rows.filter({"user": "ann"}).replace(lambda row: row))["unchanged"] == 3
+    assert world.run(r.grant("ann", {"read": True}))["granted"] == 1
+    assert world.machine.catalog.revision == before
+    world.run(PERMISSIONS.get(["ann", DATABASE]).replace({"id": ["ann", DATABASE], "permissions": {"write": False}}))
+    shown = world.run(PERMISSIONS.filter({"user": "ann"}))
+    assert {tuple(row["id"][1:]): row["permissions"] for row in shown} == {
+        (): {"read": True},
+        (DATABASE,): {"read": True, "write": False},
+        (DATABASE, table): {"read": True},
+    }
+    assert "one to three items" in complaint(PERMISSIONS.insert({"id": ["ann", DATABASE, table, 1], "permissions": {}}))
+    assert "one to three items" in complaint(PERMISSIONS.insert({"id": "ann", "permissions": {}}))
+    assert complaint(PERMISSIONS.get(["ann", DATABASE]).update({"table": "t"})) == "Unexpected key(s) `table`."
+    assert (
+        complaint(
+            PERMISSIONS.insert({"id": ["ann", DATABASE, table], "database": "test", "table": "x"}, conflict="replace")
+        )
+        == "The key `table` does not match the primary key."
+    )
+
+
+@pytest.mark.parametrize("place", [r, r.db("test"), r.db("test").table("t")])
+def test_grant_tells_what_its_scope_said_before_and_says_now(world: SmallWorld, place: Any) -> None:
+    told = [
+        world.run(place.grant("ann", change))
+        for change in ({"read": True}, {"write": False}, {"read": None, "write": None})
+    ]
+    scopes = [None, {"read": True}, {"read": True, "write": False}, None]
+    assert told == [
+        {"granted": 1, "permissions_changes": [{"old_val": old, "new_val": new}]} for old, new in pairwise(scopes)
+    ]
+    assert world.run(PERMISSIONS.filter({"user": "ann"})) == []

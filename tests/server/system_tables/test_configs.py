@@ -238,3 +238,47 @@ def test_the_heartbeat_is_kept(run: Callable[..., Any]) -> None:
     assert run(CLUSTER.get("heartbeat").update({"heartbeat_timeout_secs": 20}))["replaced"] == 1
     assert run(CLUSTER) == [{"id": "heartbeat", "heartbeat_timeout_secs": 20}]
     assert run(CLUSTER.update({"heartbeat_timeout_secs": 2}))["replaced"] == 1
+
+
+@pytest.mark.parametrize("table", [DATABASES, TABLES, SERVERS, CLUSTER])
+def test_a_row_that_is_written_as_it_is_changes_nothing(world: SmallWorld, table: Any) -> None:
+    before = world.machine.catalog.revision
+    assert world.run(table.replace(lambda row: row))["unchanged"] == 1
+    assert world.machine.catalog.revision == before
+
+
+def test_no_name_that_is_taken_is_given_by_a_rename_or_a_move(
+    run: Callable[..., Any], complaint: Callable[..., str]
+) -> None:
+    run(r.db_create("other"))
+    run(r.db("other").table_create("t"))
+    assert complaint(r.db("other").config().update({"name": "test"})) == (
+        "Cannot rename database `other` to `test` because database `test` already exists."
+    )
+    assert complaint(T.config().update({"db": "other"})) == (
+        "Can't rename table `test.t` to `other.t` because table `other.t` already exists."
+    )
+
+
+def test_a_table_is_made_from_the_row_of_another_one(run: Callable[..., Any]) -> None:
+    row = run(T.config().without("id").merge({"name": "u", "shards": [SHARD] * MAX_SHARDS}))
+    assert run(TABLES.insert(row))["inserted"] == 1
+    assert run(r.table("u").config().without("id")) == row
+    assert len(run(r.table("u").status()["shards"])) == MAX_SHARDS
+
+
+def test_a_table_with_indexes_is_changed_and_keeps_them(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
+    for name in ("b", "a"):
+        run(T.index_create(name))
+    assert run(T.config().update({"durability": "soft"}))["replaced"] == 1
+    assert run(T.config()["indexes"]) == ["a", "b"]
+    assert "can't be used to create or drop indexes" in complaint(T.config().update({"indexes": ["a"]}))
+
+
+def test_a_servers_new_name_is_logged_and_its_other_changes_are_not(
+    run: Callable[..., Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "rewinddb.server")
+    run(SERVERS.update({"tags": ["new"]}))
+    assert run(SERVERS.update({"name": "big"}, return_changes=True))["changes"][0]["new_val"]["name"] == "big"
+    assert caplog.messages == ["Changed server's name from `small` to `big`."]

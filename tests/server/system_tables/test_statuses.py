@@ -31,7 +31,7 @@ class Cluster(SmallWorld):
     def __init__(self) -> None:
         super().__init__()
         self.away = {IDS[1]}
-        self.has_leader = True
+        self.leader: str | None = IDS[0]
         self.paused = 0
         site = Site(IDS[0], "alpha", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0)
         self.system = SystemTables(site, see_servers=self.see)
@@ -46,7 +46,7 @@ class Cluster(SmallWorld):
             configured(
                 each,
                 catalog,
-                is_leader=self.has_leader and each is site,
+                is_leader=each.server_id == self.leader,
                 is_voter=each.name != "gamma",
                 is_reached=each.server_id not in self.away,
                 reaches=frozenset(IDS) - self.away - {each.server_id},
@@ -124,6 +124,17 @@ def test_every_table_is_on_every_server(cluster: Cluster) -> None:
     assert by_id["shards"][0]["replicas"] == IDS
 
 
+def test_the_primary_replica_is_the_leader_also_where_another_server_is_asked(cluster: Cluster) -> None:
+    cluster.away.clear()
+    cluster.leader = IDS[1]
+    assert cluster.run(T.config()["shards"][0]["primary_replica"]) == "beta"
+    status = cluster.run(T.status())
+    assert (status["raft_leader"], status["shards"][0]["primary_replicas"]) == ("beta", ["beta"])
+    assert all(status["status"].values())
+    cluster.leader = None
+    assert not cluster.run(T.status())["status"]["all_replicas_ready"]
+
+
 def test_a_configuration_may_be_written_back(cluster: Cluster) -> None:
     for form in ("name", "uuid"):
         table = SYSTEM.table("table_config", identifier_format=form)
@@ -160,7 +171,7 @@ def test_a_server_that_is_away_is_an_issue(cluster: Cluster) -> None:
 
 
 def test_without_a_leader_tables_give_outdated_reads_alone(cluster: Cluster) -> None:
-    cluster.has_leader = False
+    cluster.leader = None
     issue, status = cluster.run(SYSTEM.table("current_issues").nth(0)), cluster.run(T.status())
     assert issue["critical"]
     assert issue["description"].startswith(
