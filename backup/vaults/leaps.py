@@ -51,7 +51,7 @@ def stop_at(contents: VaultContents, wanted_ms: int, read: ReadEntries) -> Stop:
         wrong = wrong_times(sorted(steps))
         pieces = [_dated(log_slice, wrong) for log_slice in chain]
     else:
-        since = next((at for at, piece in enumerate(chain) if piece.last_index > newest.log_index), len(chain) - 1)
+        since = next((at for at, piece in enumerate(chain) if piece.last_index >= newest.log_index), len(chain) - 1)
         found, end_ms = _told_since(newest, chain[since:], read)
         wrong = wrong_times(sorted(steps | found))
         pieces = [_dated(log_slice, wrong) for log_slice in chain]
@@ -82,14 +82,15 @@ def _chain(slices: Iterable[SliceName]) -> list[SliceName]:
 
 
 def _told_since(image: ImageManifest, chain: Sequence[SliceName], read: ReadEntries) -> tuple[set[ClockStep], int]:
-    """The steps that the log tells of, each behind a place where the time goes back, and the earliest time at its end.
+    """The steps that the log tells of from where its time first goes back, and the earliest time at its end.
 
-    A slice that cannot be read is left to those who need it.
+    That place may be inside a slice, and the step that makes up for it looks like a quiet time: so all that follows is
+    read. A slice that cannot be read is left to those who need it.
     """
     steps: set[ClockStep] = set()
     end_ms = chain[-1].first_ms
-    after = [following for piece, following in pairwise(chain) if following.first_ms < piece.last_ms - CLOSE_MS]
-    for log_slice in {*after, chain[-1]}:
+    back = (at for at, (piece, after) in enumerate(pairwise(chain)) if after.first_ms < piece.last_ms - CLOSE_MS)
+    for log_slice in chain[next(back, -1) :]:
         with suppress(UnfitArchive, NotInVault):
             for _, _, time_ms, payload in read(_plan(image, [log_slice])):
                 if payload:

@@ -8,12 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.backup.vaults.leaps import TwoMoments, last_at, stop_at, straightened
+from rewinddb.backup.vaults.leaps import CLOSE_MS, TwoMoments, last_at, stop_at, straightened
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import EndsEarly, Mark, Stop, plan_restore
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep
 from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.errors import UnfitArchive
 
 SECOND = 1000
 HOUR = 3600 * SECOND
@@ -103,6 +105,7 @@ def test_the_log_tells_that_it_was_ahead_for_a_week():
     step = ClockStep(1, 168, 168, -week)
     for log in (
         Log(times, {169: [told(step)]}),  # in the log
+        Log(times, {169: [told(step)]}, per_slice=5),  # in the middle of a slice, as after a merge
         Log(times, steps=[step]),  # in the newest image
     ):
         assert [log.last_at(at * HOUR + 1) for at in (1, 2, 100, 168, 169, 198)] == [1, 2, 100, 168, 169, 198]
@@ -151,3 +154,117 @@ def test_a_great_leap_is_straightened(gaps, first, length, by, is_back):
     found, unknown = straightened(times)
     assert not unknown
     assert all(abs(mine - time) <= 60 * SECOND for mine, time in zip(found, right, strict=True))
+
+
+@pytest.mark.parametrize("where", ["log", "image", "beside"])
+@pytest.mark.parametrize("by", [DAY, -DAY])
+@pytest.mark.parametrize("per_slice", [1, 2, 3, 4, 5])
+def test_with_all_steps_told_each_moment_is_found_however_the_log_is_sliced(where, by, per_slice):
+    """Also the step that ends a time in which the clock was behind, of which the names of slices show nothing."""
+    times = [10 * at * SECOND + by * (9 <= at <= 16) for at in range(1, 31)]
+    steps = [ClockStep(1, 8, 8, by), ClockStep(9, 16, 16, -by)]
+    effects = {step.last_index + 1: [told(step)] for step in steps}
+    log = Log(times, effects if where == "log" else None, per_slice, steps if where == "image" else ())
+    [image] = log.contents.images
+    others = (replace(image, log_index=-1, catalog=()), replace(image, log_index=99, selection=("shop",), catalog=()))
+    log.contents = replace(log.contents, images=(*others, image), slices=log.contents.slices[::-1])
+    if where == "beside":
+        log.contents = replace(log.contents, clock_steps=tuple(steps), tells_all_steps=True)
+    for at in range(1, 30):
+        assert [log.last_at(10 * at * SECOND + after) for after in (0, 9999)] == [at, at]
+
+
+def test_steps_are_looked_for_in_all_of_the_log_that_the_newest_image_does_not_tell_of():
+    times = [at * HOUR + 7 * DAY * (at <= 20) for at in range(1, 41)]
+    log = Log(times, {21: [told(ClockStep(1, 20, 20, -7 * DAY))]})
+    [image] = log.contents.images
+    for index in (5, 16, 19, 20):
+        log.contents = replace(log.contents, images=(image, replace(image, log_index=index, time_ms=BEGAN + 9 * DAY)))
+        assert [log.last_at(at * HOUR) for at in (3, 20, 21, 39)] == [3, 20, 21, 39]
+
+
+@pytest.mark.parametrize("changes", [{}, {"tells_all_steps": True}])
+def test_little_is_read_of_a_log_in_order_and_nothing_twice(changes):
+    """Slices may begin at the time at which the one before ends, and small ones lie beside their merge."""
+    log = Log([at // 2 * SECOND for at in range(1, 41)])
+    inside = [SliceName(at, at, log.times[at - 1], log.times[at - 1]) for at in (5, 6, 8, 37, 40)]
+    log.contents = replace(log.contents, slices=(*inside, *log.contents.slices), **changes)
+    for second in range(18):
+        log.reads = 0
+        assert stop_at(log.contents, BEGAN + second * SECOND, log.read) == Stop(time_ms=BEGAN + second * SECOND)
+        assert log.reads == (0 if changes else 4)
+    assert stop_at(log.contents, BEGAN + DAY, log.read) == Stop(time_ms=BEGAN + DAY)
+    assert log.reads == (8 if changes else 16)
+
+
+def test_without_a_log_or_an_image_of_everything_a_time_is_left_to_the_plan():
+    log = Log(each_second(12, [(3, 5, DAY)]))
+    part = replace(log.contents.images[0], selection=("shop",))
+    for changes in ({"images": ()}, {"images": (part,)}, {"slices": ()}):
+        assert stop_at(replace(log.contents, **changes), 5, log.read) == Stop(time_ms=5)
+
+
+@pytest.mark.parametrize("error", [UnfitArchive, NotInVault])
+def test_a_slice_that_cannot_be_read_does_not_stand_in_the_way_of_earlier_times(error):
+    def read(plan):
+        raise error("It cannot be read.")
+
+    assert stop_at(Log(each_second(40)).contents, BEGAN + SECOND, read) == Stop(time_ms=BEGAN + SECOND)
+
+
+def test_entries_without_a_time_belong_to_the_moment_before_them():
+    """An image may be of one of them."""
+    log = Log(each_second(12, [(3, 5, DAY)]), per_slice=100)
+    for index in (8, 9, 11):
+        log.times[index - 1], log.payloads[index - 1] = 0, b""
+    assert [log.last_at(at * SECOND) for at in (6, 7, 10, 12)] == [6, 9, 11, 12]
+
+
+def test_the_latest_mark_of_the_last_entry_says_how_far_the_log_is_known():
+    log = Log(each_second(12, [(3, 5, DAY)]))
+    marks = (Mark(12, BEGAN + 15 * SECOND), Mark(12, BEGAN + 20 * SECOND), Mark(11, BEGAN + DAY))
+    log.contents = replace(log.contents, marks=marks)
+    assert log.last_at(20 * SECOND) == 12
+    with pytest.raises(EndsEarly, match="up to entry 12"):
+        log.last_at(20 * SECOND + 1)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "right", "unknown"),
+    [
+        ([], [], []),
+        ([5, 6, 4.5, 7], [5, 6, 4.5, 7], []),  # of the same moment
+        ([0, 101, 1], [0, 1, 1], []),
+        ([100, 0, 101], [100, 100, 101], []),
+        ([0, 1, 102, 103, 4, 5], [0, 1, 3, 4, 4, 5], []),
+        ([0, 99, -1, 0], [0, -1, -1, 0], []),  # a little less there than back
+        ([0, 97, -3, 0], [0, 97, -3, 0], [2]),
+        ([0, 199, 99], [0, 99, 99], []),  # nothing was written for a while
+        ([0, 201, 101], [0, 201, 101], [2]),
+        ([100, 0, 99], [100, 100, 99], []),
+        ([100, 0, 97], [100, 0, 97], [1]),
+        ([100, 0, 199], [100, 100, 199], []),
+        ([100, 0, 201], [100, 0, 201], [1]),
+        ([0, 100, 0, 100], [0, 100, 0, 100], [2]),  # either
+        ([0, 110, 220, 230, 130], [0, 110, 120, 130, 130], []),  # the nearest leap that is large enough
+        ([100, 0, 10, 120, 230], [100, 100, 110, 120, 230], []),
+        ([500, 600, 700, 200, 300, 50], [500, 600, 700, 200, 300, 50], [3, 5]),
+    ],
+)
+def test_a_leap_back_is_undone_where_one_leap_ahead_fits_it(seconds, right, unknown):
+    assert CLOSE_MS == 2 * SECOND
+    assert straightened([int(one * SECOND) for one in seconds]) == ([one * SECOND for one in right], unknown)
+
+
+@pytest.mark.parametrize(
+    ("second", "found"), [(9, None), (10, 0), (14, 0), (15, (0, 4)), (20, (1, 4)), (39, (2, 5)), (40, 5), (99, 6)]
+)
+def test_only_times_that_the_log_has_twice_are_refused(second, found):
+    times = [one * SECOND for one in (10, 20, 30, 40, 15, 25, 95)]
+    if isinstance(found, tuple):
+        with pytest.raises(TwoMoments, match=f"at entry {found[0]} and at entry {found[1]}"):
+            last_at(times, second * SECOND, str)
+    else:
+        assert last_at(times, second * SECOND, str) == found
+    with pytest.raises(TwoMoments, match="at entry 0 and at entry 1"):
+        last_at([50_000, 10_000], 20_000, str)
