@@ -37,7 +37,7 @@ def next_due_ms(cron: str, zone: str, after_ms: int) -> int:
         due = _next_due(cron, tz, datetime.fromtimestamp(after_ms / 1000, UTC))
     except (CronSimError, StopIteration) as error:
         raise BadSetting(
-            f"{cron!r} is not a cron expression ({error or 'it is never due'}).",
+            f"{cron!r} is not a cron expression ({str(error) or 'it is never due'}).",
             "It has five fields: minute, hour, day of the month, month, day of the week.",
         ) from error
     return int(due.timestamp() * 1000)

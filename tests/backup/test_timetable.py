@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from rewinddb.backup.timetable import next_due_ms
+from rewinddb.backup.timetable import check_timetable, next_due_ms
 from rewinddb.model.errors import BadSetting
 
 MINUTE_MS = 60_000
@@ -90,3 +90,30 @@ def test_what_is_never_due_or_nowhere_is_refused():
         next_due_ms("0 0 31 2 *", "UTC", 0)
     with pytest.raises(BadSetting, match="time zone"):
         next_due_ms("0 0 * * *", "Europe/Atlantis", 0)
+
+
+@pytest.mark.parametrize(
+    ("cron", "zone", "why"),
+    [
+        ("61 * * * *", "UTC", r"not a cron expression \(Bad minute\)"),
+        ("0 0 */31 * 1#2", "UTC", r"not a cron expression \(it is never due\)"),
+        *(("0 0 * * *", zone, "There is no time zone") for zone in ("", "/etc", "Europe", "x" * 300)),
+    ],
+)
+def test_a_timetable_is_refused_with_the_reason(cron, zone, why):
+    check_timetable("0 0 29 2 *", BERLIN)
+    with pytest.raises(BadSetting, match=why):
+        check_timetable(cron, zone)
+
+
+def test_a_skipped_time_is_due_at_the_very_change_and_seconds_may_be_named():
+    for minute in range(0, 60, 7):
+        assert next_due_ms(f"{minute} 2 * * *", BERLIN, ms(FORWARD)) == ms(f"{FORWARD} 01:00")
+    assert due("5 30 * * * *", BERLIN, ms(BACK), ms(f"{BACK} 02:00")) == [
+        ms(f"{BACK} 00:30:05"),
+        ms(f"{BACK} 01:30:05"),
+    ]
+    assert due("*/30 30 2 * * *", BERLIN, ms(BACK), ms(f"{BACK} 02:00")) == [
+        ms(f"{BACK} 00:30"),
+        ms(f"{BACK} 00:30:30"),
+    ]
