@@ -1,10 +1,12 @@
 """A vault's URL and its files mean the same, wherever the server is started."""
 
+from pathlib import Path
+
 import pytest
 
 from rewinddb.backup.stores.opening import open_store
 from rewinddb.backup.vaults.access import FILE_FIELDS, access_from, access_to_url, open_vault, stored_access
-from rewinddb.backup.vaults.places import overlap, url_of, why_no_folder, why_not_there
+from rewinddb.backup.vaults.places import folder_of, overlap, url_of, why_no_folder, why_not_there
 from rewinddb.model.errors import BadSetting
 
 
@@ -138,3 +140,26 @@ def test_a_folder_that_cannot_be_is_refused(tmp_path):
     assert "cannot be made" in why_no_folder(f"file://{tmp_path}/{'x' * 300}")
     assert why_no_folder(f"file://{tmp_path}/new/vault") == ""
     assert not (tmp_path / "new").exists()
+
+
+def test_other_kinds_of_places_are_no_folders_here(tmp_path):
+    for url in ("s3://bucket/x", "ssh://host:22/x/~", "simplecache::s3://bucket/x"):
+        assert (folder_of(url), why_no_folder(url), access_to_url(url).url) == (None, "", url)
+    assert folder_of("FILE:///srv") == "/srv"
+    assert access_to_url(f"file://{tmp_path}/a:b").url == f"file://{tmp_path}/a:b"
+    assert why_no_folder(f"file://{tmp_path}") == "" and list((tmp_path / "started").iterdir()) == []
+    with pytest.raises(BadSetting, match="white space"):
+        access_to_url("s3://bucket/x ")
+
+
+def test_a_second_mount_of_a_vaults_disk_is_the_same_place(tmp_path, monkeypatch):
+    """Names do not tell it, as if links were not seen."""
+    (tmp_path / "main").mkdir()
+    (tmp_path / "mount").symlink_to(tmp_path / "main")
+    others = {"far": "s3://bucket/x", "first": f"file://{tmp_path}/main"}
+    assert "`first`" in why_not_there(
+        f"file://{tmp_path}/main/inner", {"first": f"file://{tmp_path}/mount"}, Path("/data")
+    )
+    assert "lie in one another" in why_not_there(f"file://{tmp_path}/main", {}, tmp_path / "mount")
+    monkeypatch.setattr("os.path.realpath", lambda folder, **how: folder)
+    assert "of the vault `first`" in why_not_there(f"file://{tmp_path}/mount", others, tmp_path / "data")

@@ -2,14 +2,28 @@
 
 import random
 import shutil
+from contextlib import nullcontext
+from dataclasses import replace
 
 import orjson
 import pytest
 
+from rewinddb.backup.vaults.inventory import inventory
 from rewinddb.backup.vaults.plan import Mark
+from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key, seal
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import expired_index, look, note_expired
+from rewinddb.backup.vaults.vault_contents import (
+    VaultContents,
+    check_keys,
+    expired_index,
+    look,
+    mark_name,
+    missing_blocks,
+    note_expired,
+    unfinished_images,
+)
 from tests.backup.past_history import History
+from tests.backup.small_vaults import new_vault, objects, put_block, put_image, put_slice, replace_stored, slice_of
 
 
 @pytest.fixture
@@ -65,3 +79,112 @@ def test_how_far_the_log_has_expired_is_said_once(vault):
         note_expired(vault, index)
         assert expired_index(vault) == index
         assert len(list(vault.names("expired"))) == 1
+
+
+def test_a_look_tells_each_object_in_order():
+    vault = new_vault()
+    images = [put_image(vault, index, image=name) for index, name in ((9, "z"), (10, "a"), (10, "a-b"), (100, "i"))]
+    slices = [put_slice(vault, *entries) for entries in ((1, 9), (10, 100))]
+    short, least = replace(slice_of(101, 101), stored_bytes=30), replace(slice_of(102, 102), stored_bytes=31)
+    for piece in (short, least):
+        vault.put_stored(piece.name, bytes(piece.stored_bytes))
+    marks = (Mark(9, 9500), Mark(100, 1 << 41))
+    strangers = ("marks/0-notes", "marks/notes", "expired/notes", "expired/00000000000000ff.old", "images/notes")
+    for name in (*map(mark_name, marks), "holds/z", f"expired/{9:016x}", f"expired/{26:016x}", *strangers):
+        vault.put(name, b"")
+    put_block(vault, "images/begun/t/0")
+    vault.put("images/flat/0", b"")
+    sizes = {name: len(stored) for name, stored in objects(vault).items() if name.startswith("images/")}
+    contents = look(vault)
+    assert contents == VaultContents(tuple(images), (*slices, least), frozenset({"z"}), marks, (), (short,), sizes, 26)
+    assert unfinished_images(contents) == ["begun", "flat"]
+    assert contents.without(["a", "i"]) == replace(contents, images=(images[0], images[2]))
+
+
+def test_a_late_word_of_what_has_expired_takes_nothing_back():
+    vault = new_vault(keyring=Keyring([new_key()]))
+    for index in (9, 9, 5):
+        note_expired(vault, index)
+    assert expired_index(vault) == 9
+
+
+def test_each_block_that_is_missing_or_of_another_size_is_named():
+    vault = new_vault()
+    image = put_image(vault, 5)
+    first, second = image.tables[0].blocks
+    assert list(missing_blocks(vault, look(vault), image)) == []
+    assert list(missing_blocks(vault, replace(look(vault), sizes={}), image)) == [], "it came after the list"
+    vault.delete(first.name)
+    replace_stored(vault, second.name, b"cut")
+    assert list(missing_blocks(vault, look(vault), image)) == [
+        f"{first.name} is missing, which the image i5 needs",
+        f"{second.name} has 3 bytes; its manifest says {second.stored_bytes}",
+    ]
+
+
+def test_a_lacking_key_is_the_reason_also_beside_a_damaged_image():
+    vault = new_vault()
+    put_image(Vault(vault.url, keyring=Keyring([new_key()])), 1)
+    vault.put("images/torn/manifest", b"")
+    with pytest.raises(UnknownKey):
+        look(vault)
+    vault.delete("images/i1/manifest")
+    assert [name for name, _ in look(vault).damaged] == ["images/torn/manifest"]
+
+
+@pytest.mark.parametrize(
+    ("images", "log", "is_refused"),
+    [
+        ("", "", False),
+        ("other", "", True),
+        ("other mine", "", False),
+        ("mine other", "", True),
+        ("other cut", "", True),
+        ("other noise", "", True),
+        ("other gone", "", True),
+        ("mine short", "", False),
+        ("mine", "other", True),
+        ("other", "mine", False),
+        ("other", "cut", True),
+        ("", "other mine", False),
+        ("", "mine other", True),
+        ("", "other noise cut gone", True),
+        ("", "mine noise", False),
+    ],
+)
+def test_the_newest_object_that_tells_its_key_decides_who_may_write(images, log, is_refused):
+    """The log before images, which may be taken rarely. Objects are named from the oldest on."""
+    mine, other = Keyring([new_key()]), Keyring([new_key()])
+    gone = []
+
+    class Losing(Vault):
+        def names(self, folder):
+            return sorted([*super().names(folder), *((name, 99) for name in gone if name.startswith(folder))])
+
+    vault = Losing(new_vault().url, keyring=mine)
+    named = [(f"images/i{at}/manifest", kind) for at, kind in enumerate(images.split())]
+    named += [(slice_of(9 - at, 9 + at).name, kind) for at, kind in enumerate(log.split())]
+    for name, kind in named:
+        stored = seal(name, b"", mine if kind == "mine" else other).stored
+        spoilt = {"cut": b"RWND", "short": stored[:30], "noise": bytes(99)}
+        gone.append(name) if kind == "gone" else vault.put_stored(name, spoilt.get(kind, stored))
+    vault.put("images/i9/t/0", b"")
+    with pytest.raises(UnknownKey) if is_refused else nullcontext():
+        check_keys(vault)
+
+
+def test_a_vault_without_a_label_tells_what_it_has():
+    """As a folder into which somebody has copied images and the log."""
+    vault = new_vault()
+    vault.delete("vault.json")
+    assert inventory(vault)["log"] == {"slices": 0, "bytes": 0, "first_index": None, "last_index": None}
+    put_image(vault, 2)
+    size = put_slice(vault, 3, 4).stored_bytes + put_slice(vault, 5, 6).stored_bytes
+    vault.put("images/torn/manifest", b"")
+    for mark in (Mark(4, 50_000), Mark(6, 5500)):
+        vault.put(mark_name(mark), b"")
+    told = inventory(vault)
+    assert told["cluster_id"] is None
+    assert told["log"] == {"slices": 2, "bytes": size, "first_index": 3, "last_index": 6}
+    assert told["ranges"] == [{"first_index": 2, "last_index": 6, "first_ms": 2000, "last_ms": 6000}]
+    assert told["damaged"] == [{"name": "images/torn/manifest", "why": look(vault).damaged[0][1]}]

@@ -209,7 +209,8 @@ def test_a_passphrase_file_with_a_mark_at_its_beginning_opens_what_was_written_w
     assert ring.ids == [
         key_id(key_from_passphrase(phrase)).hex() for phrase in ("\ufeffcorrect horse", "correct horse")
     ]
-    assert ring.current()[1] == key_from_passphrase("correct horse")
+    on_every_server = "49fbc4cfb015d30cc26dbf4964f7272265da176ae392813d8ad5898fc63bebf1"
+    assert ring.current()[1].hex() == on_every_server
 
 
 def test_an_object_under_another_name_is_not_opened(filled):

@@ -5,14 +5,19 @@ import json
 import os
 import pickle
 import stat
+from contextlib import suppress
 from pathlib import Path
 from urllib.request import Request, urlopen
 
 import asyncssh
+import fsspec
 import pytest
 from fsspec import AbstractFileSystem
+from fsspec.asyn import AsyncFileSystem
+from fsspec.implementations.local import LocalFileSystem
 from fsspec.implementations.memory import MemoryFileSystem
 
+from rewinddb.backup.stores import opening
 from rewinddb.backup.stores.folder import FolderStore
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.stores.opening import open_store
@@ -70,7 +75,9 @@ def test_what_a_vault_does(vault, tmp_path):
     assert files_in(tmp_path / "vault") == ["images/one/table/0", "log/a", "vault.json"]
     vault.delete("images/one/table/0")
     vault.delete("images/one/table/0")
-    vault.delete_empty("images/one")
+    for _ in range(2):
+        vault.delete_empty("images/one")
+    assert vault.folders("log") == vault.folders("none") == []
     assert [path.name for path in (tmp_path / "vault" / "images").iterdir()] == []
 
 
@@ -96,7 +103,7 @@ def test_a_place_where_nobody_can_make_a_folder_is_told_as_the_system_tells_it()
         Vault("file:///proc/no/vault").put_stored("log/a", b"")
 
 
-@pytest.mark.parametrize("call", ["rename", "replace", "fsync"])
+@pytest.mark.parametrize("call", ["replace", "fsync"])
 def test_a_rename_that_fails_leaves_nothing_under_the_final_name(tmp_path, monkeypatch, call):
     """A copy in its place could break off, and stay as half an object that is never written again."""
     vault = Vault(f"file://{tmp_path}/vault")
@@ -107,10 +114,9 @@ def test_a_rename_that_fails_leaves_nothing_under_the_final_name(tmp_path, monke
 
     with monkeypatch.context() as patched:
         patched.setattr(os, call, fail)
-        if call != "rename":
-            with pytest.raises(VaultUnavailable, match="No space left"):
-                vault.put_stored("log/a", b"0123456789")
-            assert files_in(tmp_path / "vault") == ["log/before"]
+        with pytest.raises(VaultUnavailable, match="No space left"):
+            vault.put_stored("log/a", b"0123456789")
+        assert files_in(tmp_path / "vault") == ["log/before"]
     vault.put_stored("log/a", b"0123456789")
     assert vault.get_stored("log/a") == b"0123456789"
 
@@ -168,6 +174,21 @@ def test_what_goes_away_while_a_folder_is_listed_hides_no_other(tmp_path, monkey
 
     monkeypatch.setattr(os, "stat", look_late)
     assert sorted(vault.names("log")) == sorted((f"log/{number}", 0) for number in range(20))
+
+
+def test_a_folder_that_goes_away_while_folders_are_listed_hides_no_other(tmp_path, monkeypatch):
+    look = os.lstat
+    for name in ("a", "goes", "z"):
+        (tmp_path / name).mkdir()
+
+    def look_late(path, **options):
+        if str(path).endswith("/goes"):
+            with suppress(FileNotFoundError):
+                Path(path).rmdir()
+        return look(path, **options)
+
+    monkeypatch.setattr(os, "lstat", look_late)
+    assert sorted(FolderStore(str(tmp_path)).folders(str(tmp_path))) == ["a", "z"]
 
 
 @pytest.mark.parametrize("broken", ["pipe_file", "mv"])
@@ -274,8 +295,9 @@ def test_a_vault_on_s3_shows_what_others_have_done(s3):
     assert other.names("log") == [("log/a", 7)] and other.get_stored("log/a") == b"entries"
     with pytest.raises(UnfitArchive, match="written once"):
         other.put_stored("log/a", b"others")
+    assert one.names("log") == [("log/a", 7)] and one.folders("log") == []
     other.delete("log/a")
-    assert one.names("log") == [] and not one.exists("log/a")
+    assert not one.exists("log/a") and one.names("log") == []
     with pytest.raises(NotInVault):
         one.get_stored("log/a")
 
@@ -287,6 +309,7 @@ def test_a_write_to_s3_ends_before_another_server_may_take_over():
         config = store._fs.config_kwargs
         attempts = store._fs.retries * config["retries"]["total_max_attempts"]
         assert attempts * (store._fs.connect_timeout + store._fs.read_timeout) < STILL_S
+        assert not store._fs.dircache.use_listings_cache
         assert config.get("max_pool_connections") == given.get("config_kwargs", {}).get("max_pool_connections")
 
 
@@ -306,3 +329,190 @@ def test_a_place_that_refuses_the_clock_is_told_as_that(tmp_path, monkeypatch, s
     monkeypatch.setattr(FolderStore, "read", refuse)
     with pytest.raises(VaultUnavailable, match="clock of this machine may be wrong"):
         vault.label()
+
+
+def test_all_of_an_object_is_synced_and_its_name_once_it_is_settled(tmp_path, monkeypatch):
+    """Whatever is small enough to wait in a buffer; and no folder is synced again for each of its objects."""
+    vault, synced = Vault(f"file://{tmp_path}"), []
+    (tmp_path / "log").mkdir()
+
+    def sync(handle):
+        found = os.fstat(handle)
+        synced.append(found.st_size if stat.S_ISREG(found.st_mode) else Path(f"/proc/self/fd/{handle}").readlink())
+
+    def synced_by(call, *arguments):
+        synced.clear()
+        call(*arguments)
+        return synced
+
+    monkeypatch.setattr(os, "fsync", sync)
+    assert synced_by(vault.put_stored, "log/a", b"entries") == [7, tmp_path / "log"]
+    assert synced_by(vault.put_stored, "log/b", b"rows", False) == [4]
+    assert synced_by(vault.put_stored, "log/b", b"rows", False) == []
+    assert synced_by(vault.settle, "log") == [tmp_path / "log"]
+    assert synced_by(vault.put, "log/c", b"")[1:] == [tmp_path / "log"]
+    assert synced_by(vault.claim, "c", 1)[1:] == [tmp_path]
+
+
+def test_folders_above_a_vault_are_made_as_any_others(tmp_path):
+    """Other accounts may have their own vaults in them."""
+    before = os.umask(0o022)
+    try:
+        Vault(f"file://{tmp_path}/all/vault").put_stored("log/a", b"")
+    finally:
+        os.umask(before)
+    assert [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("all", "all/vault")] == [0o755, 0o700]
+
+
+def test_a_folder_that_cannot_be_removed_is_told_of(tmp_path):
+    (tmp_path / "file").touch()
+    (tmp_path / "folder").mkdir()
+    (tmp_path / "link").symlink_to(tmp_path / "folder")
+    store = FolderStore(str(tmp_path))
+    assert store.folders(str(tmp_path)) == ["folder"]
+    with pytest.raises(NotADirectoryError):
+        store.delete_empty(f"{tmp_path}/link")
+
+
+def test_links_are_followed_and_one_that_leads_nowhere_is_no_absence(vault, tmp_path):
+    (tmp_path / "volume").mkdir()
+    (tmp_path / "volume" / "0").write_bytes(b"rows")
+    (tmp_path / "vault" / "images").mkdir(parents=True)
+    (tmp_path / "vault" / "images" / "one").symlink_to(tmp_path / "volume")
+    assert vault.names("images") == [("images/one/0", 4)]
+    (tmp_path / "volume").rename(tmp_path / "away")
+    with pytest.raises(VaultUnavailable, match="one is a link, and what it leads to is not there"):
+        vault.names("images")
+
+
+def test_an_sftp_server_that_lists_names_only_is_asked_for_each(far, tmp_path, monkeypatch):
+    for name in ("images/a", "images/goes", "images/one/0"):
+        far.put_stored(name, b"rows")
+    listed = asyncssh.SFTPClient.readdir
+
+    async def names_only(sftp, folder):
+        names = sorted(entry.filename for entry in await listed(sftp, folder))
+        (tmp_path / "vault" / "images" / "goes").unlink(missing_ok=True)
+        return [asyncssh.SFTPName(name) for name in names]
+
+    monkeypatch.setattr(asyncssh.SFTPClient, "readdir", names_only)
+    assert far.names("images") == [("images/a", 4), ("images/one/0", 4)]
+
+
+def test_an_sftp_server_that_cannot_sync_is_used_and_one_that_fails_to_is_not(far, sftp, tmp_path):
+    sftp.refuses = {"fsync": asyncssh.SFTPOpUnsupported("no such extension")}
+    far.put_stored("log/a", b"entries")
+    sftp.refuses = {"fsync": asyncssh.SFTPFailure("Input/output error"), "remove": asyncssh.SFTPFailure("nor that")}
+    with pytest.raises(VaultUnavailable, match="Input/output error"):
+        far.put_stored("log/b", b"entries")
+    sftp.refuses = {}
+    assert far.names("log") == [("log/a", 7)] and far.sweep("log") == 1
+
+
+def test_a_vault_on_an_sftp_server_names_the_package_that_it_needs(sftp, options, monkeypatch):
+    monkeypatch.setattr(opening, "find_spec", lambda name: None)
+    with pytest.raises(BadSetting, match="need the package sshfs"):
+        Vault(sftp.url("/vault"), options)
+
+
+@pytest.mark.parametrize("protocol", ["place", ("place", "memory")])
+def test_each_opening_connects_anew_and_renames_unless_objects_are_whole_there(protocol):
+    calls = []
+
+    class Place(MemoryFileSystem):
+        store, pseudo_dirs = {}, [""]
+
+        def __init__(self, **options):
+            super().__init__()
+            calls.append(options)
+
+        @classmethod
+        def _strip_protocol(cls, path):
+            return super()._strip_protocol(path.removeprefix("place:/"))
+
+        def mv(self, *paths):
+            calls.append("rename")
+            super().mv(*paths)
+
+    Place.protocol = protocol
+    fsspec.register_implementation("place", Place, clobber=True)
+    for name in "ab":
+        store, root = open_store("place://vault/", {"user": "ann"})
+        store.write(f"{root}/log/{name}", b"rows", True)
+    assert calls == [{"user": "ann"}, *["rename"] * (protocol == "place")] * 2
+    assert sorted(store.files(root)) == [("/vault/log/a", 4), ("/vault/log/b", 4)]
+
+
+@pytest.mark.parametrize("lists_at_once", [False, True])
+def test_a_place_with_folders_and_listings_of_its_own(tmp_path, lists_at_once):
+    """Its client keeps listings, makes no folders, and has other errors for what is not there."""
+
+    class Place(LocalFileSystem):
+        cachable, kept = False, {}
+
+        def ls(self, path, **options):
+            return self.kept.get(path) or self.kept.setdefault(path, super().ls(path, **options))
+
+        def invalidate_cache(self, path=None):
+            self.kept.clear()
+
+        def mv(self, part, path):
+            Path(part).rename(path)
+
+        def rm_file(self, path):
+            if not Path(path).exists():
+                raise OSError("550 no such file")
+            super().rm_file(path)
+
+    if lists_at_once:
+        Place.find = lambda self, path, detail: {one["name"]: one for one in self.ls(path, detail=True)}
+    store, log = FsspecStore(Place(), is_whole=False), f"{tmp_path}/log"
+    assert store.files(log) == []
+    store.write(f"{log}/a", b"", True)
+    assert store.files(log) == [(f"{log}/a", 0)]
+    store.write(f"{log}/b", b"rows", True)
+    assert [store.size(path) for path in (log, f"{log}/a", f"{log}/b", f"{log}/c")] == [None, 0, 4, None]
+    for _ in range(2):
+        store.delete(f"{log}/a")
+    assert store.files(log) == [(f"{log}/b", 4)]
+
+
+def test_of_a_write_that_cannot_be_cleared_away_either_the_first_error_is_told():
+    class Place(MemoryFileSystem):
+        store, cachable = {}, False
+
+        def mv(self, *paths):
+            raise NO_SPACE
+
+        def rm_file(self, path):
+            raise ConnectionResetError
+
+    with pytest.raises(OSError, match="No space left"):
+        FsspecStore(Place(), is_whole=False).write("/vault/log/a", b"entries", True)
+
+
+@pytest.mark.parametrize("has_own_find", [False, True])
+def test_a_client_with_a_loop_lists_at_once_only_in_its_own_way(has_own_find):
+    """fsspec's way would take a folder that fails for an empty one."""
+
+    class Place(AsyncFileSystem):
+        cachable = False
+
+        async def _ls(self, path, detail=True, **options):
+            raise OSError(errno.EIO, "Input/output error")
+
+    async def find(self, path, **options):
+        return {f"{path}/one/0": {"size": 4}}
+
+    if has_own_find:
+        Place._find = find
+        assert FsspecStore(Place(), is_whole=True).files("images") == [("images/one/0", 4)]
+    else:
+        with pytest.raises(OSError, match="Input/output"):
+            FsspecStore(Place(), is_whole=True).files("images")
+
+
+def test_the_options_of_an_sftp_client_reach_it(sftp, options, tmp_path):
+    latin = Vault(sftp.url(f"{tmp_path}/ä"), {**options, "sftp_client_kwargs": {"path_encoding": "latin-1"}})
+    latin.put_stored("log/a", b"")
+    assert os.fsdecode(b"\xe4") in [path.name for path in tmp_path.iterdir()]
