@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.images.capture import CaptureRequest, capture, selected_tables
+from rewinddb.backup.images.capture import CaptureRequest, capture, left_out, selected_catalog, selected_tables
 from rewinddb.backup.images.capture_tables import _table_image
 from rewinddb.backup.images.packing import Stored
 from rewinddb.backup.past.rebuild import rebuild
@@ -17,8 +17,10 @@ from rewinddb.backup.vaults.plan import EndsEarly, LogGap, Mark, NoBaseImage, St
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import look
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.scratch import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.storage.image import Image
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -190,3 +192,37 @@ def test_a_hole_is_told_with_its_first_and_last_entry() -> None:
         plan_restore([image], slices[:1], Stop(index=16))
     with pytest.raises(NoBaseImage, match="with log index 10, which is after"):
         plan_restore([image], slices, Stop(index=9))
+
+
+@pytest.mark.parametrize(
+    ("selection", "ids", "databases"),
+    [
+        ((), [1, 2, 3, 4], ["shop", "blog", "empty", SCRATCH_NAME]),
+        (("shop",), [1, 3], ["shop"]),
+        (("blog",), [2], ["blog"]),
+        (("shop.a",), [3], ["shop"]),
+        (("shop.a", "blog.a", "shop"), [1, 2, 3], ["shop", "blog"]),
+    ],
+)
+def test_an_image_has_the_tables_that_are_named_with_their_indexes_and_all_users(
+    selection: tuple[str, ...], ids: list[int], databases: list[str]
+) -> None:
+    catalog, kept = Catalog(), Catalog()
+    for uuid, name in (("s", "shop"), ("b", "blog"), ("e", "empty"), (SCRATCH_UUID, SCRATCH_NAME)):
+        catalog.apply((int(Kind.CREATE_DATABASE), uuid, name))
+    for table_id, uuid, name in ((3, "s", "a"), (2, "b", "a"), (4, SCRATCH_UUID, "a"), (1, "s", "b")):
+        catalog.apply((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", uuid, name, "id", {}))
+        catalog.apply((int(Kind.CREATE_INDEX), table_id, 10 + table_id, "by", {}))
+    catalog.apply((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
+    tables = selected_tables(catalog, selection)
+    assert [table.table_id for table in tables] == ids
+    for effect in selected_catalog(catalog, tables, not selection):
+        kept.apply(effect)
+    assert list(kept.databases) == databases and kept.documents("users") == {"ann": {"id": "ann"}}
+    assert {at: list(table.indexes) for at, table in kept.tables.items()} == {at: ["by"] for at in ids}
+    names = ((1, "shop.b"), (2, "blog.a"), (3, "shop.a"))
+    assert left_out(catalog, tables) == tuple(named for named in names if named[0] not in ids)
+    for wrong, meant in (("shopp", "shop"), ("shop.aa", "shop.a")):
+        with pytest.raises(UnfitArchive) as refused:
+            selected_tables(catalog, [*selection, wrong])
+        assert f"`{meant}`" in refused.value.hint

@@ -1,5 +1,7 @@
 """A child process tells how its job ended, whatever ends it, and leaves processor and disk to the server."""
 
+import os
+import signal
 from types import SimpleNamespace
 
 import pytest
@@ -54,3 +56,28 @@ def test_every_error_is_told_and_who_is_to_blame(run, tmp_path, monkeypatch):
 def test_who_is_waited_for_stands_back_less(run, job, expected):
     _, _, niceness = run(job=job)
     assert niceness[0] == expected and ("in batches" in niceness) == (expected == child.NICENESS)
+
+
+def test_the_disk_goes_to_the_server_and_ctrl_c_is_not_heard(run, monkeypatch):
+    """Also where the system refuses to lower it, or has no batches."""
+    called, heard = [], {}
+
+    def refuse(command, check, capture_output):
+        assert capture_output and not check, "what it prints would be taken for an event"
+        called.append(command)
+
+    monkeypatch.setattr(child.signal, "signal", heard.__setitem__)
+    monkeypatch.setattr(child.shutil, "which", lambda name: f"/bin/{name}")
+    monkeypatch.setattr(child, "subprocess", SimpleNamespace(run=refuse))
+    monkeypatch.setattr(child, "os", SimpleNamespace(nice=lambda by: None, getpid=os.getpid))
+    monkeypatch.setattr(vault_jobs, "look", lambda job, line: {"of": job["job"]})
+    assert run(job="look")[:2] == (0, [("done", {"result": {"of": "look"}})])
+    assert called == [["/bin/ionice", "-c", "2", "-n", "7", "-p", str(os.getpid())]]
+    assert heard == {signal.SIGINT: signal.SIG_IGN}
+
+
+def test_where_an_unforeseen_error_arose_is_printed_for_the_log(run, monkeypatch, capsys):
+    monkeypatch.setattr(vault_jobs, "look", lambda job, line: [][7])
+    run(job="look")
+    printed = capsys.readouterr()
+    assert "Traceback" in printed.err and printed.out == ""

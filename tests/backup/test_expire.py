@@ -3,17 +3,20 @@
 import random
 import shutil
 from contextlib import suppress
+from itertools import count
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rewinddb.backup.images.capture import CaptureRequest, capture
-from rewinddb.backup.images.expire import delete_images, expire
+from rewinddb.backup.images.expire import LEFT_OVER_MS, delete_image, delete_images, expire
+from rewinddb.backup.images.soundness import damaged_among, forget
 from rewinddb.backup.past.verify import verify
 from rewinddb.backup.vaults.copying import copy_vault
+from rewinddb.backup.vaults.history_choice import SeveralHistories
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.manifest import ImageManifest, LogSlice, SliceName, encode_slice, image_name
 from rewinddb.backup.vaults.plan import EndsEarly, LogGap, Mark, NoBaseImage, Stop, plan_restore
 from rewinddb.backup.vaults.plan_expiry import DAY_MS, Policy, StillRequired, check_deletion, plan_expiry, policy_from
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key
@@ -23,6 +26,7 @@ from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.storage.image import Image
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.past_history import CLUSTER, History
+from tests.backup.small_vaults import new_vault, objects, put_image, put_slice, slice_of, spoil
 
 NOW_MS = 100 * DAY_MS
 
@@ -377,3 +381,123 @@ def test_an_end_of_the_log_that_was_there_and_is_gone_is_told(tmp_path, history)
     contents = look(vault)
     with pytest.raises(LogGap, match=f"index:{contents.images[-1].log_index}"):
         plan_restore(contents.images, contents.slices, Stop(newest=True), contents.marks)
+
+
+@pytest.fixture
+def small():
+    """Three images of everything and two of one database, and the log behind the first one."""
+    vault = new_vault()
+    for index, *selection in ((10,), (15, "shop"), (20,), (25, "shop"), (30,)):
+        put_image(vault, index, *selection)
+    for first in (11, 21, 31):
+        put_slice(vault, first, first + 9)
+    return vault
+
+
+def images_in(vault):
+    return [image.log_index for image in look(vault).images]
+
+
+def test_a_dry_run_says_what_goes_and_then_just_that_does(small):
+    before = objects(small)
+    said = expire(small, Policy(keep_images=1), 1, dry_run=True)
+    delete_images(small, ["i10"], Policy(), 1, dry_run=True)
+    assert objects(small) == before
+    assert expire(small, Policy(keep_images=1), 1) == said
+    stay = {name for name in before if name.startswith(("images/i25/", "images/i30/"))}
+    assert objects(small).keys() == {*stay, slice_of(31, 40).name, "checks/i25", "checks/i30"}
+
+
+def test_only_the_images_are_read_that_a_deletion_relies_on(small):
+    """And each of them once: that takes as long as a restore."""
+    for name in ("i10", "i20", "i25"):
+        spoil(small, f"images/{name}/t/1")
+    delete_images(small, ["i10"], Policy(), 1)
+    assert small.names("checks") == [("checks/i30", small.names("checks")[0][1])]
+    read = []
+    delete_images(small, ["i20"], Policy(), 1, progress=lambda *step: read.append(step))
+    assert read == [] and images_in(small) == [15, 25, 30]
+
+
+def test_a_refusal_names_each_newer_image_that_does_not_count(small):
+    for name in ("i20", "i30"):
+        spoil(small, f"images/{name}/t/0")
+    with pytest.raises(StillRequired, match=r"i10 cannot be deleted.* i30 does not count: .* i20 does not count: "):
+        delete_images(small, ["i10"], Policy(), 1)
+    hold(small, "i30")
+    with pytest.raises(StillRequired, match="i30 cannot be deleted: it is held"):
+        delete_images(small, ["i20", "i30"], Policy(), 1)
+    assert images_in(small) == [10, 15, 20, 25, 30]
+    release(small, "i30")
+    for name in ("i30", "i20"):
+        delete_images(small, [name], Policy(), 1)
+    assert images_in(small) == [10, 15, 25]
+
+
+def test_an_image_that_is_not_asked_for_does_not_stand_in_the_way(small):
+    hold(small, "i15")
+    spoil(small, "images/i15/t/0")
+    hold(small, "i20")
+    spoil(small, "images/i20/manifest")
+    delete_images(small, ["i10"], Policy(), 1)
+    assert images_in(small) == [15, 25, 30]
+
+
+def test_each_image_is_judged_by_itself_and_forgotten_by_itself(small):
+    images = look(small).images
+    assert damaged_among(small, images[:1], nothing) == {}
+    small.delete("images/i15/t/1")
+    spoil(small, "images/i25/t/1")
+    assert list(damaged_among(small, images, nothing)) == ["i15", "i25"]
+    forget(small, ["i20", "i25"])
+    assert [name for name, _ in small.names("checks")] == ["checks/i10", "checks/i30"]
+
+
+def test_nothing_expires_in_a_vault_of_two_histories(small):
+    """The newest images may all be of the one that nobody wants."""
+    small.put(slice_of(40, 41).name, encode_slice(LogSlice(CLUSTER, [(40, 2, 0, b""), (41, 2, 0, b"")])))
+    before = objects(small)
+    with pytest.raises(SeveralHistories):
+        expire(small, Policy(keep_images=1), 1)
+    assert objects(small) == before
+
+
+def test_an_image_is_listed_whole_or_not_at_all_while_all_of_it_goes():
+    """Its blocks may have names that come before that of its manifest."""
+    for number in count(1):
+        vault = new_vault()
+        put_image(vault, 5)
+        for name in ("images/i5/a/0", "images/i5/a/1.part-0", "holds/i5", "checks/i5"):
+            vault.put(name, b"")
+        whole = objects(vault)
+        with suppress(Killed):
+            delete_image(make_faulty(Vault(vault.url), at_operation(number, "kill", WRITES)), "i5")
+            break
+        assert objects(vault) == whole or not vault.exists("images/i5/manifest")
+    assert objects(vault) == {} and vault.sweep("images") == 0
+
+
+@pytest.mark.parametrize(
+    ("age_s", "running_s", "goes"),
+    [(-1, None, False), (1, None, True), (-1, -5, False), (60, 60.999, False), (60, 59.001, False), (60, 58, True)],
+)
+def test_an_unfinished_image_goes_after_two_days_unless_its_backup_still_runs(small, age_s, running_s, goes):
+    """Times count back from two days ago."""
+    small.put(mark_name(Mark(40, NOW_MS)), b"")
+    then_ms = NOW_MS - LEFT_OVER_MS
+    name = image_name(then_ms - age_s * 1000, 7)
+    small.put(f"images/{name}/t/0", b"")
+    running_since_ms = None if running_s is None else int(then_ms - running_s * 1000)
+    assert expire(small, Policy(), NOW_MS, running_since_ms=running_since_ms).leftovers == (name,) * goes
+    assert small.exists(f"images/{name}/t/0") != goes
+
+
+def test_an_image_whose_manifest_came_after_the_list_is_no_leftover(small):
+    name = put_image(small, 35, image=image_name(0, 35)).image
+    small.put(mark_name(Mark(40, NOW_MS)), b"")
+
+    class Early(Vault):
+        def names(self, folder):
+            return [found for found in super().names(folder) if found[0] != f"images/{name}/manifest"]
+
+    assert expire(Early(small.url), Policy(), NOW_MS).leftovers == () and 35 in images_in(small)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import random
+import threading
 from concurrent.futures import Future
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import replace
+from multiprocessing import active_children
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,7 @@ from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Loading, all_workers, runs_of
 from rewinddb.backup.images.packing import begin_worker
 from rewinddb.backup.past.image_rows import image_catalog
-from rewinddb.backup.vaults.manifest import Block
+from rewinddb.backup.vaults.manifest import Block, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import look
@@ -25,6 +27,7 @@ from rewinddb.storage.bulk import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.image import Image
 from rewinddb.storage.layout import table_prefix
 from tests.backup.past_history import SETTINGS, random_history
+from tests.backup.small_vaults import Threads, new_vault, put_block, spoil
 
 
 def no_progress(what: str, done: int, total: int) -> None:
@@ -41,7 +44,7 @@ def test_threads_and_processes_load_the_same(tmp_path: Path, monkeypatch: pytest
     seen = []
     Loading(vault, workers, SETTINGS).load(image.tables, load, lambda what, done, total: seen.append((done, total)))
     load.finish(image_catalog(image), image.log_index)
-    assert seen[-1] == (image.rows, image.rows)
+    assert seen[-1] == (image.rows, image.rows) and active_children() == []
     state = history.states[image.log_index]
     with Image(tmp_path / "loaded") as found:
         for table_id, table in state.tables.items():
@@ -81,6 +84,7 @@ def test_runs_keep_the_order_and_leave_nothing_out(monkeypatch: pytest.MonkeyPat
         runs = list(runs_of(blocks))
         assert [block for run in runs for block in run] == blocks
         assert all(sum(block.row_bytes for block in run) >= 100 for run in runs[:-1])
+        assert all(run and sum(block.row_bytes for block in run[:-1]) < 100 for run in runs)
 
 
 def test_files_made_elsewhere_are_adopted_in_order_only(tmp_path: Path) -> None:
@@ -143,3 +147,34 @@ def test_a_block_has_as_many_rows_as_its_manifest_says(tmp_path: Path) -> None:
     with pytest.raises(UnfitArchive, match=f"holds {block.rows} rows; its manifest says {block.rows + 1}"):
         read_block(vault, replace(block, rows=block.rows + 1))
     history.close()
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+@pytest.mark.parametrize(("workers", "least_rows", "helping"), [(0, 1, 0), (1, 13, 0), (1, 12, 1), (2, 1, 1)])
+def test_all_runs_are_loaded_in_order_and_nobody_works_on_afterwards(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, least_rows: int, helping: int, is_damaged: bool
+) -> None:
+    """More runs than are begun at once, of tables in any order, of which one has no rows."""
+    pools: list[Threads] = []
+    monkeypatch.setattr(image_loading, "ProcessPoolExecutor", lambda *how: pools.append(Threads(*how)) or pools[-1])
+    monkeypatch.setattr(image_loading, "APART_ROWS", least_rows)
+    monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
+    vault, load, told = new_vault(), BulkLoad(tmp_path / "loaded", SETTINGS), []
+    tables = [TableImage(2, "", "shop", "empty", 0, 0, "", (put_block(vault, "images/i/2/0"),))]
+    for table_id in (3, 1):
+        blocks = tuple(put_block(vault, f"images/i/{table_id}/{at}", b"%da" % at, b"%db" % at) for at in range(3))
+        tables.append(TableImage(table_id, "", "shop", f"t{table_id}", 6, 12, "", blocks))
+    before = set(threading.enumerate())
+    loading = Loading(vault, workers, SETTINGS)
+    if is_damaged:
+        spoil(vault, "images/i/1/1")
+        with pytest.raises(UnfitArchive, match="damaged"):
+            loading.load(tables, load, no_progress)
+    else:
+        loading.load(tables, load, lambda *step: told.append(step))
+        assert (load.counts[1], load.counts[3]) == (6, 6)
+        steps = [(name, done, 12) for name, counts in (("t1", (2, 4, 6)), ("t3", (8, 10, 12))) for done in counts]
+        assert [step for step in told if step[0] != "empty"] == steps
+    assert len(pools) == helping
+    assert [thread.name for thread in set(threading.enumerate()) - before if thread.name != "parent"] == []
+    load.cancel()

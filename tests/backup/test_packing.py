@@ -2,8 +2,11 @@
 
 import random
 import signal
+import threading
 from concurrent.futures import ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
+from dataclasses import replace
+from itertools import count, pairwise
 from multiprocessing import active_children, get_context, resource_tracker
 from threading import Event
 from types import SimpleNamespace
@@ -18,13 +21,17 @@ from rewinddb.backup.images.capture_tables import Read
 from rewinddb.backup.images.packing import BlockWriter, end_at_once, interrupts_held, spare_workers
 from rewinddb.backup.key_ranges import KeyRange
 from rewinddb.backup.past.verify import FILES, verify
-from rewinddb.backup.vaults.sealing import Keyring, new_key
+from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.sealing import Keyring, content_hash, new_key
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import look
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.packed_rows import plain_rows
 from rewinddb.storage.image import Image
+from tests.backup.faults import at_operation, make_faulty
 from tests.backup.past_history import CLUSTER, History
+from tests.backup.small_vaults import Threads, new_vault
 
 
 def nothing(*_):
@@ -82,7 +89,7 @@ def test_an_image_by_several_processes_is_the_same(large, tmp_path, monkeypatch)
             assert keys == sorted(set(keys)) and len(keys) == table.rows
             found[image.image].append((table.rows, table.row_bytes, keys, [row for _, rows in read for row in rows]))
         assert told[image.image][-1] == (image.rows, image.row_bytes) and told[image.image] == sorted(told[image.image])
-    assert found["one"] == found["several"]
+    assert found["one"] == found["several"] and active_children() == []
     assert len(several.tables[0].blocks) > 10
     assert verify(vault, FILES, nothing).problems == []
 
@@ -155,8 +162,9 @@ def test_ctrl_c_is_the_parents_to_answer():
     assert signal.SIGINT in blocked.result()
     assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
     stuck = [workers.submit(signal.pause) for _ in range(3)]
+    processes = active_children()
     end_at_once(workers)
-    assert active_children() == []
+    assert active_children() == [] and -signal.SIGKILL in [process.exitcode for process in processes]
     assert all(future.cancelled() or isinstance(future.exception(), BrokenProcessPool) for future in stuck)
 
 
@@ -235,3 +243,181 @@ def test_an_image_whose_manifest_does_not_read_back_is_none(checkpoint, tmp_path
     with Image(checkpoint) as image, pytest.raises(UnfitArchive, match="does not read back as it was written"):
         capture(image, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
     assert Vault(vault.url).names("images") == []
+
+
+def test_only_a_few_blocks_are_on_their_way_at_a_time():
+    """Else a slow vault would fill the memory with them."""
+    vault = new_vault()
+    writer = BlockWriter(vault)
+    keys = [[b"%d" % at, b"%d+" % at] for at in range(packing.UPLOADS + 3)]
+    arrived = [writer.write(f"images/i/t/{at}", 7, part, [b"{}", b"[1]"]) for at, part in enumerate(keys)]
+    assert [len(some) for some in arrived] == [0] * (packing.UPLOADS + 1) + [1, 1]
+    stored = [one for some in (*arrived, writer.finish()) for one in some]
+    writer.close()
+    assert [(one.table_id, one.low, one.block.rows, one.block.row_bytes) for one in stored] == [
+        (7, part[0], 2, 5) for part in keys
+    ]
+    assert [(one.block.name, one.block.stored_bytes) for one in stored] == vault.names("images")
+    assert [one.block.content_hash for one in stored] == [
+        content_hash(plain_rows(part, [b"{}", b"[1]"])) for part in keys
+    ]
+
+
+@pytest.fixture(scope="module")
+def small(tmp_path_factory):
+    """A checkpoint of two tables with 30 rows each, and one without."""
+    folder = tmp_path_factory.mktemp("small")
+    history = History(folder, random.Random(4))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    history.write(*((int(Kind.CREATE_TABLE), at, f"t{at}", "d", f"t{at}", "id", {}) for at in (1, 2, 3)))
+    history.write(*((PUT_ROW, at, b"%04d" % n, b"%06d" % n) for at in (1, 2) for n in range(30)))
+    history.machine.checkpoint(folder / "checkpoint")
+    history.close()
+    with Image(folder / "checkpoint") as image:
+        yield image
+
+
+@pytest.fixture
+def pools(monkeypatch):
+    """One helps, in a thread; blocks have a few rows, and ranges a few blocks."""
+    pools = []
+
+    class Pool(Threads):
+        def shutdown(self, **how):
+            super().shutdown(**how)
+            if capturing._READER is not None:
+                capturing._READER.close()  # the end of a process is that of its threads
+
+    monkeypatch.setattr(capturing, "ProcessPoolExecutor", lambda *how: pools.append(Pool(*how)) or pools[-1])
+    monkeypatch.setattr(capturing, "spare_workers", lambda: 1)
+    monkeypatch.setattr(capturing, "_READER", None)
+    for name, value in (("BLOCK_BYTES", 50), ("RANGE_BYTES", 100), ("APART_ROWS", 60)):
+        monkeypatch.setattr(capturing, name, value)
+    return pools
+
+
+def threads_left(before):
+    """The names of new threads that do not end by themselves."""
+    new = set(threading.enumerate()) - before
+    for thread in new:
+        thread.join(10 if thread.name in ("worker", "parent") else 0)
+    return [thread.name for thread in new if thread.is_alive()]
+
+
+@pytest.mark.parametrize(
+    ("least_rows", "limit", "shares"),
+    [(61, 0, []), (60, 0, [0]), (60, (64 << 20) + 1, [(32 << 20) + 1]), (60, 1 << 25, [])],
+)
+def test_others_help_with_many_rows_and_share_the_limit(small, pools, monkeypatch, least_rows, limit, shares):
+    monkeypatch.setattr(capturing, "APART_ROWS", least_rows)
+    before = set(threading.enumerate())
+    order = CaptureRequest("one", CLUSTER, 1, 1000, "test", max_bytes_per_s=limit)
+    assert [table.rows for table in capture(small, new_vault(), order, nothing).manifest.tables] == [30, 30, 0]
+    assert [pool.begun_with[-1] for pool in pools] == shares
+    assert threads_left(before) == []
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_last_blocks_of_who_helps_are_waited_for(small, pools, monkeypatch, fails):
+    """Here it reads all rows, and its last blocks arrive or fail only when there is nothing else to wait for."""
+    finishing, awaited, finish = Event(), Event(), capturing._finish_apart
+
+    class Driver(threading.Thread):
+        def start(self):
+            super().start()
+            assert finishing.wait(20)
+
+        def join(self, timeout=None):
+            awaited.set()
+            super().join(timeout)
+
+    def finish_late():
+        finishing.set()
+        assert awaited.wait(20)
+        stored = finish()
+        if fails:
+            raise VaultUnavailable("It is full.")
+        return stored
+
+    monkeypatch.setattr(capturing, "threading", SimpleNamespace(Thread=Driver, Lock=threading.Lock))
+    monkeypatch.setattr(capturing, "_finish_apart", finish_late)
+    vault, told, order = new_vault(), [], CaptureRequest("one", CLUSTER, 1, 1000, "test")
+    if fails:
+        with pytest.raises(VaultUnavailable, match="It is full"):
+            capture(small, vault, order, nothing)
+        assert vault.names("images") == []
+        return
+    manifest = capture(small, vault, order, lambda *step: told.append(step)).manifest
+    for table in manifest.tables[:2]:
+        assert [key for block in table.blocks for key in read_block(vault, block)[0]] == [
+            b"%04d" % n for n in range(30)
+        ]
+    assert told[-1][1:] == (60, 360) and {name for name, _, _ in told} == {"t1", "t2"}
+    at_once = max(after[1] - before[1] for before, after in pairwise([("", 0), *told]))
+    assert at_once <= 20, "the rest of a range is given back, for others to take"
+
+
+def test_an_image_that_is_given_up_leaves_nobody_at_work(small, pools, monkeypatch):
+    is_given_up, read, before = Event(), capturing._read_apart, set(threading.enumerate())
+
+    def progress(*step):
+        if not is_given_up.is_set():
+            is_given_up.set()
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(capturing, "_read_apart", lambda key_range: is_given_up.wait(20) and read(key_range))
+    with pytest.raises(KeyboardInterrupt) as _kept:
+        capture(small, new_vault(), CaptureRequest("one", CLUSTER, 1, 1000, "test"), progress)
+    assert threads_left(before) == []
+
+
+def test_no_power_loss_takes_a_block_of_an_image_that_is_listed(small, monkeypatch):
+    """Their names are synced once for each table, not for each block."""
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 50)
+    unsettled, settled = set(), []
+
+    class Watched(Vault):
+        def put_stored(self, name, stored, is_settled=True):
+            assert is_settled == name.endswith("/manifest") and not (is_settled and unsettled)
+            super().put_stored(name, stored, is_settled)
+            unsettled.add(name.rpartition("/")[0])
+
+        def settle(self, folder):
+            unsettled.remove(folder)
+            settled.append(folder)
+
+    capture(small, Watched(new_vault().url), CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+    assert settled == ["images/one/t1", "images/one/t2"]
+
+
+def test_a_manifest_says_what_was_ordered_and_how_long_it_took(small, monkeypatch):
+    monkeypatch.setattr("rewinddb.backup.images.capture.time", SimpleNamespace(monotonic=iter((50.0, 52.5)).__next__))
+    vault = new_vault()
+    manifest, sha256 = capture(small, vault, CaptureRequest("one", "c9", 4, 7000, "v", ("shop.t2",), 0, "old"), nothing)
+    assert replace(manifest, catalog=(), tables=()) == ImageManifest(
+        "one", "c9", 3, 4, 7000, 7000, 9500, "v", ("shop.t2",), (), (), 1, "old", 4, ((1, "shop.t1"), (3, "shop.t3"))
+    )
+    assert [effect[:2] for effect in manifest.catalog] == [(Kind.CREATE_DATABASE, "d"), (Kind.CREATE_TABLE, 2)]
+    assert [replace(table, blocks=()) for table in manifest.tables] == [
+        TableImage(2, "t2", "shop", "t2", 30, 180, "", ())
+    ]
+    assert vault.get("images/one/manifest", sha256)
+
+
+@pytest.mark.parametrize("kind", ["before", "after", "half"])
+def test_whichever_step_fails_nothing_of_the_image_stays(small, kind):
+    for number in count(1):
+        vault = make_faulty(new_vault(), at_operation(number, kind))
+        try:
+            capture(small, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+        except VaultUnavailable:
+            assert vault.names("images") == [] and vault.sweep("images") == 0
+        else:
+            break
+    assert number > 9
+
+
+def test_the_first_error_is_told_where_nothing_can_be_deleted_either(small):
+    vault = make_faulty(new_vault(), {"write": "full", "delete": "before"}.get)
+    with pytest.raises(VaultUnavailable, match="No space left"):
+        capture(small, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)

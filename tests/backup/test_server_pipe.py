@@ -56,3 +56,18 @@ def test_progress_is_told_a_few_times_a_second(pipe, clock, capsys):
         {"event": "progress", "what": "log", "phase": "log", "rows": 0, "bytes": 0, "percent": 0.0},
         {"event": "ready", "index": 7},
     ]
+
+
+def test_an_event_leaves_the_process_at_once(pipe, monkeypatch):
+    """The server waits for it before it gives the next order."""
+    sent = io.BytesIO()
+    monkeypatch.setattr(server_pipe.sys, "stdout", io.TextIOWrapper(sent))
+    pipe.send_event("entered", name="\udcff\n")
+    assert sent.getvalue() == b'{"event":"entered","name":"\\udcff\\n"}\n'
+
+
+def test_a_server_that_ends_before_it_names_a_job_has_given_none(monkeypatch):
+    ended = threading.Event()
+    monkeypatch.setattr(server_pipe.sys, "stdin", SimpleNamespace(buffer=io.BytesIO()))
+    monkeypatch.setattr(os, "_exit", lambda code: ended.set())
+    assert ServerPipe().job == {} and ended.wait(10)

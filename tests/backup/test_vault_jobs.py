@@ -1,6 +1,7 @@
 """The child that takes an image: it enters the vault first, and writes nothing into a place that is not the vault."""
 
 import random
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -8,11 +9,16 @@ import pytest
 from rewinddb.backup import vault_jobs
 from rewinddb.backup.vaults.access import PlaceLost
 from rewinddb.backup.vaults.fence import Fence, OthersWrite, Sign
-from rewinddb.backup.vaults.plan_expiry import StillRequired
+from rewinddb.backup.vaults.holds import hold, release
+from rewinddb.backup.vaults.manifest import image_name
+from rewinddb.backup.vaults.plan import Mark
+from rewinddb.backup.vaults.plan_expiry import DAY_MS, StillRequired
+from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import look
+from rewinddb.backup.vaults.vault_contents import look, mark_name
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.past_history import History
+from tests.backup.small_vaults import new_vault, objects, put_image, put_slice
 from tests.backup.test_capture import server  # noqa: F401  (a fixture)
 
 
@@ -219,3 +225,79 @@ def test_nothing_is_changed_where_it_is_another_servers_turn(tmp_path, job, task
             {**job, "images": present(tmp_path)[:1], "data_dir": str(tmp_path / "server")}, Steps()
         )
     assert files(tmp_path / "vault") == before
+
+
+SMALL = {"vault": {"name": "main", "url": "memory://small"}, "cluster_id": "c1", "is_known": True, "label": None}
+
+
+def test_the_turn_is_that_of_the_cluster_whose_leader_gave_the_newest_sign(tmp_path):
+    """Of the vault that is written to; an image is not even ordered without it."""
+    vault, sign = new_vault(), Sign(2, "a" * 16, 5)
+    vault.put(sign.name, b"{}")
+    Vault("memory://source").claim("c1", 1)
+    copying = {"vault": {"name": "source", "url": "memory://source"}, "to": SMALL, "data_dir": str(tmp_path)}
+    line = Line()
+    with pytest.raises(OthersWrite):
+        vault_jobs.capture({**SMALL, "data_dir": str(tmp_path)}, line)
+    with pytest.raises(OthersWrite):
+        vault_jobs.sync(copying, line)
+    assert line.said == []
+    assert vault_jobs.sync({**copying, "sign": sign.name}, line)["objects"] == 0
+
+
+def test_an_order_is_waited_for_however_long_and_a_new_vault_is_claimed(server, tmp_path, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(vault_jobs, "time", SimpleNamespace(time=lambda: 12.5))
+    vault = new_vault()
+    vault.delete("vault.json")
+    server.machine.checkpoint(tmp_path / "checkpoint")
+    order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1"}
+    wanted = {"checkpoint": str(tmp_path / "checkpoint"), "order": {**order, "selection": ["shop"]}, "hold": False}
+    line, orders = Line(), [wanted, None, None]
+    line.newest_order = lambda timeout_s: orders.pop()
+    done = vault_jobs.capture({**SMALL, "is_known": False}, line)
+    assert vault.get("images/one/manifest", done["manifest_sha256"]) and done["selection"] == ["shop"]
+    assert vault.label()["created_ms"] == 12_500 and vault.names("holds") == []
+
+
+def test_jobs_tell_all_that_they_did():
+    vault, told = new_vault(), []
+    line = SimpleNamespace(step=lambda *step: told.append(step))
+    for index in (10, 20, 30):
+        put_image(vault, index)
+        put_slice(vault, index + 1, index + 10)
+    vault.put(mark_name(Mark(40, 9 * DAY_MS)), b"")
+    stored = objects(vault)
+    vault.put("images/torn/manifest", b"")
+    copied = vault_jobs.sync({**SMALL, "to": {"vault": {"name": "far", "url": "memory://far"}}}, line)
+    assert ["images/torn/manifest is not copied" in problem for problem in copied.pop("problems")] == [True]
+    assert copied == {"images": 3, "objects": len(stored), "bytes": sum(map(len, stored.values()))}
+    assert told[-1] == ("objects", len(stored), len(stored))
+    job = {**SMALL, "retention": {"keep_images": 2}, "now_ms": 9 * DAY_MS, "dry_run": False}
+    deleted = {"images": ["torn"], "slices": 0, "leftovers": [], "kept": {}, "dry_run": False}
+    assert vault_jobs.delete({**job, "images": ["torn"]}, line) == deleted
+    given_up, running = image_name(DAY_MS, 1), image_name(3 * DAY_MS, 2)
+    for name in (given_up, running):
+        vault.put(f"images/{name}/t/0", b"")
+    assert vault_jobs.expire({**job, "running_since_ms": 2 * DAY_MS}, line) == {
+        "images": ["i10"],
+        "slices": 1,
+        "leftovers": [given_up],
+        "kept": {"i30": "the newest 1 always stay", "i20": "the newest 2 are kept"},
+        "dry_run": False,
+    }
+    vault_jobs.steps_of(line)("orders", 1, 3)
+    assert told[-2:] == [("files", 2, 2), ("rows", 1, 3)]
+
+
+def test_a_hold_is_of_one_image_that_is_there():
+    vault = new_vault(keyring=Keyring([new_key()]))
+    for index in (1, 2):
+        put_image(vault, index)
+        for _ in range(2):
+            hold(vault, f"i{index}")
+    for _ in range(2):
+        release(vault, "i1")
+    for call in (hold, release):
+        with pytest.raises(UnfitArchive, match="There is no image i3"):
+            call(vault, "i3")
+    assert look(vault).held == {"i2"}
