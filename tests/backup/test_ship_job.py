@@ -4,11 +4,12 @@ import base64
 import shutil
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from rewinddb.backup.vaults import ship_job
-from rewinddb.backup.vaults.fence import KNOWN_BEATS, Fence, OthersWrite, signs_of
+from rewinddb.backup.vaults.fence import KNOWN_BEATS, Fence, OthersWrite, Sign, signs_of
 from rewinddb.backup.vaults.manifest import LogSlice, SliceName, encode_slice
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, key_id, new_key
 from rewinddb.backup.vaults.ship_job import PlaceTaken, ship
@@ -19,6 +20,8 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.wal.log_tail import EntriesGone, LogTail
+from tests.backup.small_vaults import new_vault, put_slice
 
 
 class Over(Exception):
@@ -341,3 +344,128 @@ def test_the_place_of_another_vault_is_left_alone(server):
     assert set(Path(server.url.removeprefix("file://")).rglob("*")) == before
     server.job = {"others": {"first": {**label, "id": "another"}}}
     assert server.run(None) is None and shipped(server) == 10
+
+
+@pytest.fixture
+def clock(server, monkeypatch):
+    """The time of the child, which passes only when a test says so; the vault is in memory."""
+    clock = SimpleNamespace(s=100.0, slept=[])
+    time = SimpleNamespace(monotonic=lambda: clock.s, sleep=clock.slept.append, time_ns=lambda: 7_000_999_999)
+    monkeypatch.setattr(ship_job, "time", time)
+    monkeypatch.setattr("rewinddb.backup.vaults.fence.SETTLE_S", 0.0)
+    vault = new_vault()
+    vault.delete("vault.json")
+    server.url = vault.url
+    return clock
+
+
+def upon(server, event, act):
+    """Something happens right when the child says an event for the first time."""
+    acts = [act]
+
+    def send_event(name, **fields):
+        server.said.append((name, fields))
+        if name == event and acts:
+            acts.pop()()
+
+    server.send_event = send_event
+
+
+def test_a_quiet_log_is_marked_and_looked_after_at_intervals(server, clock, monkeypatch):
+    """And signs are given although nothing is written: else another server takes this one for gone."""
+    monkeypatch.setattr("rewinddb.backup.vaults.fence.RENEW_S", 0.0)
+    vault, seen, merged_s = Vault(server.url), [], []
+    monkeypatch.setattr(ship_job.Shipper, "merge", lambda shipper: merged_s.append(clock.s))
+
+    def at(now_s, is_quiet=True):
+        def act():
+            seen.append(([mark.time_ms for mark in marks_of(vault)], signs_of(vault)[-1].beat))
+            clock.s, server.quiet_ms = now_s, now_s if is_quiet else None
+
+        return act
+
+    server.run(None, at(101), at(110), at(112), at(159, False), at(161), at(220), at(222), at(222))
+    assert [marks for marks, _ in seen] == [[], [101], [101], [112], [112], [161], [220], [220]]
+    beats = [beat for _, beat in seen]
+    assert beats == sorted(set(beats)) and merged_s == [161, 222]
+    assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.told("merged") == []
+
+
+def test_each_start_takes_one_turn_and_a_lost_end_takes_none(server, clock):
+    vault = Vault(server.url)
+
+    def lose():
+        vault.delete(slices_of(vault)[-1].name)
+        server.write()
+
+    for starts in (1, 2):
+        server.run(server.write, lose, None)
+        assert [sign.epoch for sign in signs_of(vault)] == [starts]
+        assert len(server.told("ready")) == 2 and shipped(server) == server.store.last_index()
+
+
+def test_what_an_earlier_process_left_is_cleared_away_at_the_start(server, clock):
+    """Also entries that came after their server's turn, and go beyond this one's log."""
+    server.run(None, server.write)
+    vault = Vault(server.url)
+    late = [(at, 2, 0, encode([], at * 1000)) for at in range(6, 13)]
+    vault.put(SliceName(6, 12, 6000, 12_000).name, encode_slice(LogSlice("c1", late)))
+    for folder in ("log", "marks"):
+        vault.put(f"{folder}/half.part-0", b"")
+    assert server.run(None) is None
+    assert server.told("late") == [{"first": 6, "last": 12}]
+    assert (server.told("ready")[0]["index"], server.told("ready")[0]["time_ms"]) == (10, 10_000)
+    assert vault.sweep("log") == vault.sweep("marks") == 0
+
+
+def test_a_server_that_lost_its_turn_waits_and_goes_on_behind_what_the_other_one_shipped(server, clock, monkeypatch):
+    monkeypatch.setattr(ship_job, "LOOK_S", 3.0)
+    vault = Vault(server.url)
+
+    def take_over():
+        vault.delete(signs_of(vault)[0].name)
+        vault.put(Sign(2, "a" * 16, 0).name, b"{}")
+        server.write()
+
+    def fall_silent():
+        assert shipped(server) == 5
+        monkeypatch.setattr("rewinddb.backup.vaults.fence.STILL_S", 0.0)
+        upon(server, "sign", lambda: put_slice(vault, 6, 8))
+
+    assert server.run(None, take_over, None, fall_silent) is None
+    assert [fields["is_seen"] for fields in server.told("others_write")] == [True, False] and clock.slept == [3.0, 3.0]
+    assert [fields["index"] for fields in server.told("ready")] == [0, 8]
+    assert [(one.first_index, one.last_index) for one in slices_of(vault)] == [(1, 5), (6, 8), (9, 10)]
+    assert [sign.epoch for sign in signs_of(vault)] == [3]
+
+
+def test_a_vault_that_is_known_is_not_claimed_anew_and_each_attempt_is_waited_for(server, clock, monkeypatch):
+    monkeypatch.setattr(ship_job, "FIRST_PAUSE_S", 0.5)
+    monkeypatch.setattr(ship_job, "MAX_PAUSE_S", 30.0)
+    server.job = {"is_known": True}
+    server.run(None, None, None, None)
+    assert clock.slept == [0.5, 1.0, 2.0, 4.0] and Vault(server.url).label() is None
+
+
+def test_a_key_that_comes_while_much_is_shipped_seals_the_next_slice_and_sign(server, clock, tmp_path, monkeypatch):
+    read, keys, file = LogTail.read, [new_key(), new_key()], tmp_path / "key"
+    monkeypatch.setattr(LogTail, "read", lambda *what: read(*what)[:2])
+    file.write_bytes(base64.b64encode(keys[0]))
+    server.fields = {"key_file": str(file)}
+    upon(server, "shipped", lambda: file.write_bytes(b"\n".join(map(base64.b64encode, keys))))
+    server.run(None, None)
+    vault = Vault(server.url)
+    used = [vault.get_stored(one.name)[6:14] for one in (*slices_of(vault), *signs_of(vault))]
+    assert used == [key_id(keys[0]), *[key_id(keys[1])] * 3]
+
+
+def test_the_first_entry_of_the_log_is_not_missed_because_it_could_not_be_read_once(server, clock, monkeypatch):
+    def gone(*what):
+        monkeypatch.setattr(LogTail, "read", read)
+        raise EntriesGone("A file was released.")
+
+    read = LogTail.read
+    monkeypatch.setattr(LogTail, "read", gone)
+    server.run(None, None)
+    assert server.told("error") == [{"message": "A file was released.", "retry_s": 1.0}]
+    assert server.told("missed") == [] and shipped(server) == 5

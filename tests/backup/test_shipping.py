@@ -2,20 +2,26 @@
 
 import random
 import shutil
+from dataclasses import replace
 from itertools import count, pairwise
 
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
+from rewinddb.backup.vaults import shipping
 from rewinddb.backup.vaults.access import PlaceLost
 from rewinddb.backup.vaults.fence import OthersWrite
 from rewinddb.backup.vaults.manifest import LogSlice, SliceName, encode_slice
+from rewinddb.backup.vaults.plan import Mark
 from rewinddb.backup.vaults.sealing import ZSTD, Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.shipping import (
     LATE_MS,
+    MERGE_AT_MOST,
     MERGE_SLICES,
+    MERGED_BYTES,
     REMOVAL_DELAY_S,
     EndLost,
+    Shipped,
     Shipper,
     WrongVault,
     covered_slices,
@@ -24,13 +30,14 @@ from rewinddb.backup.vaults.shipping import (
     slices_to_merge,
 )
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import look, marks_of, read_slice, slices_of
+from rewinddb.backup.vaults.vault_contents import look, mark_name, marks_of, read_slice, slices_of
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.wal.log_tail import EntriesGone, Known
 from rewinddb.wal.record import Kind, Record
 from tests.backup.faults import READS, WRITES, Killed, at_operation, make_faulty
+from tests.backup.small_vaults import new_vault, objects, put_slice, replace_stored, slice_of, spoil
 
 names = count()
 
@@ -725,3 +732,327 @@ def test_a_history_from_long_ago_stays(url, log):
         ship_all(shipper, part)
     assert shipper_to(vault, part).remove_late(part.known) == []
     assert len(look(vault).histories) == 2
+
+
+def spans(slices):
+    return [(one.first_index, one.last_index) for one in slices]
+
+
+def test_holes_and_covered_slices_are_those_of_their_entries():
+    dice = random.Random(2)
+    for _ in range(300):
+        firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(1, 7))]
+        slices = list(dict.fromkeys(slice_of(first, first + dice.randrange(5)) for first in firsts))
+        entries = {one: set(range(one.first_index, one.last_index + 1)) for one in slices}
+        have = set().union(*entries.values())
+        holes = list(holes_between(slices))
+        lacking = [index for index in range(min(have), max(have)) if index not in have]
+        assert [index for _, first, last in holes for index in range(first, last + 1)] == lacking
+        assert all(before.last_index + 1 == first <= last for before, first, last in holes)
+        covered = covered_slices(slices)
+        inside = [one for one in slices if any(entries[one] < other for other in entries.values())]
+        assert covered.keys() == {one.name for one in inside}
+        assert all(entries[one] < entries[covered[one.name]] and covered[one.name] not in inside for one in inside)
+
+
+LARGE, THIRD = MERGED_BYTES // 2, MERGED_BYTES // 3
+
+
+@pytest.mark.parametrize(
+    ("sizes", "merged"),
+    [
+        ([], None),
+        ([9] * (MERGE_SLICES - 1), None),
+        ([9] * MERGE_SLICES, (1, MERGE_SLICES)),
+        ([9] * (MERGE_AT_MOST + 5), (1, MERGE_AT_MOST)),
+        ([9] * MERGE_SLICES + [None, 9], (1, MERGE_SLICES)),
+        ([9, None] + [9] * MERGE_SLICES, (3, MERGE_SLICES + 2)),
+        ([THIRD, LARGE] + [THIRD // 20] * MERGE_SLICES, (3, MERGE_SLICES + 2)),
+        ([LARGE + 9] + [9] * MERGE_SLICES, (2, MERGE_SLICES + 1)),
+        ([9, 9, LARGE + 9], None),
+        ([THIRD] * 3, None),  # the next one may fit in as well
+        ([THIRD] * 4, (1, 3)),
+        ([THIRD, THIRD, LARGE + 9], (1, 2)),
+        ([THIRD, THIRD, None, THIRD], None),  # the hole may be mended
+        ([9, None, THIRD, THIRD, THIRD, THIRD], (3, 5)),
+        ([LARGE + 9] * 3, None),
+    ],
+)
+def test_slices_are_merged_when_they_are_many_or_no_more_can_join_them(sizes, merged):
+    """sizes: of slices with one entry each; None is a hole."""
+    slices = [replace(slice_of(at, at), stored_bytes=size) for at, size in enumerate(sizes, 1) if size]
+    assert spans(slices_to_merge(slices)) == [(at, at) for at in (range(merged[0], merged[1] + 1) if merged else ())]
+
+
+def test_a_slice_has_its_entries_as_they_are_and_the_times_of_those_that_have_one():
+    """One without any has the time of the entry before it, also when it is shipped again or by another process."""
+    vault, log = new_vault(), Log()
+    batch, conf = int(Kind.ENTRY), int(Kind.CONF_ENTRY_V2)
+    written = [(batch, b""), (batch, encode([], 5000)), (batch, encode([], 9000)), (batch, encode([], 7000))]
+    written += [(conf, b"members"), (batch, b""), (batch, encode([], 9500))]
+    log.records = [Record(kind, 3, at, payload) for at, (kind, payload) in enumerate(written, 1)]
+    told = [begun(vault, log).ship(log.known._replace(last_index=last)) for last in (4, 6, 7)]
+    slices = slices_of(vault)
+    assert [(one.first_ms, one.last_ms) for one in slices] == [(5000, 9000), (9000, 9000), (9500, 9500)]
+    assert told == [Shipped(one.last_index, one.last_ms, one.stored_bytes) for one in slices]
+    assert read_slice(vault, slices[1]) == LogSlice("c1", [(5, 3, 2, b"members"), (6, 3, 0, b"")])
+    vault.delete(slices[1].name)
+    assert begun(vault, log).mend(log.known).name == slices[1].name
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "other", "outcome"),
+    [
+        (1, 8, {}, 8),
+        (8, 8, {}, 8),
+        (9, 12, {}, 8),  # released: there is nothing to compare
+        (1, 7, {}, WrongVault),
+        (8, 12, {"raft_term": 2}, WrongVault),
+        (8, 12, {"payload": b""}, WrongVault),
+        (5, 8, "damaged", 4),
+        (6, 8, "damaged", UnfitArchive),
+        (5, 7, "damaged", UnfitArchive),
+        (9, 12, "of another cluster", WrongVault),
+    ],
+)
+def test_shipping_goes_on_behind_the_newest_slice_if_that_is_of_this_log(first, last, other, outcome):
+    """The vault has the entries 1 to 8; the server's log has `first` to `last`."""
+    vault, log = new_vault(), Log(first)
+    log.write(last - first + 1)
+    put_slice(vault, 1, 4)
+    newest = put_slice(vault, 5, 8)
+    if other == "damaged":
+        spoil(vault, newest.name)
+    elif other == "of another cluster":
+        entries = read_slice(vault, newest).entries
+        vault.delete(newest.name)
+        vault.put(newest.name, encode_slice(LogSlice("c2", entries)))
+    elif other:
+        log.records[8 - first] = log.records[8 - first]._replace(**other)
+    if isinstance(outcome, int):
+        shipper = begun(vault, log)
+        assert (shipper.shipped_index, shipper.shipped_ms) == (outcome, outcome * 1000)
+    else:
+        with pytest.raises(outcome, match="is damaged" if other == "damaged" else "holds entry 8 of the log"):
+            begun(vault, log)
+
+
+def test_all_damaged_slices_at_the_end_make_way_and_one_that_is_whole_again_stays(log):
+    vault = new_vault()
+    names = [put_slice(vault, first, first + 2).name for first in (1, 4, 7, 10)]
+    for name in names[1:]:
+        spoil(vault, name)
+    shipper = begun(vault, log, slice_bytes=1000)
+    spoil(vault, names[1])  # as it was
+    shipper.begin(True, 0, log.known)
+    ship_all(shipper, log)
+    assert spans(slices_of(vault)) == [(1, 3), (4, 6), (7, 20)]
+
+
+def test_of_two_slices_that_end_alike_the_larger_one_is_checked(log):
+    vault = new_vault()
+    put_slice(vault, 8, 8)
+    spoil(vault, put_slice(vault, 1, 8).name)
+    ship_all(begun(vault, log, slice_bytes=1000), log)
+    assert spans(slices_of(vault)) == [(8, 8), (9, 20)]
+
+
+def test_a_slice_that_does_not_read_back_is_removed_and_not_counted(log):
+    class Spoiling(Vault):
+        def put_stored(self, name, stored, is_settled=True):
+            super().put_stored(name, stored[:-1], is_settled)
+
+    vault = Spoiling(new_vault().url)
+    shipper = begun(vault, log)
+    with pytest.raises(VaultUnavailable, match=r"does not read back.*It is removed"):
+        shipper.ship(log.known)
+    assert shipper.shipped_index == 0 and objects(vault) == {}
+
+
+def test_an_attempt_that_failed_is_repeated_with_the_same_entries(log):
+    """It may have arrived, and what the log has got since belongs into the next slice."""
+    vault = make_faulty(new_vault(), at_operation(1, "after", ("write",)))
+    shipper = begun(vault, log, slice_bytes=1000)
+    with pytest.raises(VaultUnavailable):
+        shipper.ship(log.known)
+    log.write(2)
+    ship_all(shipper, log)
+    assert spans(slices_of(vault)) == [(1, 20), (21, 22)]
+
+
+@pytest.mark.parametrize(("first", "shipped"), [(3, (5, 8)), (12, (12, 15))])
+def test_a_skip_never_leads_back_and_gives_up_what_was_under_way(log, first, shipped):
+    vault = make_faulty(new_vault(), at_operation(2, "before", ("write",)))
+    shipper = begun(vault, log)
+    with pytest.raises(VaultUnavailable):
+        ship_all(shipper, log)
+    vault.delete(slices_of(vault)[0].name)
+    shipper.skip_to(first)
+    shipper.ship(log.known)
+    assert spans(slices_of(vault)) == [shipped]
+
+
+def test_a_lost_end_is_noticed_beside_slices_before_and_behind_it(log):
+    vault = new_vault()
+    put_slice(vault, 1, 4)
+    newest = put_slice(vault, 5, 5)
+    shipper = begun(vault, log)
+    vault.delete(newest.name)
+    same = put_slice(vault, 4, 5)
+    shipper.mark(5, 9000)
+    vault.delete(same.name)
+    put_slice(vault, 6, 6)
+    with pytest.raises(EndLost, match="up to entry 5 any more"):
+        shipper.ship(log.known)
+    vault.delete(slice_of(6, 6).name)
+    shipper.begin(True, 0, log.known)
+    assert shipper.ship(log.known).last_index == 8 and shipped_entries(vault) == 8
+
+
+def test_a_mark_is_of_what_was_shipped_and_replaces_that_of_the_process_before(log):
+    vault = new_vault(keyring=Keyring([new_key()]))
+    begun(vault, log).mark(0, 500)
+    put_slice(vault, 1, 20)
+    for mark in (Mark(19, 90_000), Mark(20, 30_000)):
+        vault.put(mark_name(mark), b"")
+    shipper = begun(vault, log)
+    for index, time_ms, left_ms in ((20, 30_000, 30_000), (21, 40_000, 30_000), (20, 50_000, 50_000)):
+        shipper.mark(index, time_ms)
+        assert marks_of(vault) == (Mark(19, 90_000), Mark(20, left_ms))
+
+
+@pytest.mark.parametrize(("first", "mended"), [(4, [(4, 5), (6, 6)]), (5, [(5, 6)]), (6, [(6, 6)]), (7, [])])
+def test_a_slice_that_is_cut_off_is_replaced_only_where_the_log_has_all_of_it(log, first, mended):
+    vault = new_vault()
+    for span in ((1, 3), (4, 6), (7, 9)):
+        put_slice(vault, *span)
+    turn = Turn(vault)
+    shipper = Shipper(vault, log, "c1", Time().ms, Time(), 20, turn)
+    shipper.begin(True, 0, log.known)
+    for span in ((4, 6), (10, 12)):
+        replace_stored(vault, slice_of(*span).name, b"")
+    known = log.known._replace(first_index=first)
+    if first == 4:
+        assert turn.is_asked_for(lambda: shipper.mend(known))
+    while shipper.mend(known):
+        pass
+    cut_off = [(4, 6)] * (first > 4)
+    assert sorted(spans(slices_of(vault))) == sorted([(1, 3), *cut_off, *mended, (7, 9), (10, 12)])
+
+
+@pytest.fixture
+def few(monkeypatch, log):
+    """Four small slices, which are enough to be merged."""
+    monkeypatch.setattr(shipping, "MERGE_SLICES", 4)
+    vault = new_vault()
+    for first in (1, 3, 5, 7):
+        put_slice(vault, first, first + 1)
+    return vault
+
+
+def test_small_slices_stay_for_restores_that_began_before_their_merge(few, log):
+    """While they are read, signs are given."""
+    time, renewed = Time(), []
+    shipper = Shipper(few, log, "c1", time.ms, time, renew=lambda: renewed.append(1))
+    assert shipper.merge() == slice_of(1, 8) and len(renewed) == 4
+    for seconds, left in ((5, 5), (REMOVAL_DELAY_S - 1, 5), (2, 1)):
+        time.s += seconds
+        assert shipper.merge() is None and len(slices_of(few)) == left
+
+
+def test_a_merged_slice_that_does_not_read_back_is_told_of(few, log):
+    class Forgetful(Vault):
+        def get(self, name, expected=None):
+            return super().get(name, expected)[: -1 if expected else None]
+
+    with pytest.raises(UnfitArchive, match="does not read back"):
+        shipper_to(Forgetful(few.url), log).merge()
+
+
+@pytest.mark.parametrize(
+    ("terms", "is_merged"), [((1, 1, 2, 2), True), ((1, 2, 2, 3), True), ((1, 2, 1, 2), False), ((2, 2, 1, 2), False)]
+)
+def test_slices_are_merged_across_changes_of_the_leader_but_not_back(few, log, terms, is_merged):
+    for first, pair in ((5, terms[:2]), (7, terms[2:])):
+        few.delete(slice_of(first, first + 1).name)
+        entries = [(first + at, raft_term, 0, b"") for at, raft_term in enumerate(pair)]
+        few.put(slice_of(first, first + 1).name, encode_slice(LogSlice("c1", entries)))
+    assert (shipper_to(few, log).merge() is not None) == is_merged
+
+
+@pytest.mark.parametrize("befell", ["damaged", "locked", "cut off"])
+def test_a_slice_that_cannot_be_read_does_not_keep_later_ones_from_being_merged(few, log, befell):
+    put_slice(few, 9, 9)
+    name = slice_of(1, 2).name
+    if befell == "locked":
+        few.delete(name)
+        put_slice(Vault(few.url, keyring=Keyring([new_key()])), 1, 2)
+    else:
+        spoil(few, name) if befell == "damaged" else replace_stored(few, name, b"")
+    shipper = shipper_to(few, log)
+    assert (shipper.merge() or shipper.merge()) == slice_of(3, 9)
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "cluster", "raft_term", "goes"),
+    [
+        (1, 20, "c1", 2, True),
+        (6, 6, "c1", 2, True),
+        (7, 20, "c1", 2, False),  # released
+        (1, 5, "c1", 2, False),  # not committed here
+        (1, 20, "c1", 1, False),  # the same entries, shipped twice
+        (1, 20, "c2", 2, False),
+    ],
+)
+@pytest.mark.parametrize("own", [(5, 8), (6, 6)])
+def test_a_slice_is_late_only_by_an_entry_that_this_log_and_another_slice_have_otherwise(
+    log, first, last, cluster, raft_term, goes, own
+):
+    vault = new_vault()
+    put_slice(vault, 1, 4)
+    put_slice(vault, *own)
+    entries = [(at, raft_term if at == 6 else 1, 0, encode([], at * 1000)) for at in (5, 6, 7)]
+    vault.put(slice_of(5, 7).name, encode_slice(LogSlice(cluster, entries)))
+    late = shipper_to(vault, log).remove_late(Known(first, last, [(1, 1)]))
+    assert spans(late) == [(5, 7)] * goes and len(slices_of(vault)) == 3 - goes
+
+
+def test_entries_that_only_others_have_shipped_stay_and_are_read_once(log):
+    """They are all that the vault has of that time."""
+    reads = []
+    vault = make_faulty(new_vault(), reads.append)
+    for last in (6, 7):
+        entries = [(at, 2, 0, b"") for at in range(5, last + 1)]
+        vault.put(slice_of(5, last).name, encode_slice(LogSlice("c1", entries)))
+    shipper = shipper_to(vault, log)
+    assert shipper.remove_late(log.known) == []
+    reads.clear()
+    assert shipper.remove_late(log.known) == [] and reads == ["files"]
+
+
+@pytest.mark.parametrize(("damaged", "left"), [((1, 4), [(1, 2), (1, 4), (3, 4)]), ((1, 2), [(1, 2), (1, 4)])])
+def test_a_slice_that_cannot_be_read_keeps_no_others_from_being_removed(few, log, damaged, left):
+    time = Time()
+    for first in (1, 5):
+        put_slice(few, first, first + 3)
+    spoil(few, slice_of(*damaged).name)
+    shipper = shipper_to(few, log, time)
+    for _ in range(2):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    assert spans(slices_of(few)) == [*left, (5, 8)]
+
+
+def test_slices_that_wait_for_their_removal_keep_no_later_ones_from_being_merged(few, log):
+    put_slice(few, 1, 4)
+    put_slice(few, 9, 9)
+    assert shipper_to(few, log).merge() == slice_of(1, 9)
+
+
+def test_only_slices_that_hold_an_entry_are_asked_about_it(log):
+    vault = new_vault()
+    for span in ((4, 5), (6, 6), (7, 9)):
+        put_slice(vault, *span)
+    entries = [(at, 1 + (at == 6), 0, encode([], at * 1000)) for at in (5, 6, 7)]
+    vault.put(slice_of(5, 7).name, encode_slice(LogSlice("c1", entries)))
+    assert spans(shipper_to(vault, log).remove_late(log.known)) == [(5, 7)]
