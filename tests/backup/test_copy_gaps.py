@@ -9,7 +9,7 @@ from rewinddb.backup.past.out_of_step import as_plain
 from rewinddb.backup.past.past_jobs import survey_moment
 from rewinddb.backup.past.restore_jobs import bring_back, compare_moments, find_versions
 from rewinddb.backup.vaults.access import access_to_url
-from rewinddb.backup.vaults.copy_gaps import COPY_STATES, SEEN, CopyGaps, Gap, continue_gaps, in_words
+from rewinddb.backup.vaults.copy_gaps import COPY_STATES, SEEN, CopyGaps, Gap, continue_gaps, in_words, noted
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind
@@ -159,3 +159,46 @@ def test_a_drill_says_which_copies_were_not_in_step(tmp_path):
     history.close()
     found = drill(vault, tmp_path / "scratch", lambda *told: None)
     assert found["not_in_step"] == [{"table": "shop.orders", "since": "1970-01-01T00:00:02.000Z", "until": None}]
+
+
+def deleted(key, collection=COPY_STATES):
+    return (int(Kind.DELETE_SYSTEM), collection, key)
+
+
+@pytest.mark.parametrize(
+    ("effects", "expected"),
+    [
+        ([IN_STEP[1], IN_STEP[1]], [Gap(0, 1000)]),
+        ([put("7", in_step=False, since_ms=500), IN_STEP[1]], [Gap(0, 1000)]),
+        ([IN_STEP[1], deleted("7")], [Gap(0, 1000)]),
+        ([deleted("8"), deleted(SEEN), deleted("7", "users")], [Gap(0)]),
+        ([(int(Kind.PUT_SYSTEM), "users", "7", {}), (int(Kind.DROP_DATABASE), COPY_STATES)], [Gap(0)]),
+        ([IN_STEP[1], put("7", in_step=False, since_ms=1500), deleted("7")], [Gap(0, 1000), Gap(1500, 2000)]),
+        (
+            [IN_STEP[1], *[put("7", in_step=True, since_ms=1800, lost_ms=1500)] * 2],
+            [Gap(0, 1000), Gap(1500, 1800)],
+        ),
+    ],
+)
+def test_what_is_told_again_or_of_something_else_changes_no_gap(effects, expected):
+    gaps = gaps_of(FIRST_COPY)
+    gaps.note(2000, effects)
+    assert gaps.between(7, 0, 9999) == expected and list(gaps.tables) == [7]
+
+
+def test_a_gap_that_follows_one_that_is_over_is_another_one():
+    known = [Gap(0, 10)]
+    continue_gaps(known, [Gap(20, 30), Gap(40)])
+    continue_gaps(known, [])
+    assert known == [Gap(0, 10), Gap(20, 30), Gap(40)]
+
+
+def test_a_few_gaps_are_told_one_by_one_and_none_not_at_all():
+    gaps = [
+        {"table": "a.b", "since": since, "until": until}
+        for since, until in ((None, "1"), (None, "2"), "34", "56", "78")
+    ]
+    assert noted(gaps) == {"not_in_step": gaps} and noted([]) == {} and in_words({}) == []
+    first, *others = in_words(noted(gaps))
+    assert "not complete until 2:" in first
+    assert [line.split("source ")[1].split(":")[0] for line in others] == ["from 3 to 4", "from 5 to 6", "from 7 to 8"]

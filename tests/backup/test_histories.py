@@ -1,21 +1,27 @@
 """A vault that two servers wrote into, one started from a copy of the other: their entries are told apart."""
 
+import random
+from dataclasses import replace
+
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from rewinddb.backup.past.restore_plan import plan_from
 from rewinddb.backup.past.verify import verify
-from rewinddb.backup.vaults.histories import _Branch, _first_difference
-from rewinddb.backup.vaults.history_choice import SeveralHistories, only_history
+from rewinddb.backup.vaults.histories import History, _Branch, _first_difference, contradicting, histories_of
+from rewinddb.backup.vaults.history_choice import SeveralHistories, common_part, history_at, only_history
 from rewinddb.backup.vaults.inventory import inventory
 from rewinddb.backup.vaults.manifest import ImageManifest, LogSlice, SliceName, encode, encode_slice, merged_name
+from rewinddb.backup.vaults.plan import Mark
 from rewinddb.backup.vaults.shipping import Shipper
 from rewinddb.backup.vaults.timeline import parse_moment
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import look, read_slice, slices_of
+from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault_contents import VaultContents, look, read_slice, slices_of
 from rewinddb.model.effect import encode as encode_batch
+from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import Kind, Record
+from tests.backup.small_vaults import image_at, slice_of
 
 FORK = 12
 
@@ -186,3 +192,174 @@ def test_branches_of_unequal_length_part_where_the_shorter_one_ends():
     assert _first_difference(long, short) == _first_difference(short, long) == 5
     long.entries[3] = (2, b"3")
     assert _first_difference(long, short) == _first_difference(short, long) == 3
+
+
+class Written:
+    """Slices as several servers wrote them. Each has a clock of its own, which tells its entries apart."""
+
+    def __init__(self):
+        self.parts = {}
+
+    def add(self, ahead_ms, raft_term, *spans):
+        """raft_term: of all entries, or of each one."""
+        names = [SliceName(first, last, first * 1000 + ahead_ms, last * 1000 + ahead_ms) for first, last in spans]
+        for name in names:
+            indexes = range(name.first_index, name.last_index + 1)
+            terms = [raft_term] * len(indexes) if isinstance(raft_term, int) else raft_term
+            entries = [(index, term, 0, b"%d" % ahead_ms) for index, term in zip(indexes, terms, strict=True)]
+            self.parts[name] = LogSlice("c1", entries)
+        return names
+
+    def read(self, name):
+        if isinstance(self.parts[name], Exception):
+            raise self.parts[name]
+        return self.parts[name]
+
+    def histories(self, *images):
+        return histories_of(images, list(self.parts)[::-1], self.read)
+
+    def chains(self):
+        return {one.slices for one in self.histories()}
+
+
+def cut(dice, first, last):
+    ends = sorted({*dice.choices(range(first, last + 1), k=3), last})
+    return list(zip([first, *(end + 1 for end in ends)], ends, strict=False))
+
+
+@pytest.mark.parametrize("terms", [(1, 1), (1, 2), (3, 2), (2, 3, 4), (1, 1, 1)])
+def test_histories_are_what_each_server_wrote_behind_the_common_part(terms):
+    dice = random.Random(3)
+    for _ in range(30):
+        written, fork = Written(), dice.randrange(1, 9)
+        common, shared = written.add(0, 1, *cut(dice, 1, fork)), image_at(fork)
+        expected, images = set(), [shared]
+        for at, raft_term in enumerate(terms):
+            ahead_ms, last = 100_000 * (at + 1), fork + dice.randrange(1, 12)
+            own = written.add(ahead_ms, raft_term, *cut(dice, fork + 1, last))
+            images.append(image_at(last, image=f"of-{at}", raft_term=raft_term, time_ms=last * 1000 + ahead_ms))
+            told = (fork, fork * 1000 + 101_000, last, last * 1000 + ahead_ms, (*common, *own), (shared, images[-1]))
+            expected.add(History("", *told))
+        found = written.histories(*images)
+        assert {replace(one, history="") for one in found} == expected
+        assert len({one.history for one in found}) == len(terms)
+
+
+def test_a_history_keeps_its_name_while_it_grows_and_a_copy_of_a_copy_has_its_own():
+    written = Written()
+    common = written.add(0, 1, (1, 2))
+    first, second = written.add(1, 1, (3, 3), (4, 6), (7, 8)), written.add(2, 2, (3, 4))
+    names = {one.history for one in written.histories()}
+    second += written.add(2, 2, (5, 9))
+    assert {one.history for one in written.histories()} == names
+    third = written.add(3, 3, (7, 7), (8, 10))
+    assert written.chains() == {(*common, *first), (*common, *second), (*common, *first[:2], *third)}
+    assert [one.after_index for one in written.histories()] == [2] * 3
+    assert len({one.history for one in written.histories()}) == 3
+
+
+def test_a_slice_goes_on_with_the_nearest_history_whose_term_is_not_later():
+    """Then with that of the nearest term, whatever the clocks say."""
+    written = Written()
+    low, high, short = written.add(900, 2, (1, 2)), written.add(5, 4, (1, 2)), written.add(7, 1, (1, 1))
+    high += written.add(900, 5, (3, 3))
+    low += written.add(5, 3, (3, 4))
+    short += written.add(8, 1, (7, 7))
+    low += written.add(8, 5, (6, 6))
+    assert written.chains() == {tuple(low), tuple(high), tuple(short)}
+
+
+def test_an_image_belongs_to_the_history_of_its_term_before_that_of_its_time():
+    written = Written()
+    written.add(0, (1, 2, 5), (1, 3))
+    written.add(900, (1, 3, 3, 3), (1, 4))
+    images = [image_at(2, raft_term=2, time_ms=4900), image_at(9, raft_term=5), image_at(3, raft_term=3)]
+    assert {one.last_index: list(one.images) for one in written.histories(*images)} == {3: images[:2], 4: images[2:]}
+
+
+@pytest.mark.parametrize("error", [NotInVault("merged"), UnfitArchive("damaged")])
+def test_a_slice_that_cannot_be_read_is_of_no_history(error):
+    written = Written()
+    first = written.add(0, 1, (1, 3), (4, 5))
+    [unread] = written.add(2, 1, (1, 1))
+    written.parts[unread] = error
+    assert written.histories() == ()
+    second = written.add(1, 2, (1, 4))
+    assert written.chains() == {tuple(first), tuple(second)}
+
+
+def test_entries_that_were_shipped_twice_are_in_their_history_once():
+    written = Written()
+    other = written.add(1, 2, (1, 1))
+    first, _, merged, further = written.add(0, 1, (1, 2), (3, 3), (1, 4), (4, 6))
+    assert written.chains() == {tuple(other), (first, merged, further)}
+
+
+@pytest.mark.parametrize(
+    ("spans", "groups"),
+    [
+        ([(1, 2), (3, 4)], []),
+        ([(1, 2), (3, 3), (4, 6), (1, 6), (7, 7)], []),
+        ([(1, 2), (4, 6), (1, 6)], [[(1, 2), (1, 6), (4, 6)]]),
+        ([(1, 3), (3, 6), (1, 6)], [[(1, 3), (1, 6), (3, 6)]]),
+        ([(1, 2), (3, 5), (1, 6)], [[(1, 2), (1, 6), (3, 5)]]),
+        ([(7, 9), (9, 9), (5, 5), (1, 2), (2, 3)], [[(1, 2), (2, 3)], [(7, 9), (9, 9)]]),
+    ],
+)
+def test_slices_that_share_entries_are_suspect_unless_one_is_the_merge_of_the_others(spans, groups):
+    found = contradicting(slice_of(*span) for span in spans)
+    assert [[(one.first_index, one.last_index) for one in group] for group in found] == groups
+
+
+@pytest.fixture
+def forked():
+    """Both have the entries 1 to 4, and an image of these; one goes on to 6, and the other to 9, with two images."""
+    written = Written()
+    written.add(0, 1, (1, 2), (3, 4), (5, 6))
+    written.add(1, 2, (5, 9))
+    images = (image_at(4), image_at(5, raft_term=2), image_at(9, raft_term=2))
+    marks = tuple(Mark(index, 20_000) for index in (4, 5, 6, 9))
+    return VaultContents(images, tuple(written.parts), frozenset(), marks, (), histories=written.histories(*images))
+
+
+def test_what_is_read_of_a_vault_is_all_of_one_history_or_of_their_common_part(forked):
+    short, long = sorted(forked.histories, key=lambda one: one.last_index)
+    one = replace(forked, histories=())
+    assert only_history(forked, short.history) == replace(
+        one, images=one.images[:1], slices=one.slices[:3], marks=one.marks[:3]
+    )
+    assert only_history(forked, long.history) == replace(one, slices=(*one.slices[:2], one.slices[3]))
+    assert common_part(forked) == replace(one, images=one.images[:1], slices=one.slices[:2], marks=one.marks[:1])
+    assert common_part(one) == only_history(one) == one
+    assert short.describe("then") == f"{short.history}: entries 5 to 6, until then"
+    assert long.describe("then") == f"{long.history}: entries 5 to 9, until then, newest image i9"
+    assert replace(long, images=()).describe("then").endswith("until then")
+    with pytest.raises(SeveralHistories, match=r"After entry 4 of the log there are 2 histories: .*image i9\. Say"):
+        only_history(forked, "neither")
+
+
+@pytest.mark.parametrize(
+    ("moment", "base", "chosen", "last"),
+    [
+        ("index:4", None, None, 6),
+        ("index:4", "i9", None, 9),
+        ("index:4", None, 9, 9),
+        ("index:5", None, None, None),
+        ("index:5", "i4", None, None),
+        ("index:5", "i5", None, 9),
+        ("index:5", "i5", 6, 6),
+        ("1970-01-01T00:00:04.999Z", None, None, 6),
+        ("1970-01-01T00:00:05Z", None, None, None),
+        ("image:i4", None, None, 6),
+        ("image:i9", None, None, 9),
+        ("image:none", None, None, None),
+    ],
+)
+def test_a_history_has_to_be_named_unless_the_moment_or_the_image_tells(forked, moment, base, chosen, last):
+    """Histories are named by their last entries here."""
+    names = {one.last_index: one.history for one in forked.histories}
+    if last is None:
+        with pytest.raises(SeveralHistories, match=f"'{moment}' is in more than one of them"):
+            history_at(forked, parse_moment(moment, 0), base, None)
+    else:
+        assert history_at(forked, parse_moment(moment, 0), base, names.get(chosen)) == only_history(forked, names[last])

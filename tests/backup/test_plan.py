@@ -3,11 +3,24 @@
 from __future__ import annotations
 
 import random
+import re
+from dataclasses import replace
 
 import pytest
 
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.plan import Stop, oldest_moments, plan_restore, restorable_ranges
+from rewinddb.backup.vaults.plan import (
+    EndsEarly,
+    LogGap,
+    Mark,
+    NoBaseImage,
+    Range,
+    Stop,
+    covers,
+    oldest_moments,
+    plan_restore,
+    restorable_ranges,
+)
 from rewinddb.model.errors import RewindError
 
 LAST = 60
@@ -56,3 +69,92 @@ def test_the_oldest_moment_is_that_of_an_image_from_which_the_log_has_no_hole() 
     assert oldest_moments(images, slices) == {(): 20_000, ("shop",): 33_000}
     assert oldest_moments(images[:1], slices) == {}
     assert oldest_moments([], []) == {}
+
+
+def outcome(images: list[ImageManifest], slices: list[SliceName], stop: Stop, marks: list[Mark]) -> object:
+    """The entry of the image and the last one that is applied; or the error, with the numbers that it names."""
+    try:
+        plan = plan_restore(images, slices, stop, marks)
+    except RewindError as error:
+        return type(error), [int(number) for number in re.findall(r"\d+", error.message)]
+    have = plan.image.log_index
+    for replay in plan.replays:
+        piece = replay.log_slice
+        assert piece.first_index <= replay.first_index == have + 1 <= replay.last_index <= piece.last_index
+        assert piece.last_index == max(one.last_index for one in slices if one.first_index == piece.first_index)
+        have = replay.last_index
+    assert (plan.last_index, plan.until_ms) == (have, stop.time_ms)
+    assert plan.stored_bytes == 7 * len(plan.replays)
+    if stop.time_ms is None:
+        return plan.image.log_index, have
+    begun = [one for one in plan.replays if one.first_index == one.log_slice.first_index]
+    assert all(one.log_slice.first_ms <= stop.time_ms for one in begun), "nothing is read in vain"
+    return plan.image.log_index, min(have, stop.time_ms // 1000)
+
+
+def expected(images: list[ImageManifest], slices: list[SliceName], stop: Stop, marks: list[Mark]) -> object:
+    """The same, entry by entry."""
+    there = {index for piece in slices for index in range(piece.first_index, piece.last_index + 1)}
+    wanted = stop.index if stop.time_ms is None else stop.time_ms / 1000
+    bases = [one.log_index for one in images if wanted is None or one.log_index <= wanted]
+    if not bases:
+        return NoBaseImage, sorted(one.log_index for one in images)[:1]
+    end = max(bases)
+    while end + 1 in there:
+        end += 1
+    lacks_until = min((index - 1 for index in there if index > end), default=None)
+    if wanted is None:
+        lacks_until = lacks_until or max((mark.index for mark in marks if mark.index > end), default=None)
+    elif wanted <= end or (stop.time_ms and any(mark.index == end and stop.time_ms <= mark.time_ms for mark in marks)):
+        return max(bases), min(end, int(wanted))
+    if lacks_until is not None:
+        return LogGap, [end + 1, lacks_until]
+    return (max(bases), end) if wanted is None else (EndsEarly, [end] + [wanted] * (stop.time_ms is None))
+
+
+def test_each_moment_has_its_plan_or_the_error_that_says_what_is_missing() -> None:
+    dice = random.Random(1)
+    for _ in range(25):
+        images, slices = random_vault(dice)
+        slices = [replace(piece, stored_bytes=7) for piece in slices[: dice.randrange(len(slices) + 9)]]
+        ends = [piece.last_index for piece in dice.sample(slices, len(slices) // 2)] + [dice.randrange(LAST + 5)]
+        marks = [Mark(end, end * 1000 + after_ms) for end in ends for after_ms in (0, 500)]
+        dice.shuffle(images)
+        dice.shuffle(slices)
+        stops = [Stop(newest=True), *(Stop(index=index) for index in range(LAST + 2))]
+        stops += [Stop(time_ms=at * 1000 + after_ms) for at in range(1, LAST + 2) for after_ms in (0, 500, 501)]
+        for stop in stops:
+            assert outcome(images, slices, stop, marks) == expected(images, slices, stop, marks), stop
+
+
+@pytest.mark.parametrize(
+    ("selection", "wanted", "is_covered"),
+    [
+        ((), (), True),
+        ((), ("shop",), True),
+        (("shop",), (), False),
+        (("shop",), ("shop", "shop.a"), True),
+        (("shop",), ("shop.a", "blog.a"), False),
+        (("shop.a", "blog"), ("shop.a", "blog.a"), True),
+        (("shop.a",), ("shop",), False),
+        (("shop.a",), ("shop.b",), False),
+    ],
+)
+def test_an_image_of_a_part_does_for_what_it_holds_all_of(
+    selection: tuple[str, ...], wanted: tuple[str, ...], is_covered: bool
+) -> None:
+    assert covers(selection, wanted) == is_covered
+    images, slices = [image(1), image(2, *selection)], [SliceName(2, 3, 2000, 3000)]
+    assert plan_restore(images, slices, Stop(newest=True), wanted=wanted).image == images[is_covered]
+    if not is_covered:
+        with pytest.raises(NoBaseImage, match=f"only of {selection[0]}"):
+            plan_restore(images[1:], slices, Stop(newest=True), wanted=wanted)
+
+
+def test_a_range_begins_with_an_image_of_everything_and_never_ends_before_it() -> None:
+    slices = [SliceName(6, 7, 6000, 90_000), SliceName(8, 9, 8000, 9000), SliceName(21, 22, 400, 500)]
+    assert restorable_ranges([image(20), image(2, "shop"), image(5)], slices) == [
+        Range(5, 9, 5000, 90_000),
+        Range(20, 22, 20_000, 20_000),
+    ]
+    assert oldest_moments([image(5), image(30)], slices) == {(): 30_000}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
@@ -11,21 +12,28 @@ from hypothesis import strategies as st
 
 from rewinddb.backup.selection import TableName
 from rewinddb.backup.vaults.copy_gaps import COPY_STATES
-from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.plan import Plan, Stop
+from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName
+from rewinddb.backup.vaults.plan import LogGap, Mark, NoBaseImage, Plan, Stop
 from rewinddb.backup.vaults.timeline import (
+    LAST_MS,
+    Drop,
     Moment,
     NeverDropped,
+    Step,
     Walk,
+    chain_from,
+    drops_in,
     format_time,
     last_drop,
     parse_moment,
     parse_time_ms,
+    plan_moment,
     stop_of,
 )
 from rewinddb.backup.vaults.vault_contents import VaultContents
-from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import BadSetting, UnfitArchive
+from rewinddb.model.packed_rows import pack_rows
 
 NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
 
@@ -41,6 +49,8 @@ NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
         "2026-03-01T07:00-05:00",
         "2026-03-01 07:00:00 America/New_York",
         "20260301T120000Z",
+        "2026-03-01 12:00 gmt",
+        "2026-03-01-12:00",
     ],
 )
 def test_many_ways_to_write_one_time(text: str) -> None:
@@ -61,6 +71,10 @@ def test_many_ways_to_write_one_time(text: str) -> None:
         ("yesterday", "names no moment"),
         ("index:-1", "no log index"),
         ("index:", "no log index"),
+        *((word, "names no moment") for word in ("index", "image", "before-drop", "other:1")),
+        ("2026-10-25 02:30 Europe/Berlin", r"02:30:00\+02:00 or 2026-10-25T02:30:00\+01:00"),
+        ("2026-03-01 12:00 Europe", "no time zone 'Europe'"),
+        ("1969-12-31T23:59:59.999Z", "before 1970"),
         ("-10", "names no moment"),
         ("before-drop:rethinkdb.users", "special"),
         ("before-drop:a.b.c", "Invalid db or db.table name"),
@@ -186,7 +200,7 @@ def test_images_by_name() -> None:
     assert stop_of(contents, parse_moment("image:b", 0), reader({})) == Stop(index=8)
     with pytest.raises(UnfitArchive, match="no image 'c'"):
         stop_of(contents, parse_moment("image:c", 0), reader({}))
-    with pytest.raises(UnfitArchive, match="torn"):
+    with pytest.raises(UnfitArchive, match=r"^torn$"):
         stop_of(contents, parse_moment("image:torn", 0), reader({}))
 
 
@@ -201,3 +215,174 @@ def test_a_walk_notes_when_a_copy_was_not_in_step() -> None:
     assert [step.log_index for step in walk] == [11, 12]
     [gap] = walk.copy_gaps.between(7, 0, 1 << 60)
     assert (gap.since_ms, gap.until_ms) == (4000, 6000)
+
+
+@pytest.mark.parametrize(
+    ("text", "moment", "lasting"),
+    [
+        ("now", Moment("latest", newest=True), "latest"),
+        ("newest", Moment("latest", newest=True), "latest"),
+        ("index:0", Moment("index:0", index=0), "index:0"),
+        ("-1w2s", Moment("-1w2s", time_ms=NOON_MS - 604_802_000, is_ago=True), "2026-02-22T11:59:58.000Z"),
+        ("1970-01-01Z", Moment("1970-01-01Z", time_ms=0), "1970-01-01T00:00:00.000Z"),
+        (
+            "2026-03-01 12:00:00.250Z",
+            Moment("2026-03-01 12:00:00.250Z", time_ms=NOON_MS + 250),
+            "2026-03-01T12:00:00.250Z",
+        ),
+    ],
+)
+def test_a_moment_has_words_that_mean_the_same_later(text: str, moment: Moment, lasting: str) -> None:
+    assert parse_moment(text, NOON_MS) == moment and moment.lasting == lasting
+    assert parse_moment("9999-12-31T23:59:59.999Z", 0).time_ms == LAST_MS
+
+
+def dropped(table_id: int) -> Effect:
+    return (int(Kind.DROP_TABLE), table_id)
+
+
+def walk_along(start: ImageManifest, *log: list[Effect], **how: bool) -> Walk:
+    """An entry without effects has no time."""
+    entries = [
+        (at, at + 5, 1000 * at * bool(made), encode(made, at * 1000) if made else b"") for at, made in enumerate(log, 2)
+    ]
+    return Walk(Plan(start, (), None), entries, **how)
+
+
+def test_a_walk_is_where_its_last_step_left_it_and_tells_what_changed_the_catalog() -> None:
+    row, packed = (PUT_ROW, 1, b"k", b"{}"), (PUT_ROWS, 1, pack_rows([b"k"], [b"{}"]))
+    log = [[], [table(1, "orders"), row, dropped(9)], [], [packed]]
+    walk = walk_along(image("a", 1, database("shop")), *log)
+    assert (walk.log_index, walk.raft_term, walk.time_ms) == (1, 1, 1000)
+    assert [(step, walk.log_index, walk.raft_term, walk.time_ms) for step in walk] == [
+        (Step(2, 7, 0, [], []), 2, 7, 1000),
+        (Step(3, 8, 3000, log[1], log[1][:1]), 3, 8, 3000),
+        (Step(4, 9, 0, [], []), 4, 9, 3000),
+        (Step(5, 10, 5000, [row], []), 5, 10, 5000),
+    ]
+    assert [step.effects for step in walk_along(image("a", 1), [packed], unpacks=False)] == [[packed]]
+
+
+def test_each_drop_is_told_once_with_the_names_of_that_time() -> None:
+    start = image("a", 1, database("shop"), table(1, "a"), table(2, "b"), table(3, "c"))
+    log = [[dropped(1)], [dropped(1), (int(Kind.RENAME_DATABASE), "d1", "old")], [(int(Kind.DROP_DATABASE), "d1")], []]
+    assert list(drops_in(walk_along(start, *log))) == [
+        Drop(2, 1, "t1", TableName("shop", "a")),
+        Drop(4, 2, "t2", TableName("old", "b")),
+        Drop(4, 3, "t3", TableName("old", "c")),
+    ]
+
+
+def renamed(uuid: str, name: str) -> Effect:
+    return (int(Kind.RENAME_DATABASE), uuid, name)
+
+
+def table_in(uuid: str, table_id: int = 1) -> Effect:
+    return (int(Kind.CREATE_TABLE), table_id, f"t{table_id}", uuid, f"t{table_id}", "id", {})
+
+
+@pytest.mark.parametrize(
+    ("log", "databases"),
+    [
+        ([renamed("today", "shop")], {"shop": ("today", [])}),
+        ([database("first", "today")], {"first": ("today", [])}),
+        ([database("shop", "old")], {"shop": ("old", [])}),
+        ([table_in("today"), database("shop", "old")], {"shop": ("old", []), "today": ("today", [1])}),
+        ([database("shop", "old"), table_in("today")], {"shop": ("old", []), "today": ("today", [1])}),
+        ([database("shop", "old"), renamed("today", "b")], {"shop": ("old", []), "b": ("today", [])}),
+        (
+            [database("shop", "old"), table_in("today"), table_in("today", 2)],
+            {"shop": ("old", []), "today": ("today", [1, 2])},
+        ),
+        (
+            [database("shop", "old"), database("b", "today"), table_in("today")],
+            {"shop": ("old", []), "b": ("today", [1])},
+        ),
+        ([database("a", "old"), renamed("old", "shop")], {"shop": ("old", [])}),
+        (
+            [database("shop", "old"), table_in("old"), (int(Kind.ALTER_TABLE), 1, {"database": "today"})],
+            {"shop": ("old", []), "today": ("today", [1])},
+        ),
+        ([database("a", "today"), table_in("today"), database("b", "today")], {"a": ("today", [1])}),
+        ([table_in("unknown"), renamed("unknown", "b")], {"shop": ("today", [])}),
+    ],
+)
+def test_before_an_own_log_stand_the_databases_of_today_as_far_as_it_says_nothing_else(
+    log: list[Effect], databases: dict[str, object]
+) -> None:
+    """Today there is `shop`. One that had another name then, which the log does not tell, goes by its UUID."""
+    walk = walk_along(image(OWN_LOG, 1, database("shop", "today")), log)
+    list(walk)
+    assert {
+        name: (one.uuid, [found.table_id for found in one.tables.values()])
+        for name, one in walk.catalog.databases.items()
+    } == databases
+    assert len(walk.catalog.databases_by_uuid) == len(databases)
+
+
+@pytest.mark.parametrize(
+    ("entries", "images", "mark", "name", "outcome"),
+    [
+        ((2, 3), {}, 3, "shop.a", NeverDropped),
+        ((2, 3), {}, 4, "shop.a", LogGap),
+        ((2, 3, 5), {}, 0, "shop.a", LogGap),
+        ((2, 3, 5), {}, 0, "shop", LogGap),
+        ((2, 3, 5), {}, 0, "shop.b", 3),
+        ((2, 3, 5), {}, 0, "blog.a", NeverDropped),
+        ((2, 3, 5), {4: "a"}, 0, "shop.a", NeverDropped),
+        ((2, 3, 5), {4: "a"}, 0, "shop", 3),
+        ((2, 3, 5), {4: ""}, 0, "shop.a", LogGap),
+        ((2, 3, 4, 5), {4: ""}, 0, "shop.a", NeverDropped),
+        ((2, 3, 4, 5), {4: "b"}, 0, "shop.b", 5),
+        ((), {}, 0, "shop.a", NeverDropped),
+    ],
+)
+def test_a_table_that_went_where_the_log_has_a_hole_is_not_looked_for_before_it(
+    entries: tuple[int, ...], images: dict[int, str], mark: int, name: str, outcome: object
+) -> None:
+    """At first there are `a` and `b`; the entries 3 and 5 drop a `b`. images: later ones, with their tables."""
+    log: dict[int, list[Effect]] = {index: [dropped(2)] * (index % 2) for index in entries}
+    tables = {"a": table(1, "a"), "b": table(2, "b")}
+    first = image("first", 1, database("shop"), *tables.values())
+    later = [image("later", at, database("shop"), *(tables[one] for one in has)) for at, has in images.items()]
+    contents, _ = shelf_of([first, *later, replace(image("part", 5), selection=("blog",))], log)
+    contents = replace(contents, marks=(Mark(mark, 0),) * bool(mark))
+    if isinstance(outcome, int):
+        assert last_drop(contents, TableName(*name.split(".")), reader(log)).log_index == outcome
+    else:
+        with pytest.raises(outcome, match="lacks entries after 3" if outcome is LogGap else "does not tell"):
+            last_drop(contents, TableName(*name.split(".")), reader(log))
+
+
+def test_a_name_that_was_never_dropped_is_answered_with_a_near_one_that_was() -> None:
+    log: dict[int, list[Effect]] = {2: [dropped(1)], 3: []}
+    contents, _ = shelf_of([image("a", 1, database("shop"), table(1, "orders")), image("b", 2)], log)
+    for name, hint in (("shop.order", "`shop.orders`"), ("shops", "`shop`"), ("nothing.alike", "Give a time")):
+        with pytest.raises(NeverDropped) as refused:
+            last_drop(contents, TableName(*name.split(".")), reader(log))
+        assert hint in refused.value.hint
+
+
+def test_a_chain_goes_as_far_as_the_log_has_no_hole() -> None:
+    slices = [SliceName(first, last, 0, 0) for first, last in ((11, 12), (4, 5), (3, 8), (9, 9), (1, 2))]
+    ends = [
+        chain_from(image("a", at), slices, until).last_index
+        for at, until in ((1, None), (1, 4), (1, 11), (10, None), (20, None))
+    ]
+    assert ends == [9, 4, 9, 12, 20]
+
+
+def test_an_image_that_is_named_is_the_one_that_is_planned_with_and_gives_what_it_has() -> None:
+    whole, part = image("whole", 2), replace(image("part", 2), selection=("shop",))
+    contents, _ = shelf_of([whole, part], {3: []})
+    contents = replace(contents, describe=lambda one: replace(one, next_id=7), marks=(Mark(3, 9000),))
+
+    def planned(moment: str, *wanted: str) -> tuple[str, int]:
+        plan = plan_moment(contents, parse_moment(moment, 9000), reader({3: []}), wanted)
+        assert plan.image.next_id == 7
+        return plan.image.image, plan.last_index
+
+    assert planned("image:part") == planned("image:part", "shop.a") == ("part", 2)
+    assert planned("latest") == planned("index:3") == planned("-1s") == ("whole", 3)
+    with pytest.raises(NoBaseImage):
+        planned("image:part", "blog")

@@ -9,10 +9,11 @@ from rewinddb.backup.vaults.manifest import ImageManifest, LogSlice, SliceName, 
 from rewinddb.backup.vaults.plan import Mark
 from rewinddb.backup.vaults.plan_expiry import DAY_MS, Policy, StillRequired
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import mark_name
-from rewinddb.backup.vaults.vault_time import dated, end_ms
+from rewinddb.backup.vaults.vault_contents import mark_name, slices_of
+from rewinddb.backup.vaults.vault_time import dated, end_ms, end_of
 from rewinddb.model.clock_steps import ClockStep, step_effects
 from rewinddb.model.effect import encode as batch
+from tests.backup.small_vaults import image_at, new_vault
 
 NOW_MS = 20_000 * DAY_MS
 HOUR_MS = DAY_MS // 24
@@ -90,3 +91,28 @@ def test_what_the_log_tells_of_its_clock_corrects_the_age_of_images():
     step = tuple(step_effects({}, ClockStep(1, 1, 15, -7 * DAY_MS)))
     newest = image(30, 1, step)
     assert dated([week, newest]) == [replace(week, time_ms=NOW_MS), newest]
+
+
+def test_the_time_is_that_of_the_last_entry_of_which_anything_tells():
+    vault = new_vault()
+    assert end_ms(vault) == 0
+    put_slice(vault, 1, [100, 200])
+    without_time = [(5, 1, 1, b"members"), (6, 2, 0, b"")]
+    entries = [(3, 1, 0, batch([], 300)), (4, 1, 0, batch([], 400)), *without_time]
+    vault.put(SliceName(3, 6, 300, 400).name, encode_slice(LogSlice("c", entries)))
+    slices = slices_of(vault)
+    assert end_of(vault, [Mark(5, 900)], slices, [image_at(5)]) == 400
+    assert end_of(vault, [Mark(5, 900), Mark(6, 700), Mark(6, 500)], slices) == 700
+    assert end_of(vault, [Mark(6, 9000)], slices, [image_at(7)]) == end_of(vault, [], [], [image_at(7)]) == 7000
+    assert end_of(vault, [], [*slices, SliceName(7, 8, 450, 460)]) == 450, "it was merged since it was listed"
+    vault.put(SliceName(5, 6, 400, 400).name, encode_slice(LogSlice("c", without_time)))
+    assert end_of(vault, [Mark(4, 600)], [SliceName(5, 6, 400, 400)]) == 600
+
+
+def test_ages_are_corrected_by_the_newest_image_of_everything_and_by_steps_that_are_known():
+    step = ClockStep(1, 1, 15, -7 * DAY_MS)
+    week, newest = image(10, -24 * 7), image(30, 1, tuple(step_effects({}, step)))
+    part = replace(image(40, -1), selection=("shop",))
+    assert [one.time_ms for one in dated([part, newest, week])] == [NOW_MS, NOW_MS, part.time_ms]
+    assert [one.time_ms for one in dated([week], [step])] == [NOW_MS]
+    assert dated([]) == []
