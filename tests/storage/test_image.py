@@ -234,6 +234,7 @@ def test_a_file_says_which_rows_it_has(tmp_path: Path) -> None:
     prefix = table_prefix(7)
     for batches, rows, last in (
         ([([b"a"], [b"1"])], 1, b"a"),
+        ([([b"a", b"b", b"c", b"d"], [b"1"] * 4)], 4, b"d"),
         ([([b"a"], [b"1"]), ([b"b", b"c"], [b"", b""])], 3, b"c"),
     ):
         path = tmp_path / f"{rows}.sst"

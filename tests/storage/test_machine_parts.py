@@ -14,6 +14,7 @@ from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Change, Listeners, Machine
+from rewinddb.storage.replaced import ReplacedRows
 from tests.memory_engine import MemoryEngine
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
 
@@ -87,12 +88,12 @@ def history(dice: random.Random) -> list[tuple[int, bytes]]:
 
 
 class Model:
-    """The tables after each entry, the changes of table 1 that it made, and what it wrote over there."""
+    """The tables after each entry, the changes of table 1 that it made, and what it wrote over."""
 
     def __init__(self, entries: list[tuple[int, bytes]]) -> None:
         self.states: list[Tables] = [{}]
         self.told: list[tuple[int, int, list[Change]]] = []
-        self.replaced: dict[tuple[int, bytes], list[bytes]] = {}
+        self.replaced: dict[int, ReplacedRows] = {table_id: {} for table_id in TABLES}
         for index, payload in entries:
             tables = {table_id: dict(rows) for table_id, rows in self.states[-1].items()}
             changes = []
@@ -106,8 +107,8 @@ class Model:
                     old = tables[table_id].pop(key, None)
                     if new is not None:
                         tables[table_id][key] = new
-                    if table_id == 1 and old is not None:
-                        self.replaced.setdefault((index, key), []).append(old)
+                    if old is not None:
+                        self.replaced[table_id].setdefault((index, key), []).append(old)
                     if table_id == 1 and old != new:
                         changes.append(Change(1, key, old, new))
             self.states.append(tables)
@@ -136,7 +137,9 @@ def test_parts_come_to_what_the_entries_say_whenever_the_engine_stalls_crashes_o
             machine.apply(entries[:given])
             assert tables_of(machine) == model.states[min(given, len(entries))] and not engine.holds
     assert told == model.told
-    assert machine.store.replaced(1, 1) == (1, model.replaced)
+    assert [machine.store.replaced(table_id, 1) for table_id in TABLES] == [
+        (1, rows) for rows in model.replaced.values()
+    ]
     for left, can_be_copied in engine.moments:
         again = Machine(left)
         found = tables_of(again)

@@ -260,17 +260,17 @@ def read_by(recent, way, keys):
 @pytest.mark.parametrize("size", [10, SMALL_BYTES + 100])
 @pytest.mark.parametrize(("first", "second"), list(product(["get", "get many"], repeat=2)))
 def test_a_row_is_read_from_the_engine_once_and_an_index_entry_each_time(first, second, size, buffer_bytes):
-    """Whoever writes entries does not tell this cache of them."""
-    source, rows, entries = Source(), [b"r1", b"r2", b"r none"], [b"i1", b"i none"]
-    source.values.update({b"r1": b"1" * size, b"r2": b"2" * size, b"i1": b"3" * size})
+    """Whoever writes entries does not tell this cache of them. Only the first letter says what a key is of."""
+    source, rows, entries = Source(), [b"ri", b"r2", b"ri none, i"], [b"i1", b"i none"]
+    source.values.update({b"ri": b"1" * size, b"r2": b"2" * size, b"i1": b"3" * size})
     recent = recent_values(source, 1 << 20, buffer_bytes)
     for way, asked in ((first, 5), (second, 7), (first, 9)):
         assert read_by(recent, way, rows + entries) == [b"1" * size, b"2" * size, None, b"3" * size, None]
         assert source.asked == asked
-    changed = {b"r1": b"4" * size, b"r2": None, b"i1": None, b"i none": b"5"}
+    changed = {b"ri": b"4" * size, b"r2": None, b"i1": None, b"i none": b"5"}
     source.values.update(changed)
     recent.written(changed)
-    assert read_by(recent, second, [b"r1"]) == [b"4" * size] and source.asked == 9
+    assert read_by(recent, second, [b"ri"]) == [b"4" * size] and source.asked == 9
     assert read_by(recent, second, rows + entries) == [b"4" * size, None, None, None, b"5"]
 
 

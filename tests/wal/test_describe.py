@@ -75,6 +75,13 @@ def test_a_part_of_the_log_still_knows_the_names_from_before(folder):
     assert len(list(describe(folder, limit=4))) == 4
 
 
+def test_a_log_that_is_read_in_many_chunks_is_shown_whole(folder, monkeypatch):
+    whole = list(describe(folder))
+    monkeypatch.setattr("rewinddb.wal.describe._CHUNK_BYTES", 1)
+    assert list(describe(folder)) == whole
+    assert list(describe(folder, limit=0)) == []
+
+
 def test_show_prints_a_line_per_effect_or_one_json_document(folder):
     lines = list(show.show(folder, as_json=False))
     assert len(lines) == 11

@@ -205,6 +205,17 @@ def test_who_reads_on_reads_each_entry_once_and_looks_at_the_folder_only_at_the_
     written.close()
 
 
+def test_what_was_given_out_is_not_read_again_and_no_file_is_opened_to_be_written():
+    written = Written()
+    written.append(0, 8, 1, 60)
+    known, offsets, pread, writable = written.known(8), [], written.disk.pread, set(written.disk.writable)
+    written.disk.pread = lambda handle, size, offset: offsets.append(offset) or pread(handle, size, offset)
+    for index in range(1, 8):
+        assert as_entries(written.tail.read(index, known, 1)) == written.entries(index, index)
+    assert offsets == sorted(set(offsets)) and written.disk.writable == writable
+    written.close()
+
+
 def test_what_comes_into_a_file_just_before_the_next_one_begins_is_not_passed_over():
     written = Written()
     written.append(0, 5, 1, 60)
