@@ -544,3 +544,41 @@ def test_a_note_is_made_after_many_entries_or_many_bytes(world, shipped, log_byt
     world.tick()
     world.ship("a", shipped)
     assert world.documents["a"]["noted_index"] == noted and (world.documents["a"] is before) == (noted == 10)
+
+
+@pytest.mark.parametrize(
+    ("event", "fields", "state"),
+    [
+        ({"event": "error", "message": "no route"}, {"missing": [3, 5]}, UNAVAILABLE),
+        ({"event": "ready", "index": 10}, {"missing": [3, 5]}, BROKEN),
+        ({"event": "ready", "index": 10}, {"missing": [3, 5], "pause": True}, "paused"),
+    ],
+)
+def test_that_a_vault_needs_an_image_is_its_state_only_while_it_could_take_one(world, event, fields, state):
+    world.tick()
+    world.child("a").hear(event)
+    world.amend("a", fields)
+    world.tick()
+    assert world.row("a")["state"] == state
+
+
+def test_a_vault_that_has_everything_has_no_gap_between_two_ticks_nor_when_it_is_paused(world):
+    """What it has said counts before what was noted."""
+    world.ready("a")
+    world.tick(entries=5)
+    world.ship("a", 15)
+    for fields in ({}, {"pause": True}):
+        world.amend("a", fields)
+        world.tick()
+        world.clock.s += 0.5
+        assert world.row("a")["gap"] == 0
+
+
+def test_a_label_is_noted_once(world):
+    """Each note is an entry that is shipped in turn."""
+    world.tick()
+    world.child("a").hear({"event": "ready", "index": 10, "label": {"id": "place"}})
+    noted = world.documents["a"]
+    world.tick()
+    world.ship("a", 10)
+    assert world.documents["a"] is noted

@@ -5,6 +5,8 @@ from rethinkdb import r
 
 from rewinddb.model.effect import Kind, decode
 from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.server.backups.records import put_effect
+from rewinddb.server.backups.rows import job_fields
 from tests.server.backups.world import SYSTEM, World
 
 
@@ -269,14 +271,18 @@ def test_changes_of_a_vault_keep_what_is_known_of_its_place(world):
     [after] = world.service.records.documents("vaults").values()
     assert {**after, "level": 2, "name": "main"} == before
     world.until(lambda: world.vault("near")["state"] == "ok")
+    world.now_ms += 5000
+    moved_ms = world.now_ms
     assert world.ask(SYSTEM.table("vaults").update({"url": world.url("elsewhere")}))["replaced"] == 1
     [moved] = world.service.records.documents("vaults").values()
     assert (moved["claimed"], moved["label"], moved["retention"]) == (False, None, {"keep_images": 3})
-    assert moved["since_index"] >= before["since_index"]
+    assert moved["since_index"] > before["since_index"]
+    assert before["added"]["epoch_time"] < moved_ms / 1000 <= moved["added"]["epoch_time"]
     world.until(lambda: world.vault("near")["state"] == "ok")
     shown = world.vault("near")
     assert not {"claimed", "label", "since_index", "noted_index"} & set(shown)
     assert world.ask(SYSTEM.table("vaults").delete())["deleted"] == 1
+    assert world.service.records.documents("vaults") == {}
 
 
 def test_a_paused_vault_notes_what_it_has(world):
@@ -316,7 +322,15 @@ def test_changes_of_a_schedule(quiet):
     assert after["last_due_ms"] == before["last_due_ms"] + 5000
     assert "last_due_ms" not in world.ask(table.get("s"))
     assert "cannot be set" in world.ask(table.get("s").update({"runs": 9}))["first_error"]
+    for change in ({"timezone": "Europe/Rome"}, {"enabled": False}):
+        world.now_ms += 5000
+        world.service.records.amend("backup_schedules", "s", {"runs": 2})
+        world.ask(table.get("s").update(change))
+        [after] = world.service.records.documents("backup_schedules").values()
+        assert (after["last_due_ms"], after["runs"]) == (world.now_ms, 2)
+    assert "cannot be set" in world.ask(table.get("s").replace(r.row.without("runs")))["first_error"]
     assert world.ask(table.get("s").delete())["deleted"] == 1
+    assert world.ask(table.count()) == 0
 
 
 def test_a_wait_for_a_job_that_fails(world):
@@ -324,3 +338,17 @@ def test_a_wait_for_a_job_that_fails(world):
     world.add_vault()
     assert world.do("backup_tasks", task="synthesise").startswith("task failed: in vault main: ")
     assert world.do("restores", to="index:1", table="test.t").startswith("restore failed: ")
+
+
+@pytest.mark.parametrize("field", ["conflicts", "returned"])
+def test_a_user_sees_own_undos_with_the_values_of_tables_that_they_may_read(quiet, field):
+    world = quiet
+    world.ask(r.table_create("secret"))
+    world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
+    world.ask(r.table("t").grant("ann", {"read": True}))
+    values = [{"table": name} for name in ("test.t", "test.secret", "test.gone", "gone.t")]
+    for user in ("ann", "bob"):
+        row = {**job_fields(user, user, 0, user), "conflicts": [], "returned": [], field: values}
+        world.propose([put_effect("undos", user, row)])
+    shown = SYSTEM.table("undos")[field].coerce_to("array")
+    assert (world.ask(shown, "ann"), world.ask(shown)) == ([values[:1]], [values] * 2)

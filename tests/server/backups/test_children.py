@@ -1,11 +1,14 @@
 """Children and the server: jobs in, events out, an end that is always known; none is left behind."""
 
 import asyncio
+import gc
 import json
 import subprocess
 import sys
 import time
+import weakref
 from importlib import import_module
+from types import SimpleNamespace
 
 import pytest
 import pytest_twisted
@@ -15,7 +18,7 @@ from rewinddb.backup.server_pipe import ABANDONED
 from rewinddb.backup.vaults.access import access_to_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.backups import children as children_module
-from rewinddb.server.backups.children import COMMAND, ChildFailed, Children
+from rewinddb.server.backups.children import COMMAND, Child, ChildFailed, Children
 from rewinddb.server.host.subprocesses import Program
 
 ECHO = "import sys,json; job=json.loads(sys.stdin.readline()); print(json.dumps({'event':'progress','job':job})); "
@@ -166,3 +169,80 @@ async def test_the_real_child_does_its_job(tmp_path):
 @pytest.mark.parametrize("kind", JOBS)
 def test_each_job_has_a_function_that_does_it(kind):
     assert callable(getattr(import_module(JOBS[kind]), kind))
+
+
+class Process:
+    """In the place of a child's process, and of the children that it is one of."""
+
+    def __init__(self):
+        self.code = None
+        self.is_closed = False
+        self.written, self.later, self.heard, self.ends = [], [], [], []
+        self.kills = 0
+        children = SimpleNamespace(seconds=lambda: 0.0, forget=id, call_later=lambda _, call: self.later.append(call))
+        self.child = Child(children, {"job": "x"}, self.heard.append)
+        self.child.done.addCallbacks(self.ends.append, lambda failure: self.ends.append(str(failure.value)))
+        self.child.connection_made(self)
+
+    def get_pipe_transport(self, fd):
+        return SimpleNamespace(write=self.written.append, is_closing=lambda: self.is_closed)
+
+    def get_returncode(self):
+        return self.code
+
+    def kill(self):
+        self.kills += 1
+
+    def end(self, code):
+        self.code = code
+        self.child.connection_lost(None)
+
+
+@pytest.mark.parametrize("size", [1, 7, 1000])
+def test_events_are_whole_lines_of_the_output_however_it_is_cut_and_whatever_is_between(size):
+    process = Process()
+    text = b'{"event": "a"}\n\n[]\n{}\n{"event": "b"}\n{"event": "done", "result": {"rows": 1}}\n'
+    for at in range(0, len(text), size):
+        process.child.pipe_data_received(1, text[at : at + size])
+        process.child.pipe_data_received(2, b'{"event": "a warning"}\n')
+    assert (process.heard, process.ends) == ([{"event": "a"}, {"event": "b"}], [])
+    process.end(0)
+    assert process.ends == [{"rows": 1}]
+
+
+def test_the_first_reason_for_the_end_of_a_child_is_told_and_only_once():
+    process = Process()
+    for why in ("enough", "and again"):
+        process.child.kill(why)
+    process.child.pipe_data_received(1, b'{"event": "failed", "message": "its pipe broke"}\n')
+    process.end(-9)
+    for call in process.later:
+        call()
+    process.child.kill("too late")
+    assert (process.ends, process.kills) == (["enough"], 2)
+
+
+def test_nothing_is_written_to_a_child_that_has_closed_its_input():
+    process = Process()
+    for process.is_closed in (False, True):
+        process.child.send({"n": 1})
+    assert process.written == [b'{"job":"x"}\n', b'{"n":1}\n']
+
+
+@pytest_twisted.ensureDeferred
+async def test_nothing_is_kept_of_a_child_that_has_ended(monkeypatch):
+    """A server starts several for each vault and hour."""
+    kept = weakref.WeakSet()
+
+    async def spawn(loop, child, command, environment):
+        kept.add(asyncio.current_task())
+        raise OSError("no more processes")
+
+    monkeypatch.setattr(children_module, "spawn", spawn)
+    children = children_of("")
+    for _ in range(5):
+        child = children.start({}, print)
+        kept.add(child)
+        assert "no more processes" in str(await outcome(child))
+    gc.collect()
+    assert len(kept) <= 4, "the last two, which are ending, with their tasks"

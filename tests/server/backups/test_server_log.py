@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES
+from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
+from rewinddb.model.effect import encode
 from rewinddb.server.backups.backup_wiring import LOOK_BYTES, ServerLog
 from tests.server.backups.checkpoints.kit import KeptServer
 
@@ -68,3 +69,10 @@ def test_how_much_log_there_is_from_an_entry_on(server):
     assert log.bytes_from(1) == sum(segment.end for segment in segments) > 300_000
     assert log.bytes_from(segments[-1].first_index) == segments[-1].end
     assert log.bytes_from(segments[-1].first_index - 1) == sum(segment.end for segment in segments[-2:])
+
+
+def test_a_member_that_comes_or_goes_is_no_change():
+    entries = [Entry(1, 1, kind, encode([], 1000)) for kind in EntryKind if kind != EntryKind.NORMAL]
+    entries.append(Entry(2, 1, EntryKind.NORMAL, encode([], 2000)))
+    store = SimpleNamespace(folder="/log", synced_index=2, first_index=lambda: 1, entries=lambda *_: entries)
+    assert ServerLog(SimpleNamespace(applied_index=2), store).changed_ms(0) == 2000

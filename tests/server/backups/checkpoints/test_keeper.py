@@ -479,6 +479,7 @@ def test_after_a_snapshot_the_past_begins_anew_at_once(server):
     an_hour(server)
     server.pass_time(1, every_s=1)
     assert server.kept == [0, 1]
+    next_file(server)
     server.install_snapshot(500)
     server.pass_time(2, every_s=1)
     assert [one.log_index for one in server.folder.checkpoints()] == server.kept == [500]

@@ -52,6 +52,8 @@ def test_the_least_busy_member_is_asked_first():
     ]
     assert [one.member_id for one in in_order(members)] == [4, 3, 2, 5]
     assert in_order([]) == []
+    equals = [candidate(9, lag_entries=MAX_LAG_ENTRIES), candidate(8, lag_entries=MAX_LAG_ENTRIES)]
+    assert in_order(equals) == equals[::-1]
 
 
 def test_messages_come_out_as_they_went_in():
@@ -410,6 +412,7 @@ def test_a_follower_that_waits_with_its_checkpoint_keeps_nothing_once_the_image_
     taken = ensureDeferred(there.take_image("i", 1, lambda *figures: None))
     clock.advance(0.25)
     assert str(outcome_of(taken).value) == UNKNOWN_ATTEMPT
+    assert [child.done.called for child in follower.started[1:]] == [False] * (end == "another")
 
 
 # -- the leader's job

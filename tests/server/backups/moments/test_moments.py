@@ -296,3 +296,16 @@ def test_of_its_own_moments_at_rest_a_user_loses_the_one_that_was_not_read_for_l
     for number in (50, 51):
         bench.data(f"index:{number}", "greedy")
     assert bench.removed == ["past-3", "past-4"]
+
+
+def test_queries_that_wait_for_the_same_table_have_it_brought_back_once(bench):
+    data = bench.data("index:5")
+    bench.past.held = []
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            data.get(7, b"a")
+    assert len(bench.past.held) == 1
+    bench.moments.close_all()
+    with pytest.raises(ReqlOpFailedError, match="was let go"):
+        data.get(8, b"a")
+    assert len(bench.past.held) == 1

@@ -77,6 +77,7 @@ class Server:
         self.seconds, self.call_later = self.clock.seconds, self.clock.callLater
         self.heard_s = 0.0
         self.catalog = Catalog()
+        self.tasks = 0
         self.are_held = False
         self.asked: list[str] = []
         self.writing: Deferred[Any] = Deferred()
@@ -86,7 +87,8 @@ class Server:
         self.archivable_index = 0
         self.folder = "/log"
         self.oldest = None
-        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: 5, lambda: None)
+        self.leads = True
+        records = BackupRecords(lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None)
         ports = RestorePorts(self, self, self, self, Pauses(self.clock), 60.0)
         self.work = RestoreWork(ports, records, self, self, self, self.in_thread, folder, lambda time_ms: None)
 
@@ -117,6 +119,7 @@ class Server:
         raise WaitTimeout
 
     def run_task(self, work):
+        self.tasks += 1
         self.written = getattr(work, "__self__", None)
         return self.writing
 
@@ -147,7 +150,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    server = Server(tmp_path)
+    server = Server(tmp_path / "backup")
     yield server
     server.end()
 
@@ -368,3 +371,17 @@ def test_what_the_log_of_backups_says_of_a_restore(state, dry_run, message) -> N
     same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
     told = told_restore({**same, "id": "r", "state": state, "dry_run": dry_run})
     assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
+
+
+def test_what_its_own_restore_left_when_it_lost_the_lead_is_swept_once_when_a_server_leads_again(
+    server: Server,
+) -> None:
+    server.work.tick()
+    server.begin()
+    server.survey()
+    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch_uuid, "restoring_1"))
+    server.end()
+    server.writing, server.tasks = Deferred(), 0
+    for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):
+        server.work.tick()
+        assert server.tasks == sweeps
