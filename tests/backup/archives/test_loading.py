@@ -67,7 +67,7 @@ def test_with_force_rows_replace_others_and_pass_by_the_write_hook(server):
 def test_after_a_batch_that_failed_no_other_is_written_or_waited_for(server):
     server.before = fails_at(1, ReqlOpFailedError("Not now."))
     with pytest.raises(ToolFailed, match=r"Error when importing into table 'test\.t': Not now\."):
-        load(server, [{"id": at} for at in range(3)], batch_rows=1)
+        load(server, [{"id": at} for at in range(10)], batch_rows=1)
     assert sent(server) == [[0], [1]]
 
 

@@ -221,3 +221,12 @@ def test_a_file_that_cannot_be_read_is_told(restore, tmp_path, monkeypatch):
     monkeypatch.setattr(restore_archive, "opened", fail)
     said = restore(SmallServer(), {}, code=1).stderr
     assert said == f"Error: Cannot read {tmp_path}/some.tar: Input/output error.\n"
+
+
+def test_rows_from_a_pipe_wait_for_their_description_also_beyond_the_limit_for_memory(restore, tmp_path, monkeypatch):
+    monkeypatch.setattr(restore_archive, "SPOOL_BYTES", 1)
+    monkeypatch.setattr(restore_archive, "_READ_BYTES", 4)
+    server, archive = SmallServer(), {"top/test/t.json": b'{"n": 1}', "top/test/t.info": b'{"primary_key": "n"}'}
+    restore(server, archive, "--temp-dir", tmp_path, way="pipe")
+    assert server.run(r.table("t").get(1)) == {"n": 1}
+    assert [path.name for path in tmp_path.iterdir()] == ["some.tar"]

@@ -148,3 +148,10 @@ def test_accounts_are_read_as_far_as_the_server_gives_them_out():
         for number, accounts in enumerate([(None, None), (None, None), ([ann, bob], permissions)]):
             small.before = fails_at(number, ReqlPermissionError("Not for you."))
             assert read_accounts(source) == accounts
+
+
+def test_a_view_is_let_go_with_its_source():
+    small = SmallServer()
+    with open_source(small.target, Selection(), pytest.fail) as source:
+        assert [row["id"] for row in small.views.rows()] == [source.view]
+    assert small.views.rows() == [] and not any(link.is_open() for link in small.links)
