@@ -204,7 +204,7 @@ class SmallPast:
         if not folder.exists():
             before = Snapshot(first - 1, self.log[max(first - 2, 0)][1], ConfState(voters=(1,)))
             entries = [Entry(index, term, EntryKind(kind), data) for index, term, kind, data in self.log[first - 1 :]]
-            store = LogStore(folder, first - 1, installed=before)
+            store = LogStore(folder, first - 1, installed=before, segment_bytes=1 << 16)
             store.append(entries, None, None)
             store.close()
         last = last or self.last_index

@@ -163,7 +163,7 @@ def test_more_rows_than_fit_into_memory_are_not_compared(tmp_path: Path, monkeyp
         history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
     history.ship(vault)
     assert difference(vault, 1, 6).tables[0].inserted == 3
-    with pytest.raises(TooManyChanges, match="More than 3 rows"):
+    with pytest.raises(TooManyChanges, match=r"^More than 3 rows"):
         difference(vault, 1, 7)
     history.close()
 

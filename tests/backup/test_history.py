@@ -615,3 +615,11 @@ def test_documents_are_those_of_their_table_whatever_others_have_under_the_keys(
     surveyed, keys = survey(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
     found = documents_at(source, surveyed, surveyed.reached.catalog.tables[1], keys)
     assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
+
+
+def test_a_table_whose_database_went_in_a_gap_is_not_known_behind_it(small: SmallPast) -> None:
+    small.image(small.write(put_row(1, 1)))
+    small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"), (int(Kind.CREATE_DATABASE), "e", "shop"))
+    small.write(make_table(7, "orders", "e"), put_row(7, 1))
+    found = all_spans(past_of(small.vault), own_past(small.place(4)))
+    assert story(found, 1) == [(2, STOOD, False), (4, CREATED, True)]

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from rewinddb.backup.past.checkpoints import take_away
 from rewinddb.backup.past.image_rows import CheckpointRows, NoRows, VaultRows
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
@@ -61,8 +62,10 @@ def test_a_checkpoint_is_linked_and_has_nothing_in_common_that_is_written_on(pas
     notes, keys = past.image(2).tables[1], [primary_key_bytes(number) for number in (2, 4, 1)]
     assert rows.find(notes, keys) == {keys[0]: row_of(2, 5), keys[2]: row_of(1, 5)}
     assert rows.blocks(notes) is None
+    assert take_away(kept, "gone") is None
     del rows
-    assert open_in(kept) == []
+    assert take_away(kept, "gone") == kept.with_name("gone")
+    assert open_in(past.folder) == []
 
 
 def test_before_a_log_there_is_a_catalog_and_no_row(past: SmallPast, tmp_path: Path) -> None:
@@ -73,3 +76,9 @@ def test_before_a_log_there_is_a_catalog_and_no_row(past: SmallPast, tmp_path: P
     rows.put_into(tmp_path / "rows", None, 0, unheard)
     with Image(tmp_path / "rows") as found:
         assert (found.applied_index, set(found.catalog.tables), found.count(1)) == (2, {1, 2}, 0)
+
+
+def test_a_whole_image_is_compressed_on_the_disk_since_it_stays(past: SmallPast, tmp_path: Path) -> None:
+    image = past.image(past.write(*(put_row(2, number, "1" * 1000) for number in range(200))))
+    VaultRows(past.vault, image).put_into(tmp_path / "all", None, 0, unheard)
+    assert sum(path.stat().st_size for path in (tmp_path / "all").glob("*.sst")) < image.row_bytes / 2

@@ -224,7 +224,7 @@ def test_an_image_is_continued_with_the_servers_log_if_it_is_of_the_same_term(tm
         assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
     past.store(image, raft_term=2)
     for first in (1, 4):
-        with pytest.raises(OtherHistory, match=r"another entry 3 .* `--to index:3`"):
+        with pytest.raises(OtherHistory, match=r"^The vault holds another entry 3 .* `--to index:3`"):
             entries_of(plan(past.vault, "latest", past.place(first)))
 
 
@@ -232,9 +232,11 @@ def test_nothing_is_read_behind_the_first_entry_that_is_too_late(tmp_path: Path)
     """What only the server has is the entry of a new leader, which has no time."""
     past = SmallPast(tmp_path).fill(5)
     past.image(1)
-    past.ship()
+    past.ship((2, 2), (3, 5))
     past.write()
-    assert [entry[0] for entry in entries_of(plan(past.vault, second(3.5), past.place()))] == [2, 3]
+    for time, last in ((3.5, 3), (4.5, 4), (5.5, 6)):
+        entries = entries_of(plan(past.vault, second(time), past.place()))
+        assert [entry[0] for entry in entries] == list(range(2, last + 1))
 
 
 def test_each_entry_comes_once_whichever_slice_is_damaged_or_gone(tmp_path: Path) -> None:

@@ -214,3 +214,10 @@ def test_a_query_that_is_passed_over_at_first_counts_one_row_for_that():
     log.write(WritingQuery("app", "", "update"), 0, puts=1)
     log.write(query, 0, deletes=LEAST_ROWS)
     assert brief(log) == [("1", 0, LEAST_ROWS + 1, 1)]
+
+
+def test_a_large_query_is_found_behind_others_in_its_entry():
+    log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
+    single, large = (marked(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
+    LargeWriteReader(log.known).read(1, 0, [row, single, large, *[row] * LEAST_ROWS], log.catalog)
+    assert brief(log) == [("1.2", 0, LEAST_ROWS + 1, 1)]

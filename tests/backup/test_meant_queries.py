@@ -123,9 +123,9 @@ def test_each_name_has_to_have_written_rows(past: SmallPast) -> None:
     past.write((*put_row(1, 1), bob), catalog_mark(WritingQuery(*ANNA, "drop")), drop_table(2))
     past.ship((8, 8))
     for names, why in (
-        (["8", "5"], "knows of no query 5"),
+        (["8", "5"], "^The log knows of no query 5"),
         (["5..7"], r"knows of no query 5\.\.7"),
-        (["8", "8.1"], r"8\.1 did not write rows"),
+        (["8", "8.1"], r"^Query 8\.1 did not write rows"),
     ):
         with pytest.raises(NotInLog, match=why):
             meant(past, *names)

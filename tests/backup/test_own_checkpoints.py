@@ -198,7 +198,7 @@ def test_a_checkpoint_is_either_read_or_deleted(tmp_path: Path) -> None:
     assert take_away(folder, "gone") is None and folder.exists()
     os.close(handle)
     assert take_away(folder, "gone") == tmp_path / "gone"
-    with pytest.raises(CheckpointGone, match="kept was deleted"):
+    with pytest.raises(CheckpointGone, match=r"^The checkpoint kept was deleted"):
         lock(folder)
 
 
@@ -214,7 +214,7 @@ def test_one_that_is_deleted_before_it_could_be_locked_is_not_kept_open(
         folder.rename(tmp_path / "gone")
 
     monkeypatch.setattr("rewinddb.backup.past.checkpoints.fcntl.flock", flock)
-    with pytest.raises(CheckpointGone, match="kept was deleted"):
+    with pytest.raises(CheckpointGone, match=r"^The checkpoint kept was deleted"):
         lock(folder)
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(opened[0])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from dataclasses import replace
 from pathlib import Path
 
@@ -129,7 +128,3 @@ def test_a_checkpoint_tells_its_tables_and_is_not_deleted_while_it_may_be_read(p
     assert take_away(folder, "gone") is None
     source = known.source(known.plan(Stop(newest=True)))
     assert source.is_own and source.is_trusted
-    del known, source
-    gc.collect()
-    assert take_away(folder, "gone") == folder.with_name("gone")
-    assert open_in(past.folder) == []

@@ -210,7 +210,7 @@ def test_each_table_comes_from_the_newest_backup_that_has_it(tmp_path: Path) -> 
     past = SmallPast(tmp_path)
     older = past.image(past.write(put_row(1, 1), put_row(2, 1), make_table(3, "logs")), "shop.notes", "shop.orders")
     past.damage(older.tables[0].blocks[0].name)
-    past.write(rename_table(3, "events"), make_table(7, "gone"), drop_table(7))
+    past.write(rename_table(3, "events"), make_table(5, "empty"), make_table(7, "gone"), drop_table(7))
     past.image(past.write(put_row(1, 2)), "shop.orders")
     past.image(past.write(put_row(2, 2)), "shop.events")
     past.raft_term = 2
@@ -219,7 +219,8 @@ def test_each_table_comes_from_the_newest_backup_that_has_it(tmp_path: Path) -> 
     parts = plan_parts(past.vault, LATEST, without=["image-5"])
     assert parts is not None
     rebuilt, not_back = rebuild_parts(parts, tmp_path / "back", nothing)
-    assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2)}
+    assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2, 5)}
+    assert rebuilt.counts == {1: 3, 2: 2, 5: 0}
     assert (rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries) == (6, 2, 6000, 4)
     assert (rebuilt.catalog.next_id, not_back) == (8, NotBack(("shop.events",), 0, False))
     assert open_in(tmp_path) == []

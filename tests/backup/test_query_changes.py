@@ -294,11 +294,11 @@ def test_a_log_that_the_server_has_released_meanwhile_is_said_to_be_gone(server,
     log = server.own_log(tmp_path / "log")
     known = {"first_index": 1, "terms": [(1, 1)]}
     assert read(tmp_path, {**log, **known}, name_of(server.wrong)).rows == server.expected(server.wrong)
-    with pytest.raises(LogMoved, match=f"ends before entry {server.last_index + 1}"):
+    with pytest.raises(LogMoved, match=f"^The server's log ends before entry {server.last_index + 1}"):
         read(tmp_path, {**log, **known, "last_index": server.last_index + 3}, name_of(server.wrong))
     for file in (tmp_path / "log").glob("*.wal"):
         file.unlink()
-    with pytest.raises(LogMoved, match="has released the log that was being read"):
+    with pytest.raises(LogMoved, match=r"^The server has released the log that was being read"):
         read(tmp_path, {**log, **known}, name_of(server.wrong))
 
 
@@ -416,7 +416,7 @@ def test_a_time_is_taken_back_only_if_all_since_its_beginning_is_known(small):
     small.image(6)
     small.ship((3, 4), (7, 9))
     for from_ms in (1999, 2000, 5999):
-        with pytest.raises(NotInLog, match="Not all that was written before 1970-01-01T00:00:06"):
+        with pytest.raises(NotInLog, match=r"^Not all that was written before 1970-01-01T00:00:06"):
             read_small(small, 9, user="anna", from_ms=from_ms, to_ms=9000)
     found = read_small(small, 9, user="anna", from_ms=6000, to_ms=8000)
     assert list(found.rows) == [(1, primary_key_bytes(number)) for number in (7, 8)]
@@ -470,3 +470,15 @@ def test_only_rows_that_the_queries_touched_are_sorted_and_it_is_told_how_far_th
     assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "by chance another row may be taken for one"
     assert line.steps == [("rows", 2, 5), ("rows", 4, 5)]
     assert read_changes({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) == {"log_index": 7}
+
+
+def test_the_log_is_read_from_the_last_image_that_is_a_chapter_older_than_the_query(small, monkeypatch):
+    monkeypatch.setattr(query_changes, "CHAPTER_ENTRIES", 2)
+    small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
+    small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
+    for index in (1, 3, 5):
+        small.image(index)
+    small.damage(small.ship((2, 3), (4, 6))[0])
+    for found in (read_small(small, 6, 6), read_small(small, 6, user="anna", from_ms=6000, to_ms=6000)):
+        assert found.events["surveyed"]["users"] == ["anna"]
+        assert found.rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 5), row_of(1, 0))]}

@@ -170,7 +170,9 @@ def test_a_server_without_a_vault_says_what_its_log_lacks(tmp_path: Path) -> Non
     with pytest.raises(NoBaseImage, match="This server's log does not tell of older tables"):
         bring_back({**job, "names": ["shop.table1"]}, Line())
     for names in ([], ["shop"]):
-        with pytest.raises(NoBaseImage, match=f"begins with entry {late} and lacks the tables that are older"):
+        with pytest.raises(
+            NoBaseImage, match=f"^This server's log begins with entry {late} and lacks the tables that are older"
+        ):
             bring_back({**job, "names": names}, Line())
     with pytest.raises(NoBaseImage):
         bring_back({**job, "names": ["shop.new"], "to": f"index:{late - 2}"}, Line())
@@ -322,5 +324,18 @@ def test_versions_have_the_times_that_the_log_knows_by_now(small: SmallPast) -> 
 
 
 def test_a_late_log_does_not_say_of_an_older_table_that_there_was_none_to_compare(small: SmallPast) -> None:
-    with pytest.raises(NoBaseImage, match="does not tell of older tables"):
+    with pytest.raises(NoBaseImage, match=r"^There was no table shop\.orders .* does not tell of older tables"):
         compare_moments(job_of(small, vault=None, log=small.fill(4).own_log(3), names=["shop.orders"]), Listener())
+
+
+def test_what_is_known_begins_with_the_oldest_image_or_checkpoint(small: SmallPast) -> None:
+    small.fill(5)
+    for index in (2, 4):
+        small.image(index)
+    found = find_versions(job_of(small), Listener())
+    assert (found["known_since"], found["known_since_log_index"]) == (second(2), 2)
+    own = job_of(small, vault=None, log=small.own_log(3, checkpoints=[3, 4]), to="index:2")
+    with pytest.raises(
+        NoBaseImage, match=f"^This server can go back to any moment since {second(3)}, which is entry 3 "
+    ):
+        find_source(own)

@@ -27,7 +27,7 @@ from rewinddb.backup.past.verify import (
 from rewinddb.backup.vaults.history_choice import SeveralHistories
 from rewinddb.backup.vaults.vault import LABEL, Vault
 from rewinddb.backup.vaults.vault_contents import look
-from rewinddb.model.errors import DiskFull
+from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.storage.image import Image
 from tests.backup.past_history import CLUSTER
 from tests.backup.small_past import Listener, SmallPast, put_row, unheard
@@ -166,7 +166,7 @@ def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
     free = {tmp_path: (500 << 20) + SPARE_BYTES}
     monkeypatch.setattr(shutil, "disk_usage", lambda place: SimpleNamespace(free=free[place]))
     need_room(scratch, 400 << 20)
-    with pytest.raises(DiskFull, match=r"has 756 MiB free; .* needs about 761 MiB"):
+    with pytest.raises(DiskFull, match=r"^\S+ has 756 MiB free; .* needs about 761 MiB"):
         need_room(scratch, 404 << 20)
     past.image(2)
     past.ship()
@@ -209,3 +209,14 @@ def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: SmallP
     assert (made.image, made.parent, made.cluster_id, made.server_version) == ("made-7000-7", "image-2", CLUSTER, "1.2")
     assert (made.log_index, made.raft_term, made.time_ms, made.rows) == (7, 3, 7000, 1)
     assert line.steps[-1][1:] == (1, 1) and list(scratch.parent.iterdir()) == []
+
+
+def test_a_drill_and_a_new_image_fail_with_the_damage_that_they_meet(past: SmallPast, scratch: Path) -> None:
+    past.image(2)
+    [name] = past.ship()
+    past.damage(name)
+    with pytest.raises(UnfitArchive, match=name):
+        drill(past.vault, scratch, unheard)
+    with pytest.raises(UnfitArchive, match=name):
+        synthesise(past.vault, scratch, name_for, "1", unheard)
+    assert list(scratch.parent.iterdir()) == []

@@ -462,3 +462,22 @@ def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
     line = Listener()
     assert names(asked(small.fill(9), line=line, to_ms=6500)) == ["2..6"]
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
+
+
+def test_the_log_is_read_from_the_last_image_that_is_a_chapter_old(
+    small: SmallPast, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(written, "CHAPTER_ENTRIES", 2)
+    small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
+    small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
+    for index in (3, 5):
+        small.image(index)
+    small.damage(small.ship((2, 3), (4, 6))[0])
+    assert brief(asked(small, 6, from_ms=6000)) == [("6", "anna", 1, 0, 1, 0)]
+
+
+def test_rows_behind_a_change_of_the_catalog_count_and_so_does_each_packed_entry(small: SmallPast) -> None:
+    small.write(catalog_mark(WritingQuery(*ANNA, "undo")), (int(Kind.PUT_SYSTEM), "undos", "u", {}), put_row(1, 1))
+    for _ in range(2):
+        small.write(put_packed(2, 1))
+    assert brief(asked(small, each=True)) == [("4", "", 1, 1, 0, 0), ("3", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 1, 0)]
