@@ -69,12 +69,22 @@ def test_entries_are_taken_or_it_is_said_where_the_logs_may_agree(
     assert (reply.reject, reply.index, reply.hint, reply.log_term) == answer
 
 
-def test_a_snapshot_of_what_the_log_has_released_changes_nothing() -> None:
-    member = Lone(terms=[1] * 5, hard_state=HardState(1, 0, 5))
+@pytest.mark.parametrize("snapshot", [None, *(Snapshot(index, 1, ConfState((1, 2))) for index in (2, 4, 5))])
+def test_a_snapshot_that_brings_nothing_new_is_answered_with_what_is_committed(snapshot: Snapshot | None) -> None:
+    """What the log has behind that may differ from the leader's."""
+    member = Lone(terms=[1] * 7, hard_state=HardState(1, 0, 5))
     member.settle()
     member.storage.compact(4)
-    (reply,) = member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(2, 1, ConfState((1, 2))))
-    assert (reply.index, member.log_terms(), member.core.others) == (5, [1], (2, 3))
+    (reply,) = member.tell(Kind.SNAPSHOT, 2, TERM, snapshot=snapshot)
+    assert (reply.index, member.log_terms(), member.core.others) == (5, [1, 1, 1], (2, 3))
+
+
+def test_a_learner_votes_at_any_time_once_its_leader_is_silent() -> None:
+    """It may have become a voter without knowing it."""
+    member = Lone(voters=(2, 3), learners=(1,), check_quorum=True)
+    member.tell(Kind.HEARTBEAT, 2, 1)
+    member.tick(10)
+    assert all(member.tick() == [] and member.tell(Kind.PRE_VOTE, 3, TERM) for _ in range(20))
 
 
 def test_after_a_snapshot_a_leader_keeps_to_its_window() -> None:

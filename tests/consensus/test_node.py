@@ -213,6 +213,8 @@ def test_before_the_start_nothing_is_promised(turns):
     assert told == []
     turns.turn()
     assert [type(error) for error in told] == [LeadershipLost, NotLeader]
+    member.node.stop()
+    assert len(told) == 2
 
 
 def test_a_member_that_was_stopped_before_its_start_can_begin_again(turns):
@@ -589,10 +591,11 @@ def test_a_member_that_is_ended_amid_a_turn_takes_no_further_step(turns, alone):
     assert alone.store.last_index() == 2
 
 
-def test_a_message_that_shows_a_lost_log_ends_the_member(turns):
+def test_a_message_that_shows_a_lost_log_ends_the_member(turns, caplog):
     member = Played(turns)
     member.tell(Kind.HEARTBEAT, commit=5)
     assert [type(error) for error in member.fatal] == [Corrupt]
+    assert "this member stops taking part: Index 5 is committed" in caplog.text
 
 
 def test_a_new_leader_serves_and_reads_from_its_first_commit_until_it_ends(turns):
@@ -611,6 +614,8 @@ def test_a_new_leader_serves_and_reads_from_its_first_commit_until_it_ends(turns
 
 def test_only_the_leader_counts_as_heard_of(turns):
     member = Played(turns)
+    turns.now += 0.5
+    assert member.node.silent_ms == 500, "since its start"
     member.tell(Kind.HEARTBEAT)
     turns.now += 0.25
     member.tell(Kind.PRE_VOTE, sender=3)
@@ -681,7 +686,7 @@ def test_a_stop_waits_for_those_who_wait_for_a_quorum_and_no_longer(turns):
     assert (told, stopped.called, member.machine.durable) == ([(b"a", None)], True, (2, (b"a",)))
     member.sent.clear()
     turns.advance(1.0)
-    assert member.sent == []
+    assert (member.sent, turns._later) == ([], [])
 
 
 def test_a_stop_waits_for_what_is_on_its_way_to_the_disk(turns):
@@ -756,6 +761,14 @@ def test_what_is_reported_of_a_snapshot_reaches_the_core(turns):
         progress.become_snapshot(9)
         member.node.report_snapshot(2, delivered)
         assert (progress.flow, progress.next) == (Flow.PROBE, following)
+
+
+def test_what_takes_no_time_is_done_in_one_turn(turns):
+    member = Member(turns)
+    turns.settle()
+    member.node.read_index(lambda error: member.node.propose(b"a"))
+    turns.turn()
+    assert member.store.last_index() == 2
 
 
 def test_however_much_comes_in_one_turn_one_more_is_asked_for(turns):

@@ -8,6 +8,7 @@ import pytest
 
 from rewinddb.consensus.core import RaftCore, Role, SoftState, Status
 from rewinddb.consensus.messages import STORAGE, ConfState, Entry, HardState, Kind, Message, Snapshot
+from rewinddb.consensus.reads import ReadState
 from rewinddb.consensus.tracker import Membership
 from tests.consensus.lone import Lone
 
@@ -61,6 +62,10 @@ CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # 
     "a newer term": (
         told(Kind.APPEND_REPLY, TERM + 1),
         {"soft_state": NOBODY, "hard_state": HardState(TERM + 1), "must_sync": True, "needs_write": True},
+    ),
+    "the answer to a read": (
+        told(Kind.READ_INDEX_REPLY, index=2, entries=[Entry(0, 0, data=b"read")]),
+        {"read_states": [ReadState(2, b"read")], "is_only_commit": True},
     ),
     "no leader any more": (RaftCore.forget_leader, {"soft_state": NOBODY, "is_only_commit": True}),
     "a vote in the same term": (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -142,3 +144,40 @@ def test_a_quorum_is_active_when_both_halves_were_heard() -> None:
         assert not tracker.is_quorum_active()
         tracker.progress[5].recent_active = True
         assert tracker.is_quorum_active()
+
+
+@pytest.mark.parametrize(
+    ("flow", "step", "after"),
+    [
+        (Flow.REPLICATE, Progress.become_probe, (Flow.PROBE, 4, False, 3)),
+        (Flow.SNAPSHOT, Progress.become_probe, (Flow.PROBE, 7, False, 6)),
+        (Flow.PROBE, Progress.become_replicate, (Flow.REPLICATE, 4, False, 8)),
+        (Flow.REPLICATE, lambda each: each.become_snapshot(20), (Flow.SNAPSHOT, 21, True, 20)),
+        (Flow.REPLICATE, lambda each: each.try_update(9), (Flow.REPLICATE, 10, False, 8)),
+        (Flow.REPLICATE, lambda each: each.try_update(3), (Flow.REPLICATE, 9, True, 8)),
+        (Flow.REPLICATE, lambda each: each.try_decrease(3, 1), (Flow.REPLICATE, 9, True, 8)),
+        (Flow.REPLICATE, lambda each: each.try_decrease(4, 1), (Flow.REPLICATE, 4, True, 3)),
+        (Flow.PROBE, lambda each: each.try_decrease(8, 5), (Flow.PROBE, 6, False, 5)),
+        (Flow.PROBE, lambda each: each.try_decrease(8, 8), (Flow.PROBE, 8, False, 7)),
+        (Flow.PROBE, lambda each: each.try_decrease(7, 5), (Flow.PROBE, 9, True, 8)),
+    ],
+)
+def test_what_is_sent_next_and_which_commit_index_may_have_arrived(
+    flow: Flow, step: Callable[[Progress], object], after: tuple[Flow, int, bool, int]
+) -> None:
+    """The member has 3, was sent up to 8 and told that all of it is committed, and gets nothing for now."""
+    member = progress(match=3, following=9, flow=flow)
+    member.flow_paused, member.sent_commit, member.pending_snapshot = True, 8, 6
+    member.inflights.add(8, 10)
+    step(member)
+    assert (member.flow, member.next, member.is_paused, member.sent_commit) == after
+    assert (len(member.inflights), member.inflights.bytes) == ((1, 10) if member.flow is flow else (0, 0))
+
+
+@pytest.mark.parametrize(
+    ("sent_commit", "index", "is_news"), [(5, 5, False), (5, 6, True), (6, 9, True), (7, 9, False)]
+)
+def test_a_commit_index_is_news_for_entries_that_were_sent(sent_commit: int, index: int, is_news: bool) -> None:
+    member = progress(following=8)
+    member.sent_commit = sent_commit
+    assert member.can_bump_commit(index) is is_news
