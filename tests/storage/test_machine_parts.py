@@ -174,6 +174,43 @@ def test_a_key_that_follows_itself_in_packed_rows_counts_once() -> None:
     assert tables_of(log.machine) == {1: {b"a": row(n=0), b"b": row(n=0)}}
 
 
+@pytest.mark.parametrize("part_rows", [4, 900])
+@pytest.mark.parametrize("count", [1, len(KEYS)])
+@pytest.mark.parametrize("in_one_entry", [False, True])
+def test_rows_behind_a_drop_that_is_not_written_yet_replace_nothing(
+    in_one_entry: bool, count: int, part_rows: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(machine_module, "PART_ROWS", part_rows)
+    log, _ = with_table()
+    rows = [put(1, key, n=1) for key in KEYS[:count]]
+    log.add(*rows)
+    anew = [(Kind.DROP_TABLE, 1), new_table(1)]
+    entries = [anew + rows] if in_one_entry else [anew, rows]
+    log.machine.apply([(index, encode(effects, 0)) for index, effects in enumerate(entries, 3)])
+    assert tables_of(log.machine) == {1: dict.fromkeys(KEYS[:count], row(n=1))}
+
+
+def test_only_what_has_changed_is_written_and_a_large_entry_before_the_next_one_is_worked_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    log, engine = with_table()
+    log.add(new_table(2), put(1, b"a", n=1), put(2, b"a", n=1))
+    written, write = list[tuple[int, int]](), engine.write
+
+    def noted(changes: WriteSet, applied_index: int) -> None:
+        written.append((applied_index, len(changes.rows)))
+        write(changes, applied_index)
+
+    monkeypatch.setattr(engine, "write", noted)
+    log.machine.apply(log.entries)
+    log.add(put(1, b"a", n=2))
+    log.add(put(2, b"b", n=2))
+    assert written == [(3, 1), (4, 2)], "a count only where it is another"
+    large, small = [put(1, key, n=1) for key in KEYS[:5]], [put(1, b"a", n=3)]
+    log.machine.apply([(index, encode(effects, 0)) for index, effects in enumerate([large, small, small], 5)])
+    assert written[2:] == [(4, 5), (5, 2), (7, 1)]
+
+
 def test_the_old_rows_of_a_large_entry_are_read_at_once() -> None:
     log, engine = with_table()
     log.add(put(1, KEYS[0], n=1), put(1, KEYS[1], n=1))

@@ -302,3 +302,15 @@ def test_a_scan_is_not_kept_and_does_not_hide_rows_behind_one_that_is_absent():
         assert source.asked == times * len(keys)
     assert recent.get_many(keys[1:]) == recent.get_many(keys[1:]) == [b"1"] * LOOKUP_KEYS
     assert recent.get(keys[0]) is None and source.asked == 2 * len(keys) + LOOKUP_KEYS
+
+
+def test_a_row_moves_to_where_it_is_found_fastest_and_is_not_read_again_on_the_way():
+    """Small rows, and those that are asked for together, lie in the buffer; large ones are objects."""
+    source, buffer, large = Source(), CacheBuffer(1 << 20), bytes(SMALL_BYTES + 100)
+    source.values.update({b"small": b"1", b"alone": large, b"together": large})
+    recent = RowCache(source.read, source.read_many, 1 << 20, buffer)
+    assert recent.get(b"small") == buffer.get(b"small") == b"1" and held_bytes(recent) == 0
+    assert recent.get(b"alone") == large and buffer.get(b"alone") is None
+    assert recent.get_many([b"alone", b"together"]) == [buffer.get(b"alone"), buffer.get(b"together")] == [large] * 2
+    assert recent.get(b"together") is recent.get(b"together")
+    assert source.asked == 3
