@@ -334,3 +334,9 @@ def test_tables_that_are_older_than_the_servers_log_are_known_from_its_first_che
     assert [drop["table"] for drop in told["drops"]] == ["shop.notes"]
     assert [one["tables"] for one in told["large"]] == [["shop.orders"]]
     assert (told["written"][0], told["deleted"][0], told["gaps"]) == (2, 30, [])
+
+
+def test_a_close_look_counts_the_log_between_checkpoints_once(small):
+    small.fill(2).write()
+    log = small.fill(6).own_log(checkpoints=[4])
+    assert asked(small, 0, 7000, 1000, log=log)["written"] == [0, 0, 1, 0, 1, 1, 1]

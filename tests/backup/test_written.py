@@ -481,3 +481,15 @@ def test_rows_behind_a_change_of_the_catalog_count_and_so_does_each_packed_entry
     for _ in range(2):
         small.write(put_packed(2, 1))
     assert brief(asked(small, each=True)) == [("4", "", 1, 1, 0, 0), ("3", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 1, 0)]
+
+
+def test_entries_are_looked_at_as_they_come_and_those_behind_the_time_are_not_needed(small: SmallPast) -> None:
+    small.damage(small.fill(7).ship((2, 4), (5, 6), (7, 7))[1])
+    assert names(asked(small, 7, to_ms=3000)) == ["2..3"]
+
+
+def test_rows_are_not_too_old_if_only_the_clock_was_behind(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(written, "CHAPTER_ENTRIES", 1)
+    step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
+    log = {**small.fill(6).own_log(2), "clock_steps": [step]}
+    assert names(asked(small, log=log, from_ms=64_000)) == ["4..6"]
