@@ -20,7 +20,7 @@ from rewinddb.consensus.peers import MAX_REFUSALS, NoSnapshotStore, PeerLinks
 from rewinddb.consensus.snapshot_transfer import Offer, SnapshotStore, encode_transfer_message, ship_of
 from rewinddb.model.errors import BadSetting
 from tests.consensus.file_snapshots import FileSnapshots, describe
-from tests.consensus.wires import Wires
+from tests.consensus.wires import Pipe, Wires
 
 LIMITS = LinkLimits(frame_bytes=1 << 20, buffer_bytes=1 << 20, piece_bytes=1000, ship_give_up_s=20.0)
 
@@ -461,7 +461,7 @@ def test_who_speaks_tls_where_there_is_none_is_told_so_in_words_that_its_tls_rep
     town.wires.let_pass()
     assert caller.heard == PLAIN
     assert not town.links[2].unidentified
-    assert NO_TLS_HERE in caplog.text
+    assert f"from 192.0.2.1 was refused (1 times): {NO_TLS_HERE}" in caplog.text
 
 
 class SecureWires(Wires):
@@ -686,6 +686,15 @@ def test_a_small_frame_leaves_at_once_unless_a_large_one_is_amid_its_slices() ->
         due.pop()()
     town.wires.let_pass()
     assert [payload for *_, payload in town.queries] == [b"first", bytes(2 * SLICE_BYTES), b"last"]
+
+
+def test_a_socket_that_was_never_full_need_not_ask_for_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Pipe, "registerProducer", lambda *_: None)
+    town, sent = Town(), [append(1, 2), append(1, 2, 2 * SLICE_BYTES), append(1, 2, 5)]
+    town.open()
+    town.links[1].send(sent)
+    town.wires.let_pass()
+    assert town.ears[2].messages == sent
 
 
 # -- the pace

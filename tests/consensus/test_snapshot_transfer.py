@@ -279,6 +279,16 @@ def test_in_a_pause_nothing_is_sent_and_one_call_ends_it(is_given_up: bool) -> N
     assert (delay, sender.take()) == (0.5, [] if is_given_up else pieces(0, WINDOW))
 
 
+@pytest.mark.parametrize("step", ["open", "read", "take"])
+def test_why_a_snapshot_was_given_up_is_logged(step: str, caplog: pytest.LogCaptureFixture) -> None:
+    sender = Sender()
+    setattr(sender.file, step, full)
+    if step == "open":
+        sender.shipper.ship(message_of(8), 1000.0)
+    sender.shipper.on_reply(Failed(SHIP, "No space left") if step == "take" else Want(SHIP, 0), 1000.0)
+    assert ("member 2" in caplog.text, "No space left" in caplog.text, sender.shipper.progress) == (True, True, None)
+
+
 def receiver_of(file: Bytes) -> tuple[Receiver, list[object]]:
     """A receiver, and what it says to the sender and to the core."""
     said: list[object] = []
@@ -301,6 +311,7 @@ def test_the_core_hears_of_it_after_its_check_which_the_end_of_the_link_does_not
 def test_an_attempt_that_is_broken_off_closes_its_file_and_takes_no_more(end: str) -> None:
     file = Bytes()
     receiver, said = receiver_of(file)
+    receiver.on_part(SnapshotPiece(SHIP, 0, b"before any offer"))
     receiver.on_part(OFFER)
     if end == "the link ends":
         receiver.close()
