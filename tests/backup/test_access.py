@@ -43,8 +43,9 @@ ROW = {"name": "a", "url": "memory://small"}
     ],
 )
 def test_a_row_that_cannot_be_is_refused_with_the_reason(fields, why):
-    with pytest.raises(BadSetting, match=why):
+    with pytest.raises(BadSetting) as refused:
         access_from({**ROW, **fields})
+    assert why in refused.value.message
 
 
 @pytest.mark.parametrize(
@@ -107,7 +108,7 @@ def test_a_job_gets_a_vault_only_if_it_is_the_one_that_it_means(owner, fields, w
     if why is None:
         assert vault_of({"vault": ROW, **fields}).label() == vault.label()
     else:
-        with pytest.raises(PlaceLost, match=why):
+        with pytest.raises(PlaceLost, match=f"^The vault memory://small {why}"):
             vault_of({"vault": ROW, **fields})
 
 

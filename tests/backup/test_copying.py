@@ -70,7 +70,7 @@ def test_each_object_is_read_back(source, target):
 
 def test_the_vault_of_another_cluster_gets_nothing(source, target):
     target.claim("other", 1)
-    with pytest.raises(UnfitArchive, match="belongs to the cluster other"):
+    with pytest.raises(UnfitArchive, match=r"^The vault memory://copy belongs to the cluster other"):
         copy_vault(source, target, nothing)
     assert objects(target) == {}
 

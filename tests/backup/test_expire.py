@@ -208,7 +208,7 @@ def test_holds_and_damage_stop_a_deletion(tmp_path, history):
         hold(vault, "nothing")
     manifest = tmp_path / "vault" / "images" / names[1] / "manifest"
     manifest.write_bytes(b"RWND" + bytes(40))
-    with pytest.raises(UnfitArchive, match="Nothing is deleted"):
+    with pytest.raises(UnfitArchive, match=r"^Nothing is deleted"):
         expire(vault, Policy(keep_images=1), 1)
     assert len(look(vault).images) == 3
 
@@ -422,10 +422,12 @@ def test_only_the_images_are_read_that_a_deletion_relies_on(small):
 def test_a_refusal_names_each_newer_image_that_does_not_count(small):
     for name in ("i20", "i30"):
         spoil(small, f"images/{name}/t/0")
-    with pytest.raises(StillRequired, match=r"i10 cannot be deleted.* i30 does not count: .* i20 does not count: "):
+    with pytest.raises(
+        StillRequired, match=r"^The image i10 cannot be deleted.* i30 does not count: .* i20 does not count: "
+    ):
         delete_images(small, ["i10"], Policy(), 1)
     hold(small, "i30")
-    with pytest.raises(StillRequired, match="i30 cannot be deleted: it is held"):
+    with pytest.raises(StillRequired, match=r"^The image i30 cannot be deleted: it is held"):
         delete_images(small, ["i20", "i30"], Policy(), 1)
     assert images_in(small) == [10, 15, 20, 25, 30]
     release(small, "i30")

@@ -142,7 +142,7 @@ def test_a_history_is_only_named_where_there_are_several(vault):
     server.write(5, 1, 0)
     server.ship()
     server.image("only")
-    with pytest.raises(SeveralHistories, match="holds one history, so there is no 'abcd'"):
+    with pytest.raises(SeveralHistories, match=r"^The vault holds one history, so there is no 'abcd'"):
         plan_from(vault, parse_moment("latest", 0), history="abcd")
 
 

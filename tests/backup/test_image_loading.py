@@ -149,10 +149,10 @@ def test_a_block_has_as_many_rows_as_its_manifest_says(tmp_path: Path) -> None:
     history.close()
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
+@pytest.mark.parametrize("why", ["", "is damaged", "6 rows for 7"])
 @pytest.mark.parametrize(("workers", "least_rows", "helping"), [(0, 1, 0), (1, 13, 0), (1, 12, 1), (2, 1, 1)])
 def test_all_runs_are_loaded_in_order_and_nobody_works_on_afterwards(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, least_rows: int, helping: int, is_damaged: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, least_rows: int, helping: int, why: str
 ) -> None:
     """More runs than are begun at once, of tables in any order, of which one has no rows."""
     pools: list[Threads] = []
@@ -166,9 +166,12 @@ def test_all_runs_are_loaded_in_order_and_nobody_works_on_afterwards(
         tables.append(TableImage(table_id, "", "shop", f"t{table_id}", 6, 12, "", blocks))
     before = set(threading.enumerate())
     loading = Loading(vault, workers, SETTINGS)
-    if is_damaged:
+    if why == "is damaged":
         spoil(vault, "images/i/1/1")
-        with pytest.raises(UnfitArchive, match="damaged"):
+    elif why:
+        tables[1:] = [replace(tables[1], rows=5), replace(tables[2], rows=7)]
+    if why:
+        with pytest.raises(UnfitArchive, match=why):
             loading.load(tables, load, no_progress)
     else:
         loading.load(tables, load, lambda *step: told.append(step))

@@ -225,7 +225,7 @@ def test_the_latest_mark_of_the_last_entry_says_how_far_the_log_is_known():
     marks = (Mark(12, BEGAN + 15 * SECOND), Mark(12, BEGAN + 20 * SECOND), Mark(11, BEGAN + DAY))
     log.contents = replace(log.contents, marks=marks)
     assert log.last_at(20 * SECOND) == 12
-    with pytest.raises(EndsEarly, match="up to entry 12"):
+    with pytest.raises(EndsEarly, match=r"^The log is known up to entry 12"):
         log.last_at(20 * SECOND + 1)
 
 
@@ -266,5 +266,5 @@ def test_only_times_that_the_log_has_twice_are_refused(second, found):
             last_at(times, second * SECOND, str)
     else:
         assert last_at(times, second * SECOND, str) == found
-    with pytest.raises(TwoMoments, match="at entry 0 and at entry 1"):
+    with pytest.raises(TwoMoments, match=r"^The clock .* at entry 0 and at entry 1"):
         last_at([50_000, 10_000], 20_000, str)

@@ -204,15 +204,15 @@ def test_a_process_that_helps_reads_each_row_once(large, tmp_path, monkeypatch):
 
 
 def test_a_process_that_helps_ends_with_its_parent(monkeypatch):
-    parent, ended = get_context("spawn").Process(target=print), Event()
-    codes = []
-    parent.start()
+    """And the wait for that does not keep it from ending before."""
+    happened, ended = [], Event()
+    parent = SimpleNamespace(join=lambda: happened.append(("waits", threading.current_thread().daemon)))
     monkeypatch.setattr(packing, "parent_process", lambda: parent)
-    monkeypatch.setattr(packing.os, "_exit", lambda code: (codes.append((code, parent.exitcode)), ended.set()))
+    monkeypatch.setattr(packing, "os", SimpleNamespace(_exit=lambda code: (happened.append(code), ended.set())))
     vault = object()
     packing.begin_worker(vault)
     assert packing.worker_vault() is vault
-    assert ended.wait(60) and codes == [(1, 0)], "it ended before its parent did"
+    assert ended.wait(60) and happened == [("waits", True), 1]
 
 
 def test_a_limit_is_kept_and_the_wait_is_told_of(large, tmp_path, monkeypatch):
@@ -358,17 +358,22 @@ def test_the_last_blocks_of_who_helps_are_waited_for(small, pools, monkeypatch, 
 
 
 def test_an_image_that_is_given_up_leaves_nobody_at_work(small, pools, monkeypatch):
-    is_given_up, read, before = Event(), capturing._read_apart, set(threading.enumerate())
+    """Who helps is not waited for. Here it is stuck until it is ended, and then asks for more."""
+    is_ended, before = Event(), set(threading.enumerate())
 
-    def progress(*step):
-        if not is_given_up.is_set():
-            is_given_up.set()
+    def stuck(key_range):
+        assert is_ended.wait(20)
+        return Read([], None), 0, 0
+
+    def progress(what, rows, size):
+        if not is_ended.is_set():
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(capturing, "_read_apart", lambda key_range: is_given_up.wait(20) and read(key_range))
+    monkeypatch.setattr(capturing, "_read_apart", stuck)
+    monkeypatch.setattr(capturing, "end_at_once", lambda pool: is_ended.set())
     with pytest.raises(KeyboardInterrupt) as _kept:
         capture(small, new_vault(), CaptureRequest("one", CLUSTER, 1, 1000, "test"), progress)
-    assert threads_left(before) == []
+    assert is_ended.is_set() and threads_left(before) == []
 
 
 def test_no_power_loss_takes_a_block_of_an_image_that_is_listed(small, monkeypatch):

@@ -29,7 +29,7 @@ def test_a_folder_that_does_not_begin_at_the_root_is_refused(tmp_path, url):
 
 
 def test_a_place_of_an_unknown_kind_is_refused_before_it_is_opened():
-    with pytest.raises(BadSetting, match="gopher"):
+    with pytest.raises(BadSetting, match=r"^gopher:// is no kind of place"):
         access_to_url("gopher://srv/backups")
 
 
@@ -41,14 +41,16 @@ def test_a_place_of_an_unknown_kind_is_refused_before_it_is_opened():
         ("file:///srv/${NAME}", "holds a variable"),
         ("file:///$HOME/backups", "holds a variable"),
         ("s3://<bucket>/backups", "holds a variable"),
+        ("gopher::s3://bucket", "is no kind of place"),
         ("s3://", "names no place"),
         ("sftp:///", "names no place"),
         ("sftp://host:22a/backups", "Port could not be cast"),
     ],
 )
 def test_a_url_that_cannot_be_meant_is_refused_before_it_is_opened(url, said):
-    with pytest.raises(BadSetting, match=said):
+    with pytest.raises(BadSetting) as refused:
         access_to_url(url)
+    assert said in refused.value.message
 
 
 def test_a_folder_that_is_there_may_have_any_name(tmp_path):
@@ -65,7 +67,7 @@ def test_the_home_folder_in_a_url(home, url):
 
 
 def test_the_home_folder_of_another_machine_is_not_known():
-    with pytest.raises(BadSetting, match="another machine"):
+    with pytest.raises(BadSetting, match=r"^ssh:.* another machine"):
         access_from({"name": "v", "url": "ssh://ann@host/~/backups"})
     assert access_from({"name": "v", "url": "s3://bucket/~/x"}).url == "s3://bucket/~/x"
 

@@ -69,6 +69,7 @@ def test_the_oldest_moment_is_that_of_an_image_from_which_the_log_has_no_hole() 
     assert oldest_moments(images, slices) == {(): 20_000, ("shop",): 33_000}
     assert oldest_moments(images[:1], slices) == {}
     assert oldest_moments([], []) == {}
+    assert oldest_moments([image(19)], slices) == {}, "one entry is a hole"
 
 
 def outcome(images: list[ImageManifest], slices: list[SliceName], stop: Stop, marks: list[Mark]) -> object:
@@ -76,6 +77,7 @@ def outcome(images: list[ImageManifest], slices: list[SliceName], stop: Stop, ma
     try:
         plan = plan_restore(images, slices, stop, marks)
     except RewindError as error:
+        assert error.message.startswith(("The vault ", "The log is known", "What is known")), "the hint comes second"
         return type(error), [int(number) for number in re.findall(r"\d+", error.message)]
     have = plan.image.log_index
     for replay in plan.replays:
@@ -112,19 +114,19 @@ def expected(images: list[ImageManifest], slices: list[SliceName], stop: Stop, m
     return (max(bases), end) if wanted is None else (EndsEarly, [end] + [wanted] * (stop.time_ms is None))
 
 
-def test_each_moment_has_its_plan_or_the_error_that_says_what_is_missing() -> None:
-    dice = random.Random(1)
-    for _ in range(25):
-        images, slices = random_vault(dice)
-        slices = [replace(piece, stored_bytes=7) for piece in slices[: dice.randrange(len(slices) + 9)]]
-        ends = [piece.last_index for piece in dice.sample(slices, len(slices) // 2)] + [dice.randrange(LAST + 5)]
-        marks = [Mark(end, end * 1000 + after_ms) for end in ends for after_ms in (0, 500)]
-        dice.shuffle(images)
-        dice.shuffle(slices)
-        stops = [Stop(newest=True), *(Stop(index=index) for index in range(LAST + 2))]
-        stops += [Stop(time_ms=at * 1000 + after_ms) for at in range(1, LAST + 2) for after_ms in (0, 500, 501)]
-        for stop in stops:
-            assert outcome(images, slices, stop, marks) == expected(images, slices, stop, marks), stop
+@pytest.mark.parametrize("seed", range(25))
+def test_each_moment_has_its_plan_or_the_error_that_says_what_is_missing(seed: int) -> None:
+    dice = random.Random(seed)
+    images, slices = random_vault(dice)
+    slices = [replace(piece, stored_bytes=7) for piece in slices[: dice.randrange(len(slices) + 9)]]
+    ends = [piece.last_index for piece in dice.sample(slices, len(slices) // 2)] + [dice.randrange(LAST + 5)]
+    marks = [Mark(end, end * 1000 + after_ms) for end in ends for after_ms in (0, 500)]
+    dice.shuffle(images)
+    dice.shuffle(slices)
+    stops = [Stop(newest=True), *(Stop(index=index) for index in range(LAST + 2))]
+    stops += [Stop(time_ms=at * 1000 + after_ms) for at in range(1, LAST + 2) for after_ms in (0, 500, 501)]
+    for stop in stops:
+        assert outcome(images, slices, stop, marks) == expected(images, slices, stop, marks), stop
 
 
 @pytest.mark.parametrize(
@@ -147,7 +149,7 @@ def test_an_image_of_a_part_does_for_what_it_holds_all_of(
     images, slices = [image(1), image(2, *selection)], [SliceName(2, 3, 2000, 3000)]
     assert plan_restore(images, slices, Stop(newest=True), wanted=wanted).image == images[is_covered]
     if not is_covered:
-        with pytest.raises(NoBaseImage, match=f"only of {selection[0]}"):
+        with pytest.raises(NoBaseImage, match=f"^The vault holds no image .* only of {selection[0]}"):
             plan_restore(images[1:], slices, Stop(newest=True), wanted=wanted)
 
 

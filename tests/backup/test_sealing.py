@@ -101,7 +101,7 @@ def test_what_has_the_right_hash_is_not_guessed_at_either(before, why, is_known)
 
 def test_an_object_names_the_key_that_it_needs():
     for keys in ([], [new_key()]):
-        with pytest.raises(UnknownKey, match=f"encrypted with key {KEY_ID}, which"):
+        with pytest.raises(UnknownKey, match=f"^log/a is encrypted with key {KEY_ID}, which"):
             unseal("log/a", bytes.fromhex(WRITTEN["both"]), Keyring(keys))
 
 

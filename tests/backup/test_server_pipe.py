@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import os
 import threading
 from types import SimpleNamespace
 
@@ -17,7 +16,7 @@ from rewinddb.backup.server_pipe import ABANDONED, TELL_EVERY_S, ServerPipe
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now_s=100.0)
-    monkeypatch.setattr(server_pipe.time, "monotonic", lambda: clock.now_s)
+    monkeypatch.setattr(server_pipe, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
     return clock
 
 
@@ -28,7 +27,7 @@ def pipe(monkeypatch):
     ended, codes = threading.Event(), []
     text = "".join(json.dumps(line) + "\n" for line in lines).encode()
     monkeypatch.setattr(server_pipe.sys, "stdin", SimpleNamespace(buffer=io.BytesIO(text)))
-    monkeypatch.setattr(os, "_exit", lambda code: (codes.append(code), ended.set()))
+    monkeypatch.setattr(server_pipe, "os", SimpleNamespace(_exit=lambda code: (codes.append(code), ended.set())))
     pipe = ServerPipe()
     assert ended.wait(10) and codes == [ABANDONED], "a child never outlives its server"
     return pipe
@@ -69,5 +68,5 @@ def test_an_event_leaves_the_process_at_once(pipe, monkeypatch):
 def test_a_server_that_ends_before_it_names_a_job_has_given_none(monkeypatch):
     ended = threading.Event()
     monkeypatch.setattr(server_pipe.sys, "stdin", SimpleNamespace(buffer=io.BytesIO()))
-    monkeypatch.setattr(os, "_exit", lambda code: ended.set())
+    monkeypatch.setattr(server_pipe, "os", SimpleNamespace(_exit=lambda code: ended.set()))
     assert ServerPipe().job == {} and ended.wait(10)

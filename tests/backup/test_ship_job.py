@@ -340,7 +340,8 @@ def test_the_place_of_another_vault_is_left_alone(server):
     server.job = {"others": {"first": label}}
     server.write()
     before = set(Path(server.url.removeprefix("file://")).rglob("*"))
-    assert isinstance(server.run(None), PlaceTaken)
+    error = server.run(None)
+    assert isinstance(error, PlaceTaken) and "is the place of the vault `first`" in error.message
     assert set(Path(server.url.removeprefix("file://")).rglob("*")) == before
     server.job = {"others": {"first": {**label, "id": "another"}}}
     assert server.run(None) is None and shipped(server) == 10

@@ -833,7 +833,9 @@ def test_shipping_goes_on_behind_the_newest_slice_if_that_is_of_this_log(first, 
         shipper = begun(vault, log)
         assert (shipper.shipped_index, shipper.shipped_ms) == (outcome, outcome * 1000)
     else:
-        with pytest.raises(outcome, match="is damaged" if other == "damaged" else "holds entry 8 of the log"):
+        with pytest.raises(
+            outcome, match="is damaged" if other == "damaged" else "^The vault .* holds entry 8 of the log"
+        ):
             begun(vault, log)
 
 

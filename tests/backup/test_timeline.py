@@ -86,8 +86,9 @@ def test_many_ways_to_write_one_time(text: str) -> None:
     ],
 )
 def test_what_is_not_one_moment_is_refused(text: str, why: str) -> None:
-    with pytest.raises(BadSetting, match=why):
+    with pytest.raises(BadSetting, match=why) as refused:
         parse_moment(text, NOON_MS)
+    assert not refused.value.message.startswith(("Give ", "Say ", "Names ")), "that is the hint"
 
 
 @pytest.mark.parametrize("text", ["2026-03-01", "20260301", "2026-03-01 12:00"])
@@ -198,7 +199,7 @@ def test_effects_that_cannot_be_are_refused() -> None:
 def test_images_by_name() -> None:
     contents, _ = shelf_of([image("a", 1), image("b", 8)], {})
     assert stop_of(contents, parse_moment("image:b", 0), reader({})) == Stop(index=8)
-    with pytest.raises(UnfitArchive, match="no image 'c'"):
+    with pytest.raises(UnfitArchive, match=r"^There is no image 'c'"):
         stop_of(contents, parse_moment("image:c", 0), reader({}))
     with pytest.raises(UnfitArchive, match=r"^torn$"):
         stop_of(contents, parse_moment("image:torn", 0), reader({}))
@@ -350,7 +351,7 @@ def test_a_table_that_went_where_the_log_has_a_hole_is_not_looked_for_before_it(
     if isinstance(outcome, int):
         assert last_drop(contents, TableName(*name.split(".")), reader(log)).log_index == outcome
     else:
-        with pytest.raises(outcome, match="lacks entries after 3" if outcome is LogGap else "does not tell"):
+        with pytest.raises(outcome, match="^The log lacks entries after 3" if outcome is LogGap else "does not tell"):
             last_drop(contents, TableName(*name.split(".")), reader(log))
 
 

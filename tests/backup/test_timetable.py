@@ -97,7 +97,7 @@ def test_what_is_never_due_or_nowhere_is_refused():
     [
         ("61 * * * *", "UTC", r"not a cron expression \(Bad minute\)"),
         ("0 0 */31 * 1#2", "UTC", r"not a cron expression \(it is never due\)"),
-        *(("0 0 * * *", zone, "There is no time zone") for zone in ("", "/etc", "Europe", "x" * 300)),
+        *(("0 0 * * *", zone, "^There is no time zone") for zone in ("", "/etc", "Europe", "x" * 300)),
     ],
 )
 def test_a_timetable_is_refused_with_the_reason(cron, zone, why):

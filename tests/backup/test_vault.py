@@ -134,7 +134,7 @@ def test_an_object_is_the_one_that_was_stored_or_an_error():
 def test_a_vault_whose_label_is_damaged_is_not_claimed_anew(text):
     vault = new_vault()
     replace_stored(vault, "vault.json", text)
-    with pytest.raises(DamagedLabel):
+    with pytest.raises(DamagedLabel, match=r"^vault\.json in memory://small is damaged"):
         vault.claim(CLUSTER, 1)
     assert vault.get_stored("vault.json") == text
 

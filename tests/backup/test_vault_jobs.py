@@ -86,10 +86,10 @@ def test_an_image_that_cannot_be_held_is_no_backup(server, tmp_path, label, monk
 def test_a_vault_that_another_server_may_only_read_is_told_of(tmp_path, label, monkeypatch):
     job = {"vault": {"name": "main", "url": f"file://{tmp_path}/vault"}, "label": label}
     assert vault_jobs.see(job, Line()) == {}
-    with pytest.raises(UnfitArchive, match="another place here"):
+    with pytest.raises(UnfitArchive, match=r"^file:.* another place here"):
         vault_jobs.see({**job, "label": {**label, "created_ms": 2}}, Line())
     monkeypatch.setattr(vault_jobs.os, "access", lambda place, mode: mode != vault_jobs.os.W_OK)
-    with pytest.raises(VaultUnavailable, match="cannot be written to here"):
+    with pytest.raises(VaultUnavailable, match=r"^file:.* cannot be written to here"):
         vault_jobs.see(job, Line())
 
 

@@ -117,7 +117,7 @@ def test_a_key_file_that_is_lost_or_holds_no_key_is_no_leave_to_write_plain_text
 @pytest.mark.parametrize("text", ["", "\n", "  \n\t\n", "\ufeff"])
 def test_a_secret_that_was_not_filled_in(tmp_path, setting, text):
     (tmp_path / "secret").write_text(text, encoding="utf-8")
-    with pytest.raises(BadSetting, match="holds no"):
+    with pytest.raises(BadSetting, match=r"^/.* holds no"):
         keyring_from({setting: str(tmp_path / "secret")})
 
 
@@ -176,7 +176,9 @@ def test_options_from_variables_and_files(tmp_path, monkeypatch):
     assert _options_of(access_from(told)) == {"auto_mkdir": True, "key": "x", "anon": False}
     for value in (None, ""):
         monkeypatch.delenv("TOLD") if value is None else monkeypatch.setenv("TOLD", value)
-        with pytest.raises(BadSetting, match="`key` from the environment variable TOLD, which is not set, or empty"):
+        with pytest.raises(
+            BadSetting, match=r"^The vault v takes `key` from the environment variable TOLD, which is not"
+        ):
             open_vault(access_from(told))
     for text, why in (("", "is not JSON"), ("[]", "has to hold a JSON object"), (None, "cannot be read")):
         (tmp_path / "options").unlink()

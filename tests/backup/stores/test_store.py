@@ -411,7 +411,7 @@ def test_an_sftp_server_that_cannot_sync_is_used_and_one_that_fails_to_is_not(fa
 
 def test_a_vault_on_an_sftp_server_names_the_package_that_it_needs(sftp, options, monkeypatch):
     monkeypatch.setattr(opening, "find_spec", lambda name: None)
-    with pytest.raises(BadSetting, match="need the package sshfs"):
+    with pytest.raises(BadSetting, match=r"^Vaults on SFTP servers need the package sshfs"):
         Vault(sftp.url("/vault"), options)
 
 
