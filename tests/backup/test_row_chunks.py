@@ -30,7 +30,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_plain, unpack_rows
 from rewinddb.model.packed_rows import rows_in as rows_in_plain
 from tests.backup.past_history import History, random_history
-from tests.backup.small_past import Listener, SmallPast, put_row, row_of
+from tests.backup.small_past import Listener, SmallPast, make_table, put_row, row_of
 
 
 def no_progress(what: str, done: int, total: int) -> None:
@@ -242,6 +242,7 @@ def test_rebuilt_rows_come_in_pieces_that_are_full_and_no_larger(
     past = SmallPast(tmp_path)
     past.image(1)
     past.write(put_row(1, 0, "9" * 100), *(put_row(1, number) for number in range(1, 8)))
+    past.write(make_table(3, "empty"))
     past.ship()
     surveyed = survey(source := past.source())
     total, chunks = chunks_of(source, surveyed, choose(surveyed, []), tmp_path / "scratch", no_progress)
