@@ -17,8 +17,11 @@ from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import TableName
 from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.model.effect import Kind
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.backups.archive_export import ExportOptions, export
+from rewinddb.server.backups.vault_tables import tables_in
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from tests.server.backups.world import SYSTEM
 from tests.terminal import terminal
 
@@ -50,16 +53,21 @@ def exported(world, tmp_path, *wanted, codec="gz", to="latest"):
     """(summary, name in the archive -> its text) of an export."""
     vault = Vault(world.url("main"))
     planned = plan_from(vault, parse_moment(to, world.now_ms), wanted=wanted)
+    temp = tmp_path / "temp"
+    temp.mkdir(exist_ok=True)
     options = ExportOptions(
-        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in wanted), codec, None, 1, None
+        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in wanted), codec, None, 1, temp
     )
     before = sys.getrecursionlimit()
     try:
+        sys.setrecursionlimit(1000)  # as in a command; functions are as deep as the server allowed
         with terminal() as shown, Bar("reading", None) as bar:
             summary, gaps = export(planned, options, nothing, bar)
         assert f"writing {'━' * 40} 100% {summary.rows} rows" in shown.text
+        assert sys.getrecursionlimit() == RECURSION_LIMIT
     finally:
         sys.setrecursionlimit(before)
+        assert not list(temp.iterdir()), "plain rows"
     assert gaps == [] and summary.seconds > 0
     with tarfile.open(tmp_path / "archive") as archive:
         texts = {
@@ -124,3 +132,14 @@ def test_an_export_that_fails_leaves_no_archive(source, tmp_path):
     with pytest.raises(UnfitArchive):
         exported(source, tmp_path)
     assert not (tmp_path / "archive").exists()
+
+
+def test_a_function_that_no_server_made_is_neither_exported_nor_written_back(source, tmp_path):
+    table = source.machine.catalog.databases["test"].tables["u"]
+    source.propose([(int(Kind.SET_WRITE_HOOK), table.table_id, {"function": [69]})])
+    source.shipped()
+    with pytest.raises(UnfitArchive, match=r"write hook of test\.u"):
+        exported(source, tmp_path)
+    planned = plan_from(Vault(source.url("main")), parse_moment("latest", source.now_ms))
+    with pytest.raises(UnfitArchive, match=r"write hook of test\.u"), tables_in(planned, [], nothing):
+        pass

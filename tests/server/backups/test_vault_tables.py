@@ -1,6 +1,8 @@
 """The tables of a moment from a vault, as they are written back into another server."""
 
 import signal
+import sys
+from types import SimpleNamespace
 
 import pytest
 from rethinkdb import r
@@ -13,7 +15,8 @@ from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.reql.index_functions import index_function
-from rewinddb.server.backups.vault_tables import tables_in
+from rewinddb.server.backups.vault_tables import VaultSide, tables_in
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.process import past_server
 from rewinddb.server.process.past_server import PastServerOptions, serve_past
 from rewinddb.storage.machine import Machine
@@ -67,10 +70,22 @@ def test_rows_by_key_and_in_order(source):
         pass
 
 
-def test_the_copy_is_gone_at_the_end(source, tmp_path, monkeypatch):
+@pytest.mark.parametrize("most", [3, 4])
+def test_no_more_blocks_are_read_than_a_page_needs(most):
+    blocks = iter([SimpleNamespace(keys=[b"%d" % at, b"%d" % (at + 1)], rows=[b"{}"] * 2) for at in (0, 2, 4)])
+    side = VaultSide(SimpleNamespace(blocks=lambda table_id, low, high: blocks), 1)
+    assert [key for key, _ in side.versions(None, None, most)] == [b"%d" % at for at in range(most)]
+    assert len(list(blocks)) == 1
+
+
+def test_the_copy_is_gone_at_the_end(source, tmp_path, monkeypatch, request):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temp"))
     (tmp_path / "temp").mkdir()
+    limit = sys.getrecursionlimit()
+    request.addfinalizer(lambda: sys.setrecursionlimit(limit))
+    sys.setrecursionlimit(1000)  # as in a command; functions are as deep as the server allowed
     with pytest.raises(KeyboardInterrupt), tables_in(planned(source), [], nothing):
+        assert sys.getrecursionlimit() == RECURSION_LIMIT
         assert list((tmp_path / "temp").iterdir())
         raise KeyboardInterrupt
     assert not list((tmp_path / "temp").iterdir())

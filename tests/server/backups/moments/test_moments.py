@@ -309,3 +309,16 @@ def test_queries_that_wait_for_the_same_table_have_it_brought_back_once(bench):
     with pytest.raises(ReqlOpFailedError, match="was let go"):
         data.get(8, b"a")
     assert len(bench.past.held) == 1
+
+
+def test_a_moment_is_idle_only_from_when_its_table_has_come(bench, monkeypatch):
+    data, run_job = bench.data("index:5"), bench.past.run_job
+
+    def slowly(order):
+        bench.now_s += IDLE_S + 1
+        return run_job(order)
+
+    monkeypatch.setattr(bench.past, "run_job", slowly)
+    data.get(7, b"a")
+    bench.moments.tick()
+    assert data.get(7, b"a") == b"1"

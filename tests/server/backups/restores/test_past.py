@@ -281,3 +281,16 @@ def test_each_question_reaches_its_child_as_it_was_asked(server):
     ):
         ask()
         assert server.asked[-1][1].items() >= {**order, "cluster_id": "c", "now_ms": 5, "without": []}.items()
+
+
+def test_of_several_moments_the_latest_is_waited_for_or_refused(server):
+    early = "1970-01-01T00:00:00.001Z"
+    assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"]["now_ms"] == 1005
+    assert server.now_s == 1
+    with pytest.raises(EndsEarly, match=r"^1970-01-01T00:00:09\.000Z is yet to come"):
+        sources(server, [early, "1970-01-01T00:00:09Z"])
+
+
+def test_a_vault_that_has_said_nothing_yet_comes_behind_those_that_have(server):
+    server.shippings["near"].shipped_index = None
+    assert list(sources(server, ["latest"])) == ["vault far", "vault near", "vault new", "this server"]
