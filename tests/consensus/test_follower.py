@@ -171,6 +171,15 @@ def test_who_is_refused_by_a_majority_follows_nobody_in_the_same_term(pre_vote: 
     assert (roles, member.core.raft_term, member.core.leader_id) == ([False, True], TERM, 0)
 
 
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_who_asks_for_votes_knows_no_leader(pre_vote: bool) -> None:
+    member = Lone(pre_vote=pre_vote)
+    member.tell(Kind.HEARTBEAT, 2, TERM)
+    member.core.campaign()
+    with pytest.raises(NotLeader):
+        member.core.read_index(b"read")
+
+
 def test_who_asks_first_and_is_refused_learns_the_newer_term() -> None:
     member = Lone(pre_vote=True)
     member.core.campaign()

@@ -119,6 +119,17 @@ class TestProposals:
         with pytest.raises(Overloaded):
             leader.core.propose(b"x")
 
+    def test_what_a_deposed_leader_had_not_sent_is_not_sent_in_the_term_of_another(self) -> None:
+        leader = leading(group_sends=True)
+        leader.core.propose(b"x")
+        assert [message.kind for message in leader.tell(Kind.HEARTBEAT, 2, TERM + 1)] == [Kind.HEARTBEAT_REPLY]
+
+    def test_those_of_a_turn_are_counted_on_the_own_disk_in_one_step(self) -> None:
+        leader = leading(group_sends=True)
+        for _ in range(3):
+            leader.core.propose(b"x")
+        assert [message.index for message in leader.core.ready().own_messages] == [4]
+
     def test_a_change_that_is_none_is_dropped(self) -> None:
         leader = leading()
         noise = Entry(0, 0, EntryKind.CONF_CHANGE_V2, b"noise")
@@ -206,6 +217,17 @@ class TestFlow:
             (Kind.HEARTBEAT, 2),
             (Kind.HEARTBEAT, 3),
         ]
+
+    def test_who_is_elected_late_has_a_whole_timeout_to_hear_of_a_quorum_however_slow_its_disk(self) -> None:
+        leader = Lone(check_quorum=True)
+        leader.core.campaign()
+        leader.tick(9)
+        leader.core.step(Message(Kind.VOTE_REPLY, 1, 2, 1))
+        for tick in range(10):
+            if tick == 9:
+                leader.core.step(Message(Kind.HEARTBEAT_REPLY, 1, 2, 1))
+            leader.core.tick()
+        assert leader.core.is_leader
 
     def test_the_last_heartbeat_of_a_leader_without_a_quorum_is_before_its_second_check(self) -> None:
         leader = leading(check_quorum=True)

@@ -396,7 +396,8 @@ def test_a_message_above_the_frame_limit_is_dropped() -> None:
     town.open()
     town.links[1].send([append(1, 2, LIMITS.frame_bytes + 1), append(1, 2)])
     town.wires.let_pass()
-    assert town.ears[2].messages == [append(1, 2)]
+    assert (town.ears[2].messages, town.ears[1].unreachable) == ([append(1, 2)], [2])
+    assert not town.links[1].send_query(2, bytes(LIMITS.frame_bytes + 1))
 
 
 @pytest.mark.parametrize(
@@ -457,7 +458,7 @@ def test_who_speaks_tls_where_there_is_none_is_told_so_in_words_that_its_tls_rep
     town, caller = Town(), _Mute()
     town.open()
     town.wires._connect(2, caller)
-    caller.transport.write(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")  # as a handshake begins
+    caller.transport.write(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(32))  # as a handshake begins
     town.wires.let_pass()
     assert caller.heard == PLAIN
     assert not town.links[2].unidentified
@@ -692,9 +693,18 @@ def test_a_socket_that_was_never_full_need_not_ask_for_more(monkeypatch: pytest.
     monkeypatch.setattr(Pipe, "registerProducer", lambda *_: None)
     town, sent = Town(), [append(1, 2), append(1, 2, 2 * SLICE_BYTES), append(1, 2, 5)]
     town.open()
+    town.wires.let_pass(2 * LIMITS.silence_s, step=0.5)
     town.links[1].send(sent)
     town.wires.let_pass()
-    assert town.ears[2].messages == sent
+    assert (town.ears[2].messages, town.unheard) == (sent, [])
+
+
+def test_no_socket_waits_for_more_to_send(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That would add 40 ms to a write."""
+    at_once = list[bool]()
+    monkeypatch.setattr(Pipe, "setTcpNoDelay", lambda _, enabled: at_once.append(enabled))
+    Town().open()
+    assert at_once == [True] * 4
 
 
 # -- the pace
