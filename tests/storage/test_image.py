@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -13,12 +15,14 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Corrupt, DiskFull
 from rewinddb.storage import bulk
 from rewinddb.storage.bulk import BulkLoad, write_sorted
+from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.image import FIRST_ROWS, Image
 from rewinddb.storage.layout import table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.state_hash import state_hash
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, index_function, new_index, new_table, put
+from tests.wal.conftest import open_files
 
 
 @pytest.fixture
@@ -301,3 +305,36 @@ def test_a_load_for_which_there_is_no_space_says_so(tmp_path: Path) -> None:
         loading.finish(Catalog(), 1)
     loading.cancel()
     assert not list(tmp_path.glob("new*"))
+
+
+def test_a_load_whose_catalog_finds_no_space_does_not_get_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An engine that is closed does not fail for that: a server has it in its log, and a load has none."""
+    opened: list[Any] = []
+
+    class Filling(RocksEngine):
+        def write(self, changes: WriteSet, applied_index: int) -> None:
+            super().write(changes, applied_index)
+            if applied_index:
+                opened.append(self._db)
+                self._db = SimpleNamespace(flush=FullDisk().finish, close=FullDisk().finish)
+
+    monkeypatch.setattr(bulk, "RocksEngine", Filling)
+    with pytest.raises(DiskFull):
+        BulkLoad(tmp_path / "new", SMALL).finish(Catalog(), 1)
+    opened[0].close()
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_a_load_that_has_ended_keeps_no_file_open(tmp_path: Path, is_finished: bool) -> None:
+    """Else one that was given up for lack of space would not give it back."""
+    loading = BulkLoad(tmp_path / "new", SMALL)
+    loading.add(1, [b"a"], [b"1"])
+    assert open_files(tmp_path)
+    if is_finished:
+        loading.finish(Catalog(), 1)
+    else:
+        loading.cancel()
+    assert open_files(tmp_path) == []

@@ -99,13 +99,20 @@ def test_keys_of_many_lengths_are_not_kept():
     assert entries.scans == 2
     assert looked_up(lookups, b"i0002" + b"a" * 100) == looked_up(lookups, b"i0002" + b"a" * 100)
     assert entries.scans == 3
+    assert looked_up(lookups, b"i0001b") == looked_up(lookups, b"i0001b")  # of a length that is known
+    assert entries.scans == 4
+    lookups.forget()
+    assert looked_up(lookups, b"i0001" + b"a" * 100) == looked_up(lookups, b"i0001" + b"a" * 100)
+    assert entries.scans == 5
 
 
 def test_only_all_that_begins_alike_in_an_index_is_a_lookup():
     assert is_lookup(b"i0001a\0", b"i0001a\1")
     assert not is_lookup(b"r0001a\0", b"r0001a\1")
     assert not is_lookup(b"i0001a\0", b"i0001b\0")
+    assert not is_lookup(b"i0001a\0", b"i0001b\1")
     assert not is_lookup(b"i0001a\0", b"i0001a\2")
+    assert is_lookup(b"i0001", b"i0002")
     assert not is_lookup(b"i0001a\0", b"i0001a\0\0")
     assert not is_lookup(b"i0001a\xff", b"i0001b")
     assert not is_lookup(b"i000", b"i001")

@@ -7,7 +7,7 @@ import random
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from itertools import pairwise
+from itertools import count, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -257,9 +257,9 @@ def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_befor
 
 def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
     """A search for what is empty takes as long as the scan."""
-    searches: list[bytes] = []
+    searches: list[tuple[bytes, bytes, int, bool]] = []
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda gaps, cursor, low, *_: searches.append(low))
+    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda gaps, cursor, *where: searches.append(where))
     low = table_prefix(1)
     changes = WriteSet()
     changes.put(low + b"a", b"1")
@@ -274,7 +274,62 @@ def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypat
     assert not searches
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", -100.0)
     scan()
-    assert searches == [low] * 4
+    assert searches == [(low, after(low), 10, reverse) for reverse in (False, False, True, True)]
+    engine.scan_chunk(low, after(low), 1000)
+    assert searches[4:] == [(low, after(low), rocks.STEPPED_ROWS, False)]
+    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "are_due", lambda gaps, took_s: False)
+    scan()
+    assert len(searches) == 5, "there is no time left for searches"
+
+
+def test_a_scan_is_slow_by_its_own_time_less_what_its_rows_take(
+    engine: RocksEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    searches: list[object] = []
+    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda *given: searches.append(given))
+    engine.write(rows_of(100), 1)
+    for read, rows, slow_s in (
+        (engine.scan_values, 10, rocks.SLOW_SCAN_S),
+        (engine.scan_chunk, 100, rocks.SLOW_SCAN_S + 100 * rocks.SLOW_ROW_S),
+    ):
+        for share in (0.9, 1.1):
+            monkeypatch.setattr(rocks, "perf_counter", count(100.0, share * slow_s).__next__)
+            searches.clear()
+            read(b"r", b"s", rows)
+            assert len(searches) == (share > 1)
+
+
+class Counted:
+    """In the place of rocksdict's database, or of an iterator of it: it notes each call."""
+
+    def __init__(self, whole: Any, calls: list[str]) -> None:
+        self.whole, self.calls = whole, calls
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        def call(*arguments: object) -> Any:
+            self.calls.append(name)
+            result = getattr(self.whole, name)(*arguments)
+            return Counted(result, self.calls) if name == "iter" else result
+
+        return call
+
+
+@pytest.mark.parametrize("limit", [64, 1000])
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_scan_costs_what_it_finds_and_not_what_it_was_allowed_to(
+    engine: RocksEngine, limit: int, reverse: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
+    engine.write(rows_of(2000), 1)
+    calls: list[str] = []
+    engine._db = Counted(engine._db, calls)
+    for reader in (engine, engine.view()):
+        for low, high in ((b"r001000", b"r001002"), (b"r001998", b"s"), (b"r", b"r000002")):
+            calls.clear()
+            assert len(reader.scan_values(low, high, limit, reverse)[0]) == 2
+            assert len(calls) < 20
+    calls.clear()
+    assert len(engine.scan_chunk(b"r", b"s", 1000, reverse)[0]) == 1000 and len(calls) < 20, "long ones are made in C"
 
 
 def test_a_folder_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:
@@ -325,6 +380,7 @@ def test_what_rocksdb_could_not_do_is_told(engine: RocksEngine, change: Callable
 def test_an_engine_is_closed_though_its_disk_is_full(engine: RocksEngine) -> None:
     """What is lost is in the log."""
     view = engine.view()
+    assert engine.get(b"r000000") is None
     engine._db, whole = FullDisk(), engine._db
     engine.close()
     engine.close()
@@ -339,9 +395,9 @@ def test_a_copy_waits_for_compactions_that_would_hold_it_up(
     engine: RocksEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RocksDB would wait with Python's lock. Other threads can write afterwards."""
-    for index in (1, 2):
-        engine.write(rows_of(1), index)
-        engine.flush()
+    engine.write(rows_of(1), 1)
+    engine.flush()
+    engine.write(rows_of(1), 2)  # the copy flushes it first, without that lock, and its file counts
     with monkeypatch.context() as patch, pytest.raises(Overloaded, match="compactions"):
         patch.setattr(rocks, "SLOWDOWN_FILES", 3)
         engine.checkpoint(tmp_path / "copy")

@@ -95,6 +95,7 @@ def test_the_first_entry_after_a_truncation_is_always_an_anchor():
     for index in range(1, 10):
         entry_map.note(index, 1, index * 10)
     entry_map.truncate_after(5)
+    entry_map.release_before(1)  # also if a release comes between them
     entry_map.note(6, 1, 200)
     entry_map.note(7, 2, 0)
     assert [(anchor.log_index, anchor.segment, anchor.offset) for anchor in entry_map.anchors(1, 9)] == [
