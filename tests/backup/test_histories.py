@@ -363,3 +363,13 @@ def test_a_history_has_to_be_named_unless_the_moment_or_the_image_tells(forked, 
             history_at(forked, parse_moment(moment, 0), base, None)
     else:
         assert history_at(forked, parse_moment(moment, 0), base, names.get(chosen)) == only_history(forked, names[last])
+
+
+def test_in_one_term_an_image_belongs_to_the_history_that_had_its_entry_at_about_its_time():
+    """However far apart the two are before and after that."""
+    written = Written()
+    for ahead_ms, spans in ((0, [(1, 1), (2, 5), (6, 30)]), (700, [(1, 3), (4, 5), (6, 6)])):
+        written.add(ahead_ms, 1, *spans)
+    images = [image_at(5, image="early", time_ms=5100), image_at(5, image="late", time_ms=5600)]
+    branches = {one.slices[1].last_ms: list(one.images) for one in written.histories(*images)}
+    assert branches == {5000: images[:1], 5700: images[1:]}
