@@ -418,6 +418,10 @@ def append_on_a_loop(path):
         await done
 
     async def run():
+        syncs.wait()  # for nothing
+        called = loop.create_future()
+        await asyncio.to_thread(syncs.soon, lambda: called.set_result(threading.get_ident()))
+        assert await called == threading.get_ident()
         for index in range(1, 50):
             await append(index)
         await asyncio.gather(*[append(index) for index in range(50, 100)])
