@@ -35,6 +35,11 @@ def test_a_table_of_pandas_is_refused_with_the_call_that_writes_rows(document: d
         [{"a": {"x": 1}, "b": {"x": 2}}],
         [{"a": {"0": 1}, "b": {"1": 2}}],
         [{"schema": {}, "data": []}],
+        [{"pandas_version": "1.4.0"}],
+        [{"a": {}, "b": {}}],
+        [{"a": "0", "b": "0"}],
+        [{"0": 1, "1": 2}],
+        [{"a": {"0": 1}, "b": {"0": 1, "1": 2}}],
         [{"id": {"0": 1}}, {"id": {"0": 2}}],
     ],
 )

@@ -17,6 +17,7 @@ ROWS = [{"id": 1}, {"id": 2}]
     [
         ({"data": ROWS}, "jq -c '.data[]' t.json"),
         ({"all people": ROWS}, """jq -c '.["all people"][]' t.json"""),
+        ({"städte": ROWS}, r"""jq -c '.["st\u00e4dte"][]' t.json"""),
         ({"value": ROWS, "Count": 2}, "jq -c '.value[]' t.json"),  # PowerShell's ConvertTo-Json
         ({"next": None, "count": 2, "results": ROWS}, "jq -c '.results[]' t.json"),
         ({"type": "FeatureCollection", "features": [{"type": "Feature"}]}, "jq -c '.features[]' t.json"),
@@ -40,6 +41,9 @@ def test_an_object_around_rows_is_refused_with_the_command_that_writes_them(
         {"is_paid": True, "items": ROWS[:1]},
         {"tags": ["a", "b"], "count": 2},
         {"data": []},
+        {"data": [{"id": 1}, 2]},
+        {"id": 2, "data": ROWS},
+        {"posts": ROWS, "authors": ROWS, "count": 2},
     ],
 )
 def test_rows_with_lists_are_not(document: dict[str, Any]) -> None:
