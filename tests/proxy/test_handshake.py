@@ -216,6 +216,7 @@ def test_refusals_of_the_first_message(code, words, data):
         (10, "Invalid encoding", lambda proof: proof + ",z=1"),
         (10, "Invalid encoding", lambda proof: proof.partition(",p=")[0]),
         (10, "Invalid encoding", lambda proof: ""),
+        (10, "Invalid encoding", lambda proof: proof.partition(",p=")[0].removeprefix("c=biws,")),
         (11, "Extensions not supported", lambda proof: proof + ",m=1"),
         (12, "Wrong password", lambda proof: proof[:-3] + "A=="),
         (12, "Wrong password", lambda proof: proof.partition(",p=")[0] + ",p=A"),

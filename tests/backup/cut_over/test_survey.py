@@ -32,7 +32,7 @@ def source(*queries, connections=None, version="2.4.4"):
         jobs.append({"id": ["query", at], "type": "query", "info": info})
     peer.system.add(SystemTable("jobs", lambda env, form: jobs))
     if connections is not None:
-        figures = [(["cluster"], sum(connections)), *((["server", at], each) for at, each in enumerate(connections))]
+        figures = [(["cluster"], 99), *((["server", at], each) for at, each in enumerate(connections))]
         rows = [{"id": key, "query_engine": {"client_connections": number}} for key, number in figures]
         peer.system.add(SystemTable("stats", lambda env, form: rows))
     return peer

@@ -10,8 +10,9 @@ from rethinkdb.errors import ReqlOpFailedError
 
 from rewinddb.backup.following import packing, questions
 from rewinddb.backup.following.feeds import HOPELESS_S, REOPEN_S
+from rewinddb.backup.following.pace import LITTLE_ROWS
 from rewinddb.backup.following.packing import Outbox
-from rewinddb.backup.following.questions import Reader
+from rewinddb.backup.following.questions import RETHINKDB_PARTS, Reader
 from rewinddb.backup.following.throttle import ENOUGH_ANSWERS
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import key_from_bytes
@@ -24,7 +25,7 @@ WAIT_S = 20
 class Asking:
     """A reader of a table with these keys, and the server that it answers. A rest takes no time."""
 
-    def __init__(self, monkeypatch, keys=range(30), is_used=None):
+    def __init__(self, monkeypatch, keys=range(30), is_used=None, most_bytes_per_s=0):
         self.peer, self.events, self.restarts, self.kept = SmallPeer(), queue.SimpleQueue(), queue.SimpleQueue(), []
         self.peer.sent = SimpleNamespace(total=0)
         self.peer.make_table("t", [{"key": key} for key in keys], primary_key="key")
@@ -38,7 +39,7 @@ class Asking:
         table = {"primary_key": "key"}
         feed = SimpleNamespace(number=FEED, table=table, query=lambda: r.table("t"), restart=self.restarts.put)
         self.outbox = Outbox(self)
-        self.reader = Reader(self.peer, {"t": feed}, self.outbox, 0, full_speed=is_used is None)
+        self.reader = Reader(self.peer, {"t": feed}, self.outbox, most_bytes_per_s, full_speed=is_used is None)
 
     def _initial_values(self, connection, feed, options):
         if self.failure is not None:
@@ -160,3 +161,28 @@ def test_the_server_hears_when_others_have_left_and_a_lost_connection_for_probes
     is_used[0], asking.now_s = False, asking.now_s + 60
     assert asking.answer("rows", keys=[1]) == {"event": "pace", "is_held_back": False}
     assert asking.heard()["event"] == "answered"
+
+
+def test_reading_takes_as_long_as_a_stated_rate_says(monkeypatch):
+    asking = Asking(monkeypatch, keys=range(10), most_bytes_per_s=len('{"new_val":{"key":0}}'))
+    asking.answer("range", after=None, upto=None)
+    assert asking.now_s == pytest.approx(10)
+
+
+@pytest.mark.parametrize(("parts", "answers", "asked_next"), [(8, 17, 8), (4, 33, 16), (4, 32, 8)])
+def test_an_answer_made_of_several_parts_still_brings_few_rows(monkeypatch, parts, answers, asked_next):
+    """How many parts there are is learnt from the largest answer of a range that is long enough."""
+    asking, asked = Asking(monkeypatch, is_used=[True]), []
+
+    def read_rows(connection, feed, options):
+        asked.append(options["max_batch_rows"])
+        if len(asked) == 1:
+            batch = [b'{"state":"initializing"}'] * parts * asked[0]
+            yield from [batch] * (answers - 1)
+            yield [*batch[1:], b'{"state":"ready"}']
+        yield [b'{"state":"ready"}']
+
+    monkeypatch.setattr(questions, "read_rows", read_rows)
+    assert asking.answer("range", after=None, upto=None)["event"] == "pace"
+    assert asking.heard()["event"] == asking.answer("range", after=None, upto=None)["event"] == "answered"
+    assert asked == [LITTLE_ROWS // RETHINKDB_PARTS, asked_next]

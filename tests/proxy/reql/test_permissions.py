@@ -15,6 +15,7 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.scratch import SCRATCH_UUID
 from rewinddb.proxy.answers import PARTIAL
 from rewinddb.proxy.reql.feeds.hub import FeedHub
 from rewinddb.proxy.reql.permissions import (
@@ -53,6 +54,20 @@ def test_the_closest_scope_that_says_something_counts(
     ]
     closest = next((word for word in said if word is not None), False)
     assert Rights(granted).has(permission, database, table) is closest
+
+
+@pytest.mark.parametrize("of_table", [None, False, True])
+@pytest.mark.parametrize("of_database", [None, False, True])
+def test_only_a_table_or_its_database_denies(of_table: bool | None, of_database: bool | None) -> None:
+    on_table, on_database = ({} if said is None else {"read": said} for said in (of_table, of_database))
+    rights = Rights({"global": {"read": False}, "databases": {"d1": on_database}, "tables": {"t1": on_table}})
+    assert rights.denies("read", "d1", "t1") == (of_table is False or (of_table is None and of_database is False))
+
+
+def test_what_a_restore_is_bringing_back_is_nobodys_whatever_is_granted() -> None:
+    hidden, yes = SCRATCH_UUID + "1", {"read": True}
+    rights = Rights({"global": yes, "databases": {hidden: yes}, "tables": {"t1": yes}})
+    assert (rights.has("read", hidden), rights.has("read", hidden, "t1"), rights.has("read")) == (False, False, True)
 
 
 @given(GRANTS, SCOPES, st.sampled_from([(), ("d1",), ("d1", "t1")]))
@@ -418,6 +433,8 @@ def test_whatever_changes_rights_on_a_table_has_its_changefeeds_ask_again() -> N
             seen.append(may())
             assert may_change_rights(effect)
     assert seen == [True, False, True, False]
+    others: list[Any] = [(Kind.PUT_SYSTEM, "backups", "b", {}), (Kind.CREATE_DATABASE, "users", "users")]
+    assert not any(map(may_change_rights, others)), "else all feeds would ask again for each step of a job"
 
 
 def test_a_table_that_goes_to_another_database_is_followed_no_more_by_who_may_not(town: Town) -> None:

@@ -173,6 +173,7 @@ def test_ids_instead_of_names(run: Callable[..., Any], world: SmallWorld) -> Non
     by_id = SYSTEM.table("table_config", identifier_format="uuid")
     nobody = "00000000-0000-4000-8000-0000000000aa"
     for change, message in (
+        ({"db": 5}, "Expected a UUID; got 5"),
         ({"db": nobody}, f"There is no database with UUID `{nobody}`."),
         (
             {"shards": [{"replicas": [nobody], "primary_replica": nobody}]},

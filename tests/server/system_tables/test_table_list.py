@@ -26,6 +26,7 @@ def letters(written: list[Any]) -> SystemTable:
     """A table of three rows that notes what is written."""
 
     def write(change: Change) -> Row | None:
+        assert change.catalog is change.env.data.catalog
         written.append((change.key, change.old, change.new, change.key_is_made))
         if change.new is not None and change.new.get("bad"):
             raise ReqlOpFailedError("That is bad.")
