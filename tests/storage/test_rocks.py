@@ -256,12 +256,19 @@ def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_befor
 
 
 def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A search for what is empty takes as long as the scan."""
+    """A search for what is empty takes as long as the scan, and goes no further."""
     searches: list[tuple[bytes, bytes, int, bool]] = []
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda gaps, cursor, *where: searches.append(where))
+
+    def find(gaps: object, cursor: tombstone_ranges.Cursor, *where: Any) -> None:
+        cursor.seek(low + b"b")
+        assert not cursor.valid()
+        searches.append(where)
+
+    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", find)
     low = table_prefix(1)
     changes = WriteSet()
+    changes.put(table_prefix(2) + b"a", b"2")
     changes.put(low + b"a", b"1")
     engine.write(changes, 1)
 
