@@ -39,7 +39,7 @@ from rewinddb.backup.vaults.vault_contents import (
     read_slice,
     unfinished_images,
 )
-from rewinddb.model.errors import DiskFull, RewindError, UnfitArchive
+from rewinddb.model.errors import DiskFull, RewindError, SyncFailed, UnfitArchive
 from rewinddb.model.packed_rows import plain_rows
 from rewinddb.storage.image import Image
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
@@ -226,8 +226,8 @@ def _check_rows(vault: Vault, contents: VaultContents, report: Report, progress:
             plan = plan_restore([image], [], Stop(index=image.log_index))  # a hole, which was reported
         try:
             rebuilt_rows(vault, plan, image, scratch, progress, report)
-        except VaultUnavailable:
-            raise
+        except (VaultUnavailable, DiskFull, SyncFailed):
+            raise  # these say nothing of the image
         except RewindError as error:
             problem = f"the image {image.image} does not come back from {plan.image.image}: {error}"
             report.add(problem, _alone(plan, image))

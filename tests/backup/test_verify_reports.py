@@ -175,9 +175,9 @@ def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
         drill(past.vault, scratch, unheard)
     with pytest.raises(DiskFull):
         synthesise(past.vault, scratch, name_for, "1", unheard)
+    with pytest.raises(DiskFull):  # and the image is not called damaged
+        verify(past.vault, ROWS, unheard, scratch)
     assert list(tmp_path.glob("not*")) == []
-    [problem] = verify(past.vault, ROWS, unheard, scratch).problems
-    assert "MiB free" in problem
 
 
 def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: SmallPast, scratch: Path) -> None:
