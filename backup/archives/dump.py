@@ -33,7 +33,7 @@ from rewinddb.backup.driver_link import Target, r
 from rewinddb.backup.progress import Bar, plural
 from rewinddb.backup.selection import Selection
 from rewinddb.model.errors import ToolFailed
-from rewinddb.os_calls import sync_file
+from rewinddb.os_calls import sync_file, sync_path
 
 
 @dataclass(frozen=True)
@@ -185,6 +185,13 @@ def now_text() -> str:
     return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
+def give_name(complete: Path, name: Path) -> None:
+    """Renames a file or folder, so that the name outlives a power cut. Raises OSError."""
+    complete.replace(name)
+    with suppress(PermissionError):  # a folder that may only be written to cannot be opened
+        sync_path(name.parent)
+
+
 @contextmanager
 def destination(file: Path | None) -> Iterator[IO[bytes]]:
     """Where the archive goes. A file has the ending .part until it is complete, and only its owner may read it."""
@@ -199,7 +206,7 @@ def destination(file: Path | None) -> Iterator[IO[bytes]]:
             yield raw
             raw.flush()
             sync_file(raw.fileno())
-        part.replace(file)
+        give_name(part, file)
     except OSError as error:
         with suppress(OSError):  # where no file can be made, none can be removed
             part.unlink()

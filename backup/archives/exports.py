@@ -22,13 +22,14 @@ from typing import Any
 import orjson
 
 from rewinddb.backup.archives.chosen_fields import ChosenFields
-from rewinddb.backup.archives.dump import DumpSummary, one_line
+from rewinddb.backup.archives.dump import DumpSummary, give_name, one_line
 from rewinddb.backup.archives.layout import info_bytes
 from rewinddb.backup.archives.source import RowStreams, SourceTable, check_still_there, open_source
 from rewinddb.backup.driver_link import Target
 from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import Selection
 from rewinddb.model.errors import ToolFailed
+from rewinddb.os_calls import sync_path
 
 _FORMULAS = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
 
@@ -76,7 +77,9 @@ def export(options: ExportOptions, say: Callable[[str], None]) -> DumpSummary:
                 )
             check_still_there(source)
             partial.chmod(0o755)
-            partial.rename(options.folder)
+            for path in (*partial.rglob("*"), partial):
+                sync_path(path)
+            give_name(partial, options.folder)
         except OSError as error:
             raise _cannot_write(options.folder, error) from error
         finally:

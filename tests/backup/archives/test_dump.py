@@ -202,6 +202,21 @@ def test_all_is_on_the_disk_before_it_has_its_name(tmp_path, monkeypatch):
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("all.tar", b"rows")]
 
 
+@pytest.mark.parametrize("may_read", [True, False])
+def test_the_name_is_on_the_disk_too_where_its_folder_may_be_read(tmp_path, monkeypatch, may_read):
+    synced = []
+
+    def sync(folder):
+        synced.extend(folder.iterdir())
+        if not may_read:
+            raise PermissionError
+
+    monkeypatch.setattr(module, "sync_path", sync)
+    with destination(tmp_path / "all.tar") as raw:
+        raw.write(b"rows")
+    assert synced == list(tmp_path.iterdir()) == [tmp_path / "all.tar"]
+
+
 def test_all_has_gone_to_standard_output_before_success_is_told(monkeypatch):
     pipe = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", SimpleNamespace(buffer=io.BufferedWriter(pipe)))

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import re
 
 import pytest
@@ -35,6 +36,14 @@ def test_a_folder_and_what_is_told_of_it(tmp_path, has_views):
     assert [json.loads(files[f"{name}.json"]) for name in names] == [[{"id": "a"}, {"id": "b"}], [], ROWS]
     assert list(folder.parent.iterdir()) == [folder] and folder.stat().st_mode & 0o777 == 0o755
     assert server.views.rows() == []
+
+
+def test_all_is_on_the_disk_before_the_folder_has_its_name_and_then_the_name(tmp_path, monkeypatch):
+    folder, synced = tmp_path / "files", set()
+    monkeypatch.setattr(os, "fsync", lambda handle: synced.add((os.fstat(handle).st_ino, folder.exists())))
+    filled().command(commands.export, "-d", folder)
+    before = {(path.stat().st_ino, False) for path in tmp_path.rglob("*")}
+    assert len(before) == 9 and synced == {*before, (tmp_path.stat().st_ino, True)}
 
 
 def test_a_folder_without_a_name_is_called_by_its_date(tmp_path, monkeypatch):
