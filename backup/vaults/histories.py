@@ -157,7 +157,15 @@ def _fork(
 ) -> _Branch:
     """A new branch that leaves another one before a slice."""
     before = log_slice.first_index - 1
-    parent = next((one for one in branches if before in one.entries), None)
+    first = entries[log_slice.first_index]
+
+    def distance(branch: _Branch) -> tuple[bool, bool, int, int]:
+        """How badly the slice goes on from a branch: by its first entry, by raft_term, and at last by time."""
+        terms = first[0] - branch.entries[before][0]
+        last_ms = next(one.last_ms for one in branch.slices if one.last_index >= before)
+        return branch.entries.get(before + 1) != first, terms < 0, terms, abs(log_slice.first_ms - last_ms)
+
+    parent = min((one for one in branches if before in one.entries), key=distance, default=None)
     slices = common if parent is None else [one for one in parent.slices if one.last_index <= before]
     shared = {} if parent is None else {index: entry for index, entry in parent.entries.items() if index <= before}
     return _Branch([*slices, log_slice], log_slice.last_index, {**shared, **entries})

@@ -258,6 +258,22 @@ def test_a_history_keeps_its_name_while_it_grows_and_a_copy_of_a_copy_has_its_ow
     assert len({one.history for one in written.histories()}) == 3
 
 
+@pytest.mark.parametrize(
+    ("others", "parents", "copys"),
+    [
+        ((0, 1), (900, 2), (0, 3)),  # the nearest term
+        ((0, 4), (900, 1), (0, 3)),  # no term that is later
+        ((0, 1), (9000, 1), (9000, 2)),  # in one term the nearest time
+    ],
+)
+def test_a_copy_of_a_copy_goes_on_from_the_history_that_fits_best(others, parents, copys):
+    """Each has its clock ahead by some milliseconds, and a term."""
+    written = Written()
+    other, parent = written.add(*others, (1, 2), (3, 3)), written.add(*parents, (1, 2), (3, 3))
+    copy = written.add(*copys, (3, 4))
+    assert written.chains() == {tuple(other), tuple(parent), (parent[0], *copy)}
+
+
 def test_a_slice_goes_on_with_the_nearest_history_whose_term_is_not_later():
     """Then with that of the nearest term, whatever the clocks say."""
     written = Written()
