@@ -23,6 +23,7 @@ import pytest
 CONNECTION = "MUTANTS_CONNECTION"
 MEMORY_BYTES = 6 << 30
 """Of addresses. A mistake may ask for more and more."""
+_exit = os._exit  # which a test may replace
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -59,7 +60,7 @@ def pytest_runtestloop(session: Any) -> bool:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(call: Any) -> None:
     if call.excinfo is not None:
-        os._exit(1)  # to describe the failure would take longer than the test
+        _exit(1)  # to describe the failure would take longer than the test
 
 
 def _count(fork: Connection, limits: Mapping[str, float]) -> int:
@@ -92,7 +93,7 @@ def _run(
             item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
             parent.send_bytes(b"passed")
     finally:
-        os._exit(0)
+        _exit(0)
 
 
 def load_again(functions: Sequence[FunctionType], path: Path, line: int) -> None:
