@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
 
 from rewinddb.consensus import logstore
 from rewinddb.consensus.core import Config, Role
@@ -569,6 +570,30 @@ def test_answers_wait_for_the_writes_before_them_and_for_nothing_else(turns):
     assert (member.answers(), member.store.synced_index) == ([1, 1, 2, 2], 2)
 
 
+def test_the_sync_of_one_write_does_not_count_for_the_next(turns):
+    member = Played(turns)
+    member.node.on_message(Message(Kind.APPEND, 1, 2, 1, entries=[Entry(1, 1)]))
+    turns.turn()
+    first_is_synced = turns._posted.get(timeout=60)
+    member.disk.gate.clear()
+    member.tell(Kind.APPEND, index=1, log_term=1, entries=[Entry(2, 1)])
+    first_is_synced()
+    answers = member.answers()
+    member.disk.gate.set()
+    turns.settle()
+    assert (answers, member.answers()) == ([1], [1, 2])
+
+
+def test_a_node_that_has_failed_can_be_stopped_with_the_timers_of_twisted(turns):
+    member = Member(turns, starts=False)
+    clock = Clock()
+    clock.callFromThread = turns.callFromThread
+    node = member.node = Node(Config(1), member.store, member.machine, reactor=clock, in_thread=turns.in_thread)
+    node.start()
+    node.fail(RewindError("over"))
+    assert node.stop().called
+
+
 def test_a_member_that_has_ended_promises_and_applies_nothing_more(turns):
     member = Played(turns)
     member.disk.gate.clear()
@@ -679,6 +704,8 @@ def test_a_stop_waits_for_those_who_wait_for_a_quorum_and_no_longer(turns):
     propose(member, b"a", told)
     turns.settle()
     stopped = member.node.stop()
+    with pytest.raises(NotLeader, match="not running"):
+        member.node.propose_conf_change(ConfChange())
     turns.advance(0.5)
     assert (member.node.stop(), stopped.called) == (stopped, False)
     member.tell(Kind.APPEND_REPLY, index=2)
