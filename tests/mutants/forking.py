@@ -106,9 +106,9 @@ def load_again(functions: Sequence[FunctionType], path: Path, line: int) -> None
     for function in functions:
         old = function.__code__
         new = codes.get((old.co_qualname, old.co_firstlineno))
-        # A closure that an import has made keeps its code if the new one needs other variables: the mistake passes.
-        if new is not None and new.co_freevars == old.co_freevars:
-            function.__code__ = new.replace(co_filename=old.co_filename)
+        # A function cannot get other variables of its surroundings: then it keeps its code, and the mistake passes.
+        if new is not None and new.co_freevars in ((), old.co_freevars):
+            function.__code__ = new.replace(co_filename=old.co_filename, co_freevars=old.co_freevars)
 
 
 def _codes(code: CodeType) -> Iterator[CodeType]:

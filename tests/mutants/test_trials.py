@@ -10,6 +10,7 @@ import pytest
 
 from tests.mutants import trials as module
 from tests.mutants.copies import Copy
+from tests.mutants.forking import load_again
 from tests.mutants.mistakes import Mistake
 from tests.mutants.reach import Reach, measure
 from tests.mutants.trials import Trials, trials
@@ -82,6 +83,15 @@ def test_the_first_test_that_fails_is_named_and_the_mistake_is_gone_afterwards(t
 def test_a_test_that_fails_without_the_mistake_or_by_chance_notices_nothing(tried: Trials) -> None:
     assert tried.noticing(step("number += 2"), [BROKEN, FAILS_ONCE, NOTHING]) is None
     assert tried.noticing(step("number += 2"), [BROKEN, THREE]) == THREE
+
+
+def test_a_method_gets_a_mistake_that_leaves_out_its_call_of_super(tmp_path: Path) -> None:
+    source, names = "class Words(list):\n    def __init__(self):\n        super().__init__('a')\n", {}
+    exec(source, names)
+    assert names["Words"]() == ["a"]
+    (tmp_path / "words.py").write_text(source.replace("super().__init__('a')", "pass"), "utf-8")
+    load_again([names["Words"].__init__], tmp_path / "words.py", 3)
+    assert names["Words"]() == []
 
 
 @pytest.mark.slow
