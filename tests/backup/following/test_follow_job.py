@@ -2,7 +2,6 @@
 
 import queue
 import threading
-import time
 from types import SimpleNamespace
 
 import pytest
@@ -187,8 +186,8 @@ def test_a_source_that_answers_is_followed_however_long_that_takes_in_all(source
     others = set(threading.enumerate())
 
     def rest(seconds):
-        if threading.current_thread() in others:  # left by another test
-            return time.sleep(seconds)
+        if threading.current_thread() in others:  # left by another test, as no process has ended
+            raise ToolFailed("It ends here.")
         rests.put(seconds)
         goes_on.acquire()
 
