@@ -1,6 +1,7 @@
 """The child process that writes changes back to the cluster whose place was taken, while that may own them again.
 
-    in    {"first_index", "last_index", "terms": [[first entry, raft_term], ...]}, {"settle": true}, {"question": ...}
+    in    {"first_index", "last_index", "terms": [[first entry, raft_term], ...]}, {"settle": true}, {"question": ...},
+          {"kept": true} (the log has one more `state`)
     out   written (up to which entry, how many rows, and `state` where that has changed), settled (all of it is on disk
           there), answer
 
@@ -9,6 +10,7 @@ One rule: an entry counts as written once the other cluster has acknowledged all
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -50,6 +52,8 @@ class _WritingBack:
         self._pipe = pipe
         self._index = int(job["document"]["index"])  # up to this entry all is written
         self._rows = 0  # written since the server was told
+        self._unkept = 0  # states that were told, and that the log may not have
+        self._postponed: deque[dict[str, Any]] = deque()  # orders that came while it waited for that
         self._unsettled: set[int] = set()  # tables, which may get other names meanwhile
         self._tail = LogTail(Path(job["log"]))
         self._session = Session(target)
@@ -63,7 +67,7 @@ class _WritingBack:
     def run(self) -> dict[str, Any]:
         known = Known(1, 0, ())
         while True:
-            order = self._pipe.next_order(ORDER_S)
+            order = self._postponed.popleft() if self._postponed else self._next_order()
             if order is None:
                 continue
             if "question" in order:
@@ -75,15 +79,38 @@ class _WritingBack:
                 known = Known(order["first_index"], order["last_index"], terms)
                 self._write(known)
 
+    def _next_order(self) -> dict[str, Any] | None:
+        order = self._pipe.next_order(ORDER_S)
+        if order is not None and "kept" in order:
+            self._unkept -= 1
+            return None
+        return order
+
     def _write(self, known: Known) -> None:
         """All entries that there are."""
         while records := self._tail.read(self._index + 1, known, READ_BYTES):
             self._write_records(records)
-            self._index = records[-1].log_index
-            changed = {"state": self._replay.state} if self._replay.is_changed else {}
-            self._replay.is_changed = False
-            self._pipe.send_event("written", index=self._index, rows=self._rows, **changed)
-            self._rows = 0
+            self._tell(records[-1].log_index)
+
+    def _tell(self, index: int) -> None:
+        """All up to this entry is written."""
+        self._index = index
+        changed = {"state": self._replay.state} if self._replay.is_changed else {}
+        self._unkept += len(changed)
+        self._replay.is_changed = False
+        self._pipe.send_event("written", index=index, rows=self._rows, **changed)
+        self._rows = 0
+
+    def _wait_until_kept(self, index: int) -> None:
+        """Has the log keep all changes of the catalog so far, so that only the next one may be made a second time.
+
+        Several could not: an index that is dropped again may be the one that has got its name since.
+        """
+        if self._replay.is_changed:
+            self._tell(index)
+        while self._unkept:
+            if (order := self._next_order()) is not None:
+                self._postponed.append(order)
 
     def _write_records(self, records: Sequence[Record]) -> None:
         rows: dict[int, Versions] = {}
@@ -96,6 +123,7 @@ class _WritingBack:
                 elif is_change(effect):
                     self._write_rows(rows)
                     rows = {}
+                    self._wait_until_kept(record.log_index - 1)
                     self._replay.apply(effect)
         self._write_rows(rows)
 

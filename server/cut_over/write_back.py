@@ -137,7 +137,19 @@ class WriteBack:
             return
         self._kept_s, self._rows = now_s, 0
         self._document = {**self._document, **(state or {}), "index": self.index}
-        self._records.put(OWNERSHIP, WRITTEN, self._document).addErrback(lambda failure: None)  # it was logged
+        child = self._child
+
+        def answer(is_kept: bool) -> None:
+            """The child waits for that before it changes the catalog there again."""
+            if state is None or child is None or child is not self._child:
+                return
+            if is_kept:
+                child.send({"kept": True})
+            else:
+                self.stop("The log did not take how far changes are written back.")  # the next tick begins anew
+
+        kept = self._records.put(OWNERSHIP, WRITTEN, self._document)
+        kept.addCallbacks(lambda _: answer(True), lambda failure: answer(False))  # the failure was logged
 
     def keep_from(self) -> int | None:
         """The first entry of the log that may not be written there."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from copy import deepcopy
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -26,20 +28,24 @@ class Over(Exception):
 
 
 class Pipe:
-    """A server that gives some orders."""
+    """A server that gives some orders, and whose log takes each state."""
 
     def __init__(self, *orders: dict[str, Any]) -> None:
         self._orders = iter(orders)
         self.told: list[dict[str, Any]] = []
+        self.kept: list[dict[str, Any]] = []
 
     def next_order(self, timeout_s: float) -> dict[str, Any]:
+        if unkept := [event for event in self.told if "state" in event][len(self.kept) :]:
+            self.kept.append(unkept[0])
+            return {"kept": True}
         try:
             return next(self._orders)
         except StopIteration:
             raise Over from None
 
     def send_event(self, event: str, **fields: Any) -> None:
-        self.told.append({"event": event, **fields})
+        self.told.append(deepcopy({"event": event, **fields}))
 
 
 @pytest.fixture
@@ -153,8 +159,8 @@ def test_what_the_other_cluster_refuses_is_told_and_stops_nothing_else(there, he
     ):
         here.ask(query)
     told = written(there, here, NOTHING)
-    assert [event["event"] for event in told] == ["written", "settled"]
-    [(about, why)] = told[0]["state"]["problems"].items()
+    assert [event["event"] for event in told[-2:]] == ["written", "settled"]
+    [(about, why)] = told[-2]["state"]["problems"].items()
     assert about == f"rename_database {here.ask(r.db('shop').info()['id'])}"
     assert "`shop` already exists" in why
     notes = r.db("store").table("notes")
@@ -166,7 +172,7 @@ def test_no_rows_go_into_a_table_there_with_another_primary_key(there, here):
     there.ask(r.db_create("shop"), SHOP.table_create("notes", primary_key="number"))
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    [why] = written(there, here, NOTHING)[0]["state"]["problems"].values()
+    [why] = written(there, here, NOTHING)[-2]["state"]["problems"].values()
     assert "shop.notes is there with the primary key `number`; here it is `id`" in why
     assert there.ask(SHOP.table("notes").count()) == 0
 
@@ -201,7 +207,8 @@ def test_nothing_counts_as_written_that_could_not_be(there, here):
         r.grant("copier", {"read": True, "config": True}),
         r.db("rethinkdb").grant("copier", {"read": True, "write": True}),
     )
-    assert written(there, here, NOTHING, "copier", ToolFailed) == []
+    told = written(there, here, NOTHING, "copier", ToolFailed)
+    assert not any(event["rows"] or event["index"] == here.log.applied_index for event in told)
     assert written(there, here, NOTHING)[-1]["event"] == "settled"
     assert shown(there.ask) == shown(here.ask)
 
@@ -212,7 +219,7 @@ def test_rows_that_the_other_cluster_refuses_are_told(there, here, monkeypatch):
     monkeypatch.setattr(module, "has_write_hooks", lambda version: False)
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    [about, why] = next(iter(written(there, here, NOTHING)[0]["state"]["problems"].items()))
+    [about, why] = next(iter(written(there, here, NOTHING)[-2]["state"]["problems"].items()))
     assert about == "shop.notes" and why.startswith("Rows were refused: ") and "served by RewindDB" in why
 
 
@@ -279,6 +286,59 @@ def streamed(peer: SmallPeer, here: World, monkeypatch: pytest.MonkeyPatch, *ste
     return pipe.told
 
 
+def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_that_ends_alike(here, monkeypatch):
+    """The next one goes on from what the log has kept. The changes here use names a second time."""
+    items, first = SHOP.table("items"), here.log.applied_index
+    for query in (
+        r.db_create("shop"),
+        SHOP.table_create("new"),
+        SHOP.table("new").config().update({"name": "items"}),
+        items.insert({"id": 1}),
+        items.index_create("a"),
+        items.index_create("b"),
+        items.index_rename("a", "b", overwrite=True),
+        items.index_create("a", multi=True),
+    ):
+        here.ask(query)
+    last, want = here.log.applied_index, shown(here.ask)
+    entries = {"first_index": 1, "last_index": last, "terms": here.log.store.term_runs(1, last)}
+
+    def run(document: dict[str, Any], pipe: Pipe) -> None:
+        with pytest.raises(Over):
+            job = {"log": here.log.store.folder, "document": document, "url": "", "where": "new:28015"}
+            write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
+
+    def step(value: Any) -> Any:
+        if next(steps_done) == killed_at:
+            raise Over
+        return value
+
+    monkeypatch.setattr(module, "reached", lambda *place: peer)
+    for killed_at in count():
+        peer, pipe, steps_done = SmallPeer(), Pipe(entries), count()
+        peer.tells = lambda query, value: step(value)
+        pipe.next_order = lambda timeout_s, pipe=pipe: Pipe.next_order(pipe, step(timeout_s))
+        run({**NOTHING, "index": first}, pipe)
+        if next(steps_done) <= killed_at:
+            break
+        kept = pipe.kept[-1] if pipe.kept else {"state": NOTHING, "index": first}
+        run({**kept["state"], "index": kept["index"]}, pipe := Pipe(entries))
+        assert shown(peer.run) == want, killed_at
+        assert not any(event["state"]["problems"] for event in pipe.kept), killed_at
+    assert killed_at > 30
+
+
+def test_orders_that_come_while_a_state_is_being_kept_are_followed_afterwards(here, monkeypatch):
+    early, peer = [{"settle": True}], SmallPeer()
+    in_turn = Stream.next_order
+    monkeypatch.setattr(
+        Stream, "next_order", lambda pipe, timeout_s: early.pop() if pipe.told and early else in_turn(pipe, timeout_s)
+    )
+    told = streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items")])
+    assert [event["event"] for event in told] == ["written", "written", "settled"]
+    assert shown(peer.run) == shown(here.ask)
+
+
 def test_each_table_that_was_written_to_is_put_on_disk_before_that_is_told(here, monkeypatch):
     """Under the name that it has by then, and not again until it is written to again."""
     monkeypatch.setattr(module, "CLIENTS", 2)
@@ -305,7 +365,7 @@ def test_each_table_that_was_written_to_is_put_on_disk_before_that_is_told(here,
     )
     assert synced == [["b", "c", "z"], [], ["b"]]
     written = [(event["rows"], "state" in event) for event in told if "rows" in event]
-    assert written == [(0, True), (4, False), (0, True), (1, False)]
+    assert written == [*[(0, True)] * 6, (4, False), *[(0, True)] * 2, (1, False)]
     assert shown(peer.run) == shown(here.ask)
 
 

@@ -1,0 +1,77 @@
+"""The child that writes changes back hears when the log has its state, and ends when the log refuses that."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from twisted.internet.defer import Deferred
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import RewindError
+from rewinddb.server.backups.records import put_effect
+from rewinddb.server.cut_over.write_back import KEEP_EVERY_S, WriteBack
+from rewinddb.server.following.ownership import HERE, OWNERSHIP, WRITTEN, own
+
+
+class Leader:
+    """A server whose log answers when the test says so."""
+
+    def __init__(self) -> None:
+        catalog = Catalog()
+        catalog.apply(own({"state": HERE, "source": {"url": "", "password_file": "", "tls_ca_file": ""}}))
+        catalog.apply(put_effect(OWNERSHIP, WRITTEN, {"index": 3}))
+        self.now_s, self.puts, self.children = 0.0, [], []
+        records = SimpleNamespace(is_leader=lambda: True, documents=catalog.documents, put=self.put)
+        children = SimpleNamespace(seconds=lambda: self.now_s, start=self.start)
+        state = SimpleNamespace(first_index=1, archivable_index=0, folder="")
+        self.write_back = WriteBack(lambda: catalog, records, children, state, str)
+        self.write_back.tick()
+
+    def put(self, collection, key, document):
+        self.puts.append((document, Deferred()))
+        return self.puts[-1][1]
+
+    def start(self, job, hear):
+        orders, ends = [], []
+        self.children.append(
+            SimpleNamespace(job=job, orders=orders, ends=ends, send=orders.append, kill=ends.append, done=Deferred())
+        )
+        self.hear = hear
+        return self.children[-1]
+
+    def written(self, **fields) -> None:
+        self.hear({"event": "written", "index": 4, "rows": 1, **fields})
+
+
+def test_the_child_hears_of_each_state_once_the_log_has_it_and_of_nothing_else():
+    leader = Leader()
+    [child] = leader.children
+    leader.written(state={"indexes": {"1": "a"}})
+    [(document, kept)] = leader.puts
+    assert (document, child.orders) == ({"index": 4, "indexes": {"1": "a"}}, [])
+    kept.callback(None)
+    leader.written()
+    leader.now_s += KEEP_EVERY_S
+    leader.write_back.tick()
+    leader.puts[1][1].callback(None)
+    assert (child.orders, child.ends) == ([{"kept": True}], [])
+
+
+def test_where_the_log_refuses_a_state_another_child_goes_on_from_what_it_has():
+    leader = Leader()
+    leader.written(state={})
+    leader.puts[0][1].errback(RewindError("Not now."))
+    leader.write_back.tick()
+    first, second = leader.children
+    assert (len(first.ends), first.orders, second.job["document"]) == (1, [], {"index": 3})
+
+
+@pytest.mark.parametrize("outcome", [None, RewindError("Not now.")])
+def test_the_answer_for_an_earlier_child_is_not_for_the_next_one(outcome):
+    leader = Leader()
+    leader.written(state={})
+    leader.write_back.stop()
+    leader.write_back.tick()
+    (leader.puts[0][1].errback if outcome else leader.puts[0][1].callback)(outcome)
+    assert (leader.children[1].orders, leader.children[1].ends) == ([], [])
