@@ -507,6 +507,12 @@ def test_why_a_member_cannot_be_reached_is_logged_once_for_each_reason(caplog: p
     assert "knows no member 1" in warnings[1]
 
 
+def test_each_new_link_is_logged_with_its_member(caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level("INFO", "rewinddb"):
+        Town().open()
+    assert sorted(text for text in caplog.messages if "linked" in text) == ["linked to member 1", "linked to member 2"]
+
+
 def test_refused_connections_are_logged_less_and_less_often(caplog: pytest.LogCaptureFixture) -> None:
     links = Town().links[1]
     for _ in range(100):

@@ -201,6 +201,23 @@ def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkey
     assert found() == [1] * 8
 
 
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_scan_finds_the_rows_around_empty_ranges_and_those_written_into_them_later(
+    engine: RocksEngine, monkeypatch: pytest.MonkeyPatch, reverse: bool
+) -> None:
+    for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S"), (rocks, "SLOW_ROW_S")):
+        monkeypatch.setattr(module, name, -1.0)  # each scan remembers what is empty
+    low, written = table_prefix(1), []
+    for index, keys in enumerate(([b"b", b"m", b"y"], [b"a", b"f", b"z"]), 1):
+        changes = WriteSet()
+        for key in keys:
+            changes.put(low + key, key)
+        engine.write(changes, index)
+        written = sorted(written + keys, reverse=reverse)
+        for limit in (10, 10, 2):
+            assert engine.scan_chunk(low, after(low), limit, reverse)[1] == written[:limit]
+
+
 class Stalled:
     """In the place of rocksdict's database: it refuses so many writes."""
 

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.server.backups.children import ChildFailed
+from rewinddb.server.backups.restores.past import Past
 from tests.server.backups.world import SYSTEM
 
 UNDOS = SYSTEM.table("undos")
@@ -36,6 +37,13 @@ def test_an_undo_ends_as_its_child_does(world, outcome, error):
     assert not Path(child.job["scratch"]).exists()
     [told] = world.ask(SYSTEM.table("backup_log").coerce_to("array"))
     assert (told["undo"], told["query"], told["error"]) == ("u", None, error)
+
+
+def test_the_past_is_needed_from_the_earliest_of_the_queries_on(world, monkeypatch):
+    needed, sources = [], Past.sources
+    monkeypatch.setattr(Past, "sources", lambda past, moments: needed.extend(moments) or sources(past, moments))
+    world.do("undos", queries=["3", "1", "2"])
+    assert needed == ["index:1"]
 
 
 def test_who_may_not_take_a_query_back_learns_nothing_of_it(world):
