@@ -177,6 +177,16 @@ def test_roll_begins_a_segment_unless_the_open_one_is_empty():
     session.end()
 
 
+def test_a_roll_may_be_the_first_thing_that_is_asked_of_a_new_log():
+    disk = LossyDisk()
+    writer = LogWriter(open_log(FOLDER, disk), files=disk)
+    writer.start()
+    writer.roll()
+    writer.append(entries(1, 2))
+    writer.close()
+    assert (len(writer.segments), open_log(FOLDER, disk).chart.last_index) == (1, 2)
+
+
 def test_a_log_of_which_all_entries_were_released_goes_on():
     session = LogSession(LossyDisk())
     session.append(entries(1, 3))

@@ -81,6 +81,8 @@ def test_utf_8_that_is_called_something_else_is_refused() -> None:
     """It could be read, as Ã©."""
     with pytest.raises(UnfitArchive, match=r"is UTF-8, not cp1252: see line 2\. Leave out --encoding"):
         read("a\né\n".encode(), "cp1252")
+    with pytest.raises(UnfitArchive, match="is UTF-8, not cp1252"):  # the first piece ends within the second letter
+        read("a line\néé\n".encode(), "cp1252", chunk=10)
 
 
 @pytest.mark.parametrize("chunk", [1, 5, 1000])

@@ -115,7 +115,7 @@ def test_only_who_asks_for_all_rows_is_shown_one_that_did_not_change(world: Smal
 
 
 def test_who_changes_a_table_outside_the_catalog_is_noted_where_that_can_be(
-    world: SmallWorld, monkeypatch: pytest.MonkeyPatch
+    world: SmallWorld, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     noted: list[Any] = []
     world.system.add(replace(letters([]), is_noted=True))
@@ -130,6 +130,7 @@ def test_who_changes_a_table_outside_the_catalog_is_noted_where_that_can_be(
 
     monkeypatch.setattr(world.data, "note", refuse)
     assert [world.run(write)["errors"] for write in writes] == [0, 0, 0]
+    assert "could not note who changed `z` in `letters`: the log is full" in caplog.text
 
 
 def test_what_a_table_refuses_is_counted(world: SmallWorld) -> None:

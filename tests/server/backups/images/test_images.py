@@ -209,6 +209,13 @@ def test_a_follower_that_cannot_even_begin_says_so(clock, follower, line):
     assert failure.check(ImageServerLost) and "File exists" in str(failure.value)
 
 
+def test_an_image_that_was_never_begun_can_be_cancelled_and_ended(follower):
+    here = LocalImageServer("s1", follower.taker, lambda name, label: None)
+    here.cancel("It was cancelled.")
+    ended = ensureDeferred(here.end())
+    assert ended.called and outcome_of(ended) is None and follower.started == []
+
+
 def test_only_the_leader_gives_orders(clock, follower, line):
     """An order on its way from the one before comes too late."""
     line.leader_id = LEADER + 1
