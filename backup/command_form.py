@@ -6,6 +6,7 @@ those of the command.
 
 from __future__ import annotations
 
+import os.path
 import re
 from typing import Any, Final
 
@@ -36,13 +37,19 @@ class FileName(click.Path):
     """The name of a file or folder. An empty one is refused: it comes from a variable that is not set."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The name as `click.Path` gives it, with the home folder in the place of `~`."""
+        """The name as `click.Path` gives it, with `~` expanded."""
         if value == "":
             self.fail("The name is empty.", param, ctx)
         try:
-            return super().convert(with_home(str(value)), param, ctx)
+            return super().convert(self.expand(str(value)), param, ctx)
         except BadSetting as error:
             self.fail(str(error), param, ctx)
+
+    def expand(self, name: str) -> str:
+        """Expands `~`, unless the file exists only below a directory called `~`, where earlier versions put it."""
+        expanded = with_home(name)
+        is_literal = expanded != name and "/" in name and os.path.lexists(name) and not os.path.lexists(expanded)
+        return os.path.abspath(name) if is_literal else expanded  # noqa: PTH100  (`resolve` would follow links)
 
 
 class Verb(click.Command):

@@ -14,8 +14,9 @@ from typing import Any, Literal
 
 from rewinddb.conf.loader import build, override
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.file_names import with_home
 
-_IDENTITY = "identity.json"  # each data folder has one
+_IDENTITY = "identity.json"  # each data directory has one
 _HOST = re.compile(r"(\*\.)?[^\s:/*?#@,\[\]]+")
 _PEER = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?|[0-9A-Fa-f:.]+")
 _PATH = re.compile(r"(/?[A-Za-z0-9_~-][A-Za-z0-9._~-]*(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*)?/?")
@@ -235,7 +236,7 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
         if value is not None:
             raw = override(raw, dotted, value)
     settings = build(Settings, raw)
-    _check_data_dir(raw.get("server"), settings.server.data_dir)
+    check_data_dir_name((raw.get("server") or {}).get("data_dir", ""))
     for section in ("driver", "cluster", "http"):
         _check_tls(section, getattr(settings, section).tls)
     if settings.admin.initial_password and settings.admin.initial_password_file:
@@ -274,16 +275,25 @@ def _check_addresses(http: Http) -> None:
         raise BadSetting(f"http.path: found {http.path!r}; allowed: a path such as /db, of letters, digits and . _ ~ -")
 
 
-def _check_data_dir(written: Any, data_dir: str) -> None:
-    """Earlier versions took `~` for the name of a folder. Data that are there must not seem to be gone."""
-    name = written.get("data_dir") if isinstance(written, Mapping) else None
-    if not name or not name.startswith("~") or (Path(data_dir) / _IDENTITY).exists():
+def holds_data(directory: str | Path) -> bool:
+    """Whether a directory is a data directory."""
+    return (Path(directory) / _IDENTITY).exists()
+
+
+def check_data_dir_name(name: str) -> None:
+    """Raises BadSetting if `name` begins with `~` and the data are in a directory that is literally called so.
+
+    Earlier versions did not expand `~`. Starting an empty database in the home directory would hide their data.
+    """
+    data_dir = with_home(name)
+    if data_dir == name or holds_data(data_dir):
         return
     before = Path(name).absolute()
-    if (before / _IDENTITY).exists():
+    if holds_data(before):
         raise BadSetting(
             f"server.data_dir: {name} means {data_dir}, but an earlier version kept the data in {before}.",
-            f"Move that folder: mkdir -p '{Path(data_dir).parent}' && mv '{before}' '{data_dir}'",
+            f"Write ./{name} to use them there, or move them: mkdir -p '{Path(data_dir).parent}' && mv '{before}' "
+            f"'{data_dir}'",
         )
 
 

@@ -61,7 +61,9 @@ def header(request: Any, name: str) -> str | None:
 def place_of(request: Any, own_names: Collection[str], settings_names: Collection[str]) -> Place:
     """own_names: of this machine, in lower case; settings_names: those of the setting `http.hosts`, which may stand for
     a proxy. Raises BadHost or OtherSite."""
-    hosts = request.requestHeaders.getRawHeaders(b"host") or [b""]
+    is_http_1_0 = request.clientproto == b"HTTP/1.0"
+    # The header is optional in HTTP/1.0. Browsers and proxies always send it.
+    hosts = request.requestHeaders.getRawHeaders(b"host") or [b"localhost" if is_http_1_0 else b""]
     if len(hosts) > 1:
         raise BadHost("The request names several hosts.")
     name, port = split_host(hosts[0].decode("latin-1"))
@@ -77,7 +79,8 @@ def place_of(request: Any, own_names: Collection[str], settings_names: Collectio
     # A page over HTTPS that reaches a plain port came through a proxy that has a certificate for that name.
     has_own_name = by_tls or scheme == "https" or _is_ip(name) or _matches(name, {*own_names, *settings_names})
     is_here = is_loopback or ((name in own_names or _is_ip(name)) and port == own_port)
-    is_passed_on = _is_passed_on(request)
+    # By default nginx forwards with HTTP/1.0 and adds no header. Simple scrapers look the same, and only read metrics.
+    is_passed_on = _has_proxy_header(request) or (is_http_1_0 and not _is_scrape(request))
     return Place(
         has_own_name,
         is_passed_on,
@@ -129,12 +132,14 @@ def _is_ip(name: str, fits: Callable[[Any], bool] = lambda ip: True) -> bool:
         return False
 
 
-def _is_passed_on(request: Any) -> bool:
-    """Whether a proxy has passed the request on: it says so, or speaks HTTP/1.0, as nginx does by default."""
+def _has_proxy_header(request: Any) -> bool:
     names = (name.lower() for name, _ in request.requestHeaders.getAllRawHeaders())
-    return request.clientproto == b"HTTP/1.0" or any(
-        name in _PROXIES_SAY or name.startswith(b"x-forwarded-") for name in names
-    )
+    return any(name in _PROXIES_SAY or name.startswith(b"x-forwarded-") for name in names)
+
+
+def _is_scrape(request: Any) -> bool:
+    """Whether a request reads the metrics. The path is not set yet while the body of a request is received."""
+    return request.method in (b"GET", b"HEAD") and (request.path or b"").endswith(b"/metrics")
 
 
 def _said(request: Any, what: str) -> str:

@@ -15,13 +15,26 @@ from typing import Any, Final
 import click
 
 from rewinddb.backup.command_form import FileName, Verb
+from rewinddb.conf.settings import check_data_dir_name, holds_data
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.file_names import with_home
 from rewinddb.model.near_names import did_you_mean
 from rewinddb.model.text_files import read_text
 
 DEFAULT_PORTS: Final = {"driver": 28015, "cluster": 29015, "http": 8080}
 _LISTENERS: Final = tuple(DEFAULT_PORTS)
 MIB: Final = 1 << 20
+RETHINKDB_DIRECTORY: Final = "rethinkdb_data"
+OWN_DIRECTORY: Final = "rewinddb_data"
+
+
+class DataDirName(FileName):
+    """The name of a server's data directory."""
+
+    def expand(self, name: str) -> str:
+        """Raises BadSetting if expanding `~` would hide existing data."""
+        check_data_dir_name(name)
+        return with_home(name)
 
 
 @dataclass(slots=True)
@@ -122,10 +135,12 @@ def _password(started: Started, name: str, values: list[str]) -> None:
 
 
 def _join(started: Started, name: str, values: list[str]) -> None:
-    if values[-1].startswith("rdb1."):
-        started.settings["cluster.join"] = values[-1]
-    else:
+    if not any(value.startswith("rdb1.") for value in values):
         started.joined = values
+    elif len(set(values)) == 1:
+        started.settings["cluster.join"] = values[0]
+    else:
+        raise BadSetting(f"{name}: found a token beside another value; allowed: one token, or host names only")
 
 
 def _peers(started: Started) -> list[str]:
@@ -141,7 +156,11 @@ def _peers(started: Started) -> list[str]:
         )
     if own is None:
         raise BadSetting("--join needs --canonical-address beside it: the name of this server, as the others join it.")
-    return list(dict.fromkeys([own, *others]))
+    port = started.settings.get("cluster.port", DEFAULT_PORTS["cluster"])
+    unique: dict[str, str] = {}
+    for name in (own, *others):
+        unique.setdefault(name.removesuffix(f":{port}"), name)
+    return list(unique.values())
 
 
 def _advertise(started: Started, name: str, values: list[str]) -> None:
@@ -260,9 +279,11 @@ def is_conf(path: Path) -> bool:
     try:
         lines = [line.strip() for line in read_text(path).splitlines()]
     except (OSError, BadSetting):
-        return False  # whoever reads it tells
-    told = [line for line in lines if line and not line.startswith("#")]
-    return path.suffix == ".conf" if not told else re.match(r"[\w-]+\s*(=|#|$)", told[0]) is not None
+        return False  # the YAML reader reports the error
+    first = next(filter(None, (line.partition("#")[0].strip() for line in lines)), "")
+    if re.match(r"\w[\w-]*\s*=", first) or f"--{first}" in OPTIONS:
+        return True
+    return path.suffix == ".conf" and re.fullmatch(r"(\w[\w-]*)?", first) is not None
 
 
 def table_of_options() -> Iterator[str]:
@@ -286,7 +307,7 @@ def rethinkdb_flags(command: Callable[..., None]) -> Callable[..., None]:
             names = [name for name in (option.short, option.name) if name]
             kind: dict[str, Any] = {"multiple": True} if option.metavar else {"is_flag": True}
             if option.metavar in ("PATH", "FILE"):
-                kind["type"] = FileName()
+                kind["type"] = DataDirName() if option.name == "--directory" else FileName()
             command = click.option(*names, _parameter(option), hidden=True, **kind)(command)
     return command
 
@@ -311,11 +332,28 @@ def words_of(program: str, words: list[str]) -> list[str]:
         words = words[1:]
     elif program != "rethinkdb":
         return words
-    if words and (not words[0].startswith("-") or words[0] in ("-h", "--help", "-v", "--version")):
+    has_subcommand = bool(words) and (not words[0].startswith("-") or words[0] in ("-h", "--help", "-v", "--version"))
+    if not has_subcommand:
+        words = ["serve", *words]
+    names = {word.partition("=")[0] if word.startswith("--") else word[:2] for word in words}
+    names_directory = names & {"-d", "--directory", "--data-dir", "--config", "--config-file"}
+    if words[0] not in ("serve", "create") or names_directory:
         return words
-    names = {word.partition("=")[0] for word in words}
-    has_folder = names & {"-d", "--directory", "--data-dir", "--config", "--config-file"}
-    return ["serve", *words, *([] if has_folder else ["--directory", "rethinkdb_data"])]
+    is_settled = not has_subcommand and holds_data(RETHINKDB_DIRECTORY)
+    return [*words, "--directory", RETHINKDB_DIRECTORY if is_settled else default_directory()]
+
+
+def default_directory() -> str:
+    """The data directory of a RethinkDB command line or `.conf` file that names none.
+
+    It is RethinkDB's, unless there are data in RewindDB's own, which an earlier version used for most of these forms.
+    """
+    if not holds_data(OWN_DIRECTORY):
+        return RETHINKDB_DIRECTORY
+    click.echo(
+        f"Using the existing data in ./{OWN_DIRECTORY}, not ./{RETHINKDB_DIRECTORY}. Choose with --directory.", err=True
+    )
+    return OWN_DIRECTORY
 
 
 @click.command(cls=Verb)
@@ -327,7 +365,7 @@ def create(**flags: Any) -> None:
     settings = started_with(pop_options(flags)).settings
     if "admin.initial_password" in settings:
         raise BadSetting("create has no data to keep a password in.", "Give --initial-password to `rewinddb serve`.")
-    folder = DataFolder(Path(settings.get("server.data_dir", "rewinddb_data")))
+    folder = DataFolder(Path(settings.get("server.data_dir", OWN_DIRECTORY)))
     is_new, path = folder.is_new, folder.path
     folder.close()
     if not is_new:

@@ -18,7 +18,9 @@ from rewinddb.conf.settings import Settings, load
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.commands.rethinkdb_options import (
     DEFAULT_PORTS,
+    DataDirName,
     Started,
+    default_directory,
     is_conf,
     pop_options,
     read_conf,
@@ -56,9 +58,9 @@ def password_of_environment(environment: MutableMapping[str, str]) -> dict[str, 
     return {"admin.initial_password": password or "", "admin.initial_password_file": file or ""}
 
 
-def not_empty(ctx: click.Context, option: click.Parameter, given: str | None) -> str | None:
+def not_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
     """Refuses an empty text where it would silently mean something else: a variable of a script may not be set."""
-    if given is not None and not given.strip():
+    if not all(value.strip() for value in given):
         raise click.BadParameter("found nothing. Is a variable empty? Leave the flag out if it is not meant.")
     return given
 
@@ -73,7 +75,7 @@ def not_empty(ctx: click.Context, option: click.Parameter, given: str | None) ->
 @click.option("--check-config", is_flag=True, help="Only check the settings, then exit.")
 @click.option("--bind", metavar="ADDRESS", multiple=True, help="Listen here on all ports; `all` is every network.")
 @click.option("--no-http", is_flag=True, help="Do not open the HTTP port.")
-@setting("--data-dir", "server.data_dir", "Folder that keeps everything.", type=FileName())
+@setting("--data-dir", "server.data_dir", "Folder that keeps everything.", type=DataDirName())
 @click.option(
     "--expect-data",
     "server__expect_data",
@@ -89,6 +91,7 @@ def not_empty(ctx: click.Context, option: click.Parameter, given: str | None) ->
     "-j",
     "--join",
     metavar="TOKEN",
+    multiple=True,
     callback=not_empty,
     help="Become a member of the cluster that gave this token. [cluster.join]",
 )
@@ -137,14 +140,18 @@ def not_empty(ctx: click.Context, option: click.Parameter, given: str | None) ->
 @setting("--log-format", "logging.format", "text or json.")
 @rethinkdb_flags
 def serve(
-    config: Path | None, check_config: bool, bind: tuple[str, ...], join: str | None, no_http: bool, **flags: Any
+    config: Path | None, check_config: bool, bind: tuple[str, ...], join: tuple[str, ...], no_http: bool, **flags: Any
 ) -> None:
     """Run a server until it is told to stop (SIGTERM or Ctrl-C)."""
     named = config
     options = pop_options(flags)
-    options |= {name: list(given) for name, given in (("--bind", bind), ("--join", [join] if join else [])) if given}
+    options |= {name: list(given) for name, given in (("--bind", bind), ("--join", join)) if given}
     if config is not None and is_conf(config):
         options, config = {**read_conf(config), **options}, None
+        if "--directory" not in options and flags["server__data_dir"] is None:
+            options["--directory"] = [default_directory()]
+    if flags["cluster__advertise"] is not None:
+        options["--canonical-address"] = [flags["cluster__advertise"]]
     started = started_with(options, has_secret=flags["cluster__secret_file"] is not None)
     overrides = {name.replace("__", "."): value for name, value in flags.items()}
     for listener in DEFAULT_PORTS:

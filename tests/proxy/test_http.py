@@ -466,6 +466,30 @@ async def test_the_console_works_behind_a_proxy(web, headers):
 
 
 @pytest_twisted.ensureDeferred
+async def test_http_1_0_reads_only_metrics_without_a_login(web):
+    server = await web()
+    port = int(server.url.rpartition(":")[2])
+    host = f"Host: 127.0.0.1:{port}"
+
+    def status(line, *headers):
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as client:
+            client.sendall("\r\n".join([f"{line} HTTP/1.0", *headers, "", ""]).encode())
+            return int(client.makefile("rb").readline().split()[1])
+
+    def session():
+        assert status("GET /metrics") == 200
+        assert status("GET /metrics?name=up", host, "Connection: close") == 200
+        assert status("GET /metrics", host, "X-Forwarded-For: 203.0.113.5") == 401
+        assert status("GET /metrics", f"Host: {NAME}") == 401
+        for path in ("/ajax/reql/open-new-connection", "/ajax/reql/open-new-connection/metrics"):
+            assert status(f"POST {path}", host, "Content-Length: 0") == 401
+        server.users["admin"] = make_credential("hunter2", 10)
+        assert status("GET /metrics", host) == 401
+
+    await in_thread(session)
+
+
+@pytest_twisted.ensureDeferred
 async def test_an_empty_password_is_of_no_use_from_afar(web):
     server = await web()
     server.users["bob"] = make_credential("", 10)

@@ -81,6 +81,11 @@ def test_a_mistake_in_such_a_file_is_named_with_its_line(tmp_path, text, said):
         ("direct-io\nbind=all\n", True),
         ("", True),
         ("{a: 1}", False),
+        ("---\nserver:\n  name: a\n", False),
+        ("# managed\n--- # first document\nserver: {}\n...\n", False),
+        ("%YAML 1.1\n---\nserver: {}\n", False),
+        ("\ufeff---\r\n", False),
+        ("server: {name: a=b}\n", False),
     ],
 )
 def test_the_two_forms_of_files_are_told_apart(tmp_path, text, expected):
@@ -135,12 +140,16 @@ def test_each_option_without_a_value_is_taken_by_serve(tmp_path):
         ("rewinddb", ["rethinkdb", "--bind", "all"], ["serve", "--bind", "all", "--directory", "rethinkdb_data"]),
         ("rethinkdb", [], ["serve", "--directory", "rethinkdb_data"]),
         ("rethinkdb", ["-d", "x"], ["serve", "-d", "x"]),
+        ("rethinkdb", ["-dx"], ["serve", "-dx"]),
+        ("rethinkdb", ["serve"], ["serve", "--directory", "rethinkdb_data"]),
+        ("rethinkdb", ["create"], ["create", "--directory", "rethinkdb_data"]),
         ("rethinkdb", ["--config-file=a.conf"], ["serve", "--config-file=a.conf"]),
         ("rethinkdb", ["--version"], ["--version"]),
         ("rethinkdb", ["dump", "-f", "x"], ["dump", "-f", "x"]),
     ],
 )
-def test_a_command_line_of_rethinkdb(program, words, expected):
+def test_a_command_line_of_rethinkdb(program, words, expected, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     assert words_of(program, words) == expected
 
 
@@ -160,3 +169,78 @@ def test_commands_without_a_counterpart_say_what_to_use(verb):
 
 def test_the_docs_have_all_options():
     assert "\n".join(table_of_options()) in (ROOT / "docs/from-rethinkdb.md").read_text()
+
+
+@pytest.fixture
+def settings_of(tmp_path, monkeypatch):
+    """Runs a command line in an empty directory, up to the start of the server: (result, its settings or None)."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+
+    def run(*words):
+        started = []
+        monkeypatch.setattr("rewinddb.server.process.daemon.run", lambda settings: started.append(settings) or 0)
+        return CliRunner().invoke(main, words), next(iter(started), None)
+
+    return run
+
+
+def make_data_directory(path):
+    Path(path).mkdir(parents=True)
+    Path(path, "identity.json").touch()
+
+
+RETHINKDB_FORMS = [
+    ("rethinkdb",),
+    ("rethinkdb", "serve"),
+    ("rethinkdb", "--config-file", "a.conf"),
+    ("serve", "--config-file", "a.conf"),
+]
+
+
+@pytest.mark.parametrize("words", RETHINKDB_FORMS)
+def test_all_rethinkdb_forms_use_one_data_directory(settings_of, words):
+    Path("a.conf").write_text("driver-port=0\n")
+    assert settings_of(*words)[1].server.data_dir == "rethinkdb_data"
+    make_data_directory("rewinddb_data")
+    assert settings_of(*words)[1].server.data_dir == "rewinddb_data"
+
+
+def test_each_form_keeps_its_data_when_both_directories_exist(settings_of):
+    make_data_directory("rewinddb_data")
+    make_data_directory("rethinkdb_data")
+    assert settings_of("rethinkdb")[1].server.data_dir == "rethinkdb_data"
+    assert settings_of("rethinkdb", "serve")[1].server.data_dir == "rewinddb_data"
+
+
+@pytest.mark.parametrize("words", [("serve", "--data-dir"), ("serve", "-d"), ("rethinkdb", "-d"), ("create", "-d")])
+def test_expanding_a_tilde_never_hides_existing_data(settings_of, tmp_path, words):
+    make_data_directory("./~/db")
+    (tmp_path / "home/db").mkdir(parents=True)
+    result, settings = settings_of(*words, "~/db")
+    assert (result.exit_code, settings) == (2, None)
+    assert str(tmp_path / "~/db") in result.output
+    assert not any((tmp_path / "home/db").iterdir())
+    assert settings_of("serve", "--data-dir", "./~/db")[1].server.data_dir == "./~/db"
+
+
+def test_a_file_that_exists_only_below_a_literal_tilde_is_found(settings_of, tmp_path):
+    Path("./~").mkdir()
+    Path("./~/s.yaml").write_text("---\nserver: {name: literal}\n")
+    assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "literal"
+    (tmp_path / "home").mkdir()
+    (tmp_path / "home/s.yaml").write_text("server: {name: home}\n")
+    assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "home"
+
+
+@pytest.mark.parametrize("own", ["--canonical-address", "--advertise"])
+def test_every_join_flag_counts(settings_of, own):
+    joins = ("--join", "db1", "-j", "db2:29015", "--join", "db3:29015")
+    _, settings = settings_of("serve", *joins, own, "db3", "--secret-file", "secret")
+    assert settings.cluster.peers == ("db3", "db1", "db2:29015")
+
+
+@pytest.mark.parametrize("other", ["db1", "rdb1.other", ""])
+def test_a_token_beside_another_join_is_refused(settings_of, other):
+    result, settings = settings_of("serve", "--join", other, "--join", "rdb1.abc")
+    assert (result.exit_code, settings) == (2, None)
