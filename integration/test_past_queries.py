@@ -93,3 +93,51 @@ def test_what_happened_when(start):
     for wrong in (["-5m"], ["latest", "-5m"], *wrong_steps, "t"):
         with pytest.raises(ReqlOpFailedError):
             SYSTEM.table("activity").get(wrong).run(conn)
+
+
+def test_relative_targets_follow_new_writes_and_drops(start):
+    conn = start().connect()
+    table = r.table("t")
+    for generation in (1, 2):
+        r.table_create("t").run(conn)
+        for count in (1, 2):
+            table.insert({"id": count, "generation": generation}).run(conn)
+            assert table.count().run(conn, at="latest") == count
+        r.table_drop("t").run(conn)
+        assert table.get(1)["generation"].run(conn, at="before-drop:test.t") == generation
+        log_index = SYSTEM.table("recovery_targets").get("before-drop:test.t")["log_index"].run(conn)
+        assert table.get(1)["generation"].run(conn, at=f"index:{log_index}") == generation
+
+
+def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
+    conn = start().connect()
+    table = r.table("t")
+
+    def copies():
+        """The number of distinct copies of tables on disk, and of directories that hold them."""
+        inodes = [path.stat().st_ino for path in (tmp_path / "data" / "backup").glob("past-*/*/CURRENT")]
+        return len(set(inodes)), len(inodes)
+
+    for name in ("t", "busy"):
+        r.table_create(name).run(conn)
+    table.insert({"id": 1, "n": 1}).run(conn)
+    before, just_before = now(), now()
+    r.table("busy").insert({}).run(conn)
+    assert [table.count().run(conn, at=at) for at in (before, just_before)] == [1, 1]
+    assert copies() == (1, 1)
+    assert table.count().run(conn, at=now()) == 1
+    assert copies() == (1, 2)
+
+    table.index_create("n").run(conn)
+    assert table.get_all(1, index="n").count().run(conn, at=now()) == 1
+    table.insert({"id": 2, "n": 1}).run(conn)
+    assert table.get_all(1, index="n").count().run(conn, at=now()) == 2
+    assert copies() == (3, 4)
+
+
+def test_views_show_the_current_date(start):
+    conn = start().connect()
+    earliest = r.now().run(conn)
+    SYSTEM.table("views").insert({"id": "v"}).run(conn)
+    view = SYSTEM.table("views").get("v").run(conn)
+    assert earliest <= view["opened"] == view["last_read"] <= r.now().run(conn)

@@ -19,8 +19,11 @@ _ABOUT_TABLES: Final = (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDE
 
 
 def survey_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """What there was at a moment. Fields: to, now_ms, vault or log. -> {"log_index", "time_ms", "effects"}: the
-    catalog's databases, tables and indexes as the effects that make them.
+    """What there was at a moment. Fields: to, now_ms, vault or log.
+
+    Returns `log_index` and `time_ms` of the last entry; `effects`, which create the databases, tables and indexes;
+    `unchanged_since`, pairs of a table ID and a log index since which the table's rows have not changed; and
+    `has_copies`, whether any table is replicated from another server.
 
     A copy of another server's table that was not in step has the option `not_in_step`, which `info` shows.
     """
@@ -37,6 +40,8 @@ def survey_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         "log_index": found.reached.log_index,
         "time_ms": found.reached.time_ms,
         "effects": [*effects, *(_marked(table_id, gap) for table_id, gap in gaps)],
+        "unchanged_since": [(key, found.last_written.get(key, planned.plan.image.log_index)) for key in tables],
+        "has_copies": bool(found.reached.copy_gaps.tables),
     }
 
 

@@ -36,12 +36,14 @@ class Survey:
 
     touched: table_id -> buckets of entries with changes of its rows. of_catalog: those with changes of the catalog.
     dropped: tables that were dropped on the way, also those that the image does not know.
+    last_written: table_id -> the last entry that changed its rows, for tables written since the image.
     """
 
     reached: Reached
     touched: dict[int, set[int]]
     dropped: set[int] = field(default_factory=set)
     of_catalog: set[int] = field(default_factory=set)
+    last_written: dict[int, int] = field(default_factory=dict)
 
     def named(self, table: Table) -> TableName:
         """A table's name at that moment."""
@@ -53,6 +55,7 @@ def survey(source: Source) -> Survey:
     touched: dict[int, set[int]] = {}
     dropped: set[int] = set()
     of_catalog: set[int] = set()
+    last_written: dict[int, int] = {}
     walk = Walk(source.plan, source.read(source.plan), unpacks=False)
     with sound_effects():
         for step in walk:
@@ -61,9 +64,10 @@ def survey(source: Source) -> Survey:
             for effect in step.effects:
                 if effect[0] in (PUT_ROW, DELETE_ROW, PUT_ROWS):
                     touched.setdefault(effect[1], set()).add(step.log_index // BUCKET)
+                    last_written[effect[1]] = step.log_index
                 elif effect[0] == Kind.DROP_TABLE:
                     dropped.add(effect[1])
-        return Survey(reach(walk), touched, dropped, of_catalog)
+        return Survey(reach(walk), touched, dropped, of_catalog, last_written)
 
 
 def choose(survey: Survey, wanted: Collection[TableName]) -> list[Table]:

@@ -20,8 +20,8 @@ from rewinddb.model.effect import Effect, time_of
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.backups.checkpoints.keeper import Checkpoints
 from rewinddb.server.backups.children import Children
-from rewinddb.server.backups.restores.writing import Store
 from rewinddb.server.backups.service import BackupService, BackupSettings
+from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.host.log_time import LogTime
 from rewinddb.storage.compactions import COMPACTIONS
@@ -105,7 +105,7 @@ def backup_service(
     loop: asyncio.AbstractEventLoop,
     reactor: Any,
     version: str,
-    data: Store,
+    data: Replica,
     fibers: FiberPool,
     log_time: LogTime,
     kept: Checkpoints,
@@ -126,6 +126,7 @@ def backup_service(
         ServerData(machine, store),
         ServerLog(node, store),
         propose,
+        data.catalog_lock,
         lambda: node.can_serve,
         changed,
         Children(loop, time.monotonic),

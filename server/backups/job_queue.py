@@ -14,6 +14,7 @@ from uuid import uuid4
 
 from twisted.internet.defer import ensureDeferred
 
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.server.backups.records import BackupRecords, put_effect
 from rewinddb.server.backups.rows import (
@@ -216,7 +217,9 @@ class JobQueue:
     async def _run(self, job: Job) -> None:
         try:
             if job.id not in self._forgotten:
-                await self._records.put(self.collection, job.id, job.row)
+                await self._records.update(self.collection, job.id, job.row)
+            if job.cancelled:  # while that write was in flight, when there was no work to interrupt yet
+                raise RewindError(job.cancelled)
             fields = await self._work(job)
             if job.cancelled:
                 raise RewindError(job.cancelled)
@@ -244,15 +247,19 @@ class JobQueue:
             await self._go_on(row)
             return
         event, message, fields = self._describe(row)
-        effects = [*self._records.entry(event, message, fields), *self._records.old_jobs(self.collection)]
-        if row["id"] in self._records.documents(self.collection) and row["id"] not in self._forgotten:
-            effects.append(put_effect(self.collection, row["id"], row))
-            if row["error"] in (ORPHANED, LOST_LEAD) and (again := next_attempt(row, self._records.now_ms())):
-                effects.append(put_effect(self.collection, again["id"], again))
-                log.info("%s, which a schedule asked for, is done again", row["name"])
+
+        def make_effects() -> list[Effect]:
+            effects = [*self._records.entry(event, message, fields), *self._records.old_jobs(self.collection)]
+            if row["id"] in self._records.documents(self.collection) and row["id"] not in self._forgotten:
+                effects.append(put_effect(self.collection, row["id"], row))
+                if row["error"] in (ORPHANED, LOST_LEAD) and (again := next_attempt(row, self._records.now_ms())):
+                    effects.append(put_effect(self.collection, again["id"], again))
+                    log.info("%s, which a schedule asked for, is done again", row["name"])
+            return effects
+
         (log.info if row["state"] == SUCCESSFUL else log.error)("%s", message)
         try:
-            await self._records.commit(effects)
+            await self._records.change(make_effects)
         except RewindError as error:
             self._has_looked_back = False  # it still counts as running: to be looked at again
             self._answer_all(row["id"], error, None)
@@ -261,12 +268,10 @@ class JobQueue:
 
     async def _go_on(self, row: Row) -> None:
         """Puts a job that ended with its leader back into the queue, as far as it came."""
-        known = self._records.documents(self.collection).get(row["id"])
-        if known is None or self.is_forgotten(row["id"]):
+        if row["id"] not in self._records.documents(self.collection) or self.is_forgotten(row["id"]):
             return
         try:
-            again = {**known, "state": QUEUED, "attempt": row["attempt"] + 1}
-            await self._records.put(self.collection, row["id"], again)
+            await self._records.update(self.collection, row["id"], {"state": QUEUED, "attempt": row["attempt"] + 1})
         except RewindError:
             self._has_looked_back = False  # the next leader will
         else:

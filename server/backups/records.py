@@ -1,7 +1,7 @@
-"""What backups keep in the log: documents of vaults, jobs and schedules, and the list of events.
+"""System documents that background services keep in the log: vaults, jobs, schedules, alerts and the event list.
 
-One rule: documents are never changed in place. A change is a new document through the log, so every member and every
-restored copy has it.
+A document is replaced as a whole, and a proposal is applied some time after it is made. To prevent lost updates, every
+write goes through `BackupRecords.change`, which holds the same lock as writes to system tables.
 """
 
 from __future__ import annotations
@@ -9,9 +9,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from itertools import count
-from typing import Any, Final
+from typing import Final, Protocol
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
+from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
@@ -24,8 +25,18 @@ KEPT_LOG_ROWS: Final = 2000
 KEPT_JOBS: Final = 500
 
 
+class StaleDocument(RewindError):
+    """A document changed between being read and being written, so the write was discarded."""
+
+
+class Lock(Protocol):
+    """The lock that every catalog change holds until it is applied (`server.data.catalog_lock`)."""
+
+    def run(self, change: Callable[[], Deferred[None]], /) -> Deferred[None]: ...
+
+
 class BackupRecords:
-    """propose(effects): through the log, fires when applied. is_leader(): whether this server may."""
+    """propose(effects): appends to the log, and fires when the entry is applied. is_leader(): whether it may."""
 
     def __init__(
         self,
@@ -34,39 +45,72 @@ class BackupRecords:
         is_leader: Callable[[], bool],
         now_ms: Callable[[], int],
         changed: Callable[[], None],
+        lock: Lock,
     ) -> None:
         self._catalog = catalog
         self._propose = propose
         self.is_leader = is_leader
         self.now_ms = now_ms
         self.changed = changed
+        self._lock = lock
         self._numbers = count()
 
     def documents(self, collection: str) -> Mapping[str, Row]:
         return self._catalog().documents(collection)
 
-    def commit(self, effects: list[Effect]) -> Deferred[None]:
-        """Keeps the changes; a failure is logged and passed on."""
-        try:
-            done = self._propose(effects)
-        except RewindError as error:
-            done = Deferred()
-            done.errback(error)
+    def change(self, make_effects: Callable[[], list[Effect]]) -> Deferred[None]:
+        """Calls `make_effects` when all earlier catalog changes are applied, and commits what it returns.
 
-        def failed(failure: Any) -> Any:
-            log.warning("what happened to a backup could not be kept: %s", failure.value)
+        Fires when the effects are applied. A failure is logged and passed on.
+        """
+
+        def propose() -> Deferred[None]:
+            effects = make_effects()
+            return self._propose(effects) if effects else succeed(None)
+
+        def log_failure(failure: Failure) -> Failure:
+            if not isinstance(failure.value, RewindError):
+                log.error("could not update system documents: %s", failure.getTraceback())
+            elif not isinstance(failure.value, StaleDocument):
+                log.warning("could not update system documents: %s", failure.value)
             return failure
 
-        return done.addErrback(failed)
+        return self._lock.run(propose).addErrback(log_failure)
+
+    def commit(self, effects: list[Effect]) -> Deferred[None]:
+        """Commits effects that were just computed from the applied documents, for callers that retry periodically.
+
+        Fails with StaleDocument, and writes nothing, if a change in flight alters a document that the effects write.
+        """
+        written = [effect[1:3] for effect in effects if effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM)]
+        seen = [(collection, key, self.documents(collection).get(key)) for collection, key in written]
+
+        def if_unchanged() -> list[Effect]:
+            for collection, key, document in seen:
+                if collection != LOG and self.documents(collection).get(key) != document:  # log rows are only trimmed
+                    raise StaleDocument(f"`{key}` in `{collection}` was changed concurrently.")
+            return effects
+
+        return self.change(if_unchanged)
 
     def put(self, collection: str, key: str, document: Row) -> Deferred[None]:
+        """`commit` for one document."""
         return self.commit([put_effect(collection, key, document)])
 
-    def amend(self, collection: str, key: str, changes: Row) -> None:
-        """Changes fields of a document that is there; one that is gone stays gone."""
-        document = self.documents(collection).get(key)
-        if document is not None and any(document.get(name) != value for name, value in changes.items()):
-            self.put(collection, key, {**document, **changes}).addErrback(_was_logged)
+    def update(self, collection: str, key: str, changes: Row, expected: Row | None = None) -> Deferred[None]:
+        """Sets fields of a document, unless it has been deleted or no longer has the `expected` field values."""
+
+        def make_effects() -> list[Effect]:
+            document = self.documents(collection).get(key)
+            if document is None or not _has_fields(document, expected or {}) or _has_fields(document, changes):
+                return []
+            return [put_effect(collection, key, {**document, **changes})]
+
+        return self.change(make_effects)
+
+    def amend(self, collection: str, key: str, changes: Row, expected: Row | None = None) -> None:
+        """`update` for callers that do not wait for the result."""
+        self.update(collection, key, changes, expected).addErrback(ignore_logged_failure)
 
     def entry(self, event: str, message: str, fields: Row) -> list[Effect]:
         """The effects that add a row to `backup_log` and let the oldest go."""
@@ -95,5 +139,9 @@ def delete_effect(collection: str, key: str) -> Effect:
     return (int(Kind.DELETE_SYSTEM), collection, key)
 
 
-def _was_logged(failure: Any) -> None:
-    """The failure was logged where it happened; the next attempt comes with the next event."""
+def ignore_logged_failure(failure: Failure) -> None:
+    """An errback for the result of `BackupRecords.change`, which has logged the failure already."""
+
+
+def _has_fields(document: Row, fields: Row) -> bool:
+    return all(document.get(name) == value for name, value in fields.items())

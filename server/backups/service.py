@@ -10,7 +10,7 @@ the log like any change. The leader runs all of it; other members may take image
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -39,7 +39,7 @@ from rewinddb.server.backups.images.taker import ImageTaker, Source
 from rewinddb.server.backups.job_queue import Job, JobQueue
 from rewinddb.server.backups.pauses import Pauses
 from rewinddb.server.backups.reach import Reach, issues_of, reach_of
-from rewinddb.server.backups.records import BackupRecords
+from rewinddb.server.backups.records import BackupRecords, Lock, ignore_logged_failure, put_effect
 from rewinddb.server.backups.restores.past_reader import RestorePorts
 from rewinddb.server.backups.restores.restore_work import RestoreWork, told_restore
 from rewinddb.server.backups.restores.writing import Store
@@ -86,6 +86,7 @@ class BackupService:
         source: Source,
         state: LogState,
         propose: Callable[[list[Effect]], Deferred[None]],
+        lock: Lock,
         is_leader: Callable[[], bool],
         changed: Callable[[], None],
         children: Children,
@@ -111,7 +112,7 @@ class BackupService:
         self.data_dir = folder.parent
         self.in_thread = deferToThread
         self.children = children
-        self.records = records = BackupRecords(lambda: source.catalog, propose, is_leader, times.now_ms, changed)
+        self.records = records = BackupRecords(lambda: source.catalog, propose, is_leader, times.now_ms, changed, lock)
         self.others = OtherServers(self.data_dir)
         about = cluster_id, version, settings.stall_s
         self.work = BackupWork(records, children, Pauses(clock), deferToThread, folder, *about, times.aged_ms)
@@ -119,7 +120,7 @@ class BackupService:
             state,
             children,
             lambda: records.documents(VAULTS),
-            lambda vault_id, changes: records.amend(VAULTS, vault_id, changes),
+            self._amend_vault,
             cluster_id,
             times.now_ms,
             lambda: min(settings.max_log_bytes, log_limit()),
@@ -250,6 +251,12 @@ class BackupService:
 
     # -- inside
 
+    def _amend_vault(self, vault_id: str, changes: Row) -> None:
+        """Stores what the archiver learned about a location, unless the vault has been pointed elsewhere since."""
+        shipping = self.archiver.shippings.get(vault_id)
+        if shipping is not None:
+            self.records.amend(VAULTS, vault_id, changes, expected={"url": shipping.document["url"]})
+
     async def _back_up(self, job: Job) -> Row:
         await wait_for_turn(self.archiver, self.taker.pace, [self.work.vault(name)["id"] for name in job.row["vaults"]])
         try:
@@ -280,6 +287,9 @@ class BackupService:
 
     def _note_expired(self, name: str, deleted: list[str]) -> None:
         """Marks, in rows of backups, the images that were deleted from a vault."""
+        self.records.change(lambda: list(self._expiry_effects(name, deleted))).addErrback(ignore_logged_failure)
+
+    def _expiry_effects(self, name: str, deleted: list[str]) -> Iterator[Effect]:
         for key, row in self.records.documents(BACKUPS).items():
             gone = [image["vault"] == name and image["image"] in deleted for image in row["images"]]
             if any(gone):
@@ -287,7 +297,7 @@ class BackupService:
                     {**image, "expired": True} if is_gone else image
                     for image, is_gone in zip(row["images"], gone, strict=True)
                 ]
-                self.records.amend(BACKUPS, key, {"images": images})
+                yield put_effect(BACKUPS, key, {**row, "images": images})
 
     def _look_now_and_then(self) -> None:
         """Lists each vault from time to time; at once when it was lost or is back, since it may have changed; and soon

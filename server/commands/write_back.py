@@ -76,12 +76,15 @@ def _past(
 
 
 def _fixed(moment: str, server: Target) -> str:
-    """The newest moment or a time ago as a time of the server's, so that it stays the same while it is read."""
+    """Pins a relative recovery target to a time or a log index, so that every query reads the same state."""
     meant = parse_moment(moment, now_ms())
-    if not (meant.newest or meant.is_ago):
+    if not (meant.newest or meant.is_ago or meant.before_drop is not None):
         return moment
     session = Session(server)
     try:
+        if meant.before_drop is not None:
+            resolved = session.run("", r.db("rethinkdb").table("recovery_targets").get(moment))
+            return f"index:{resolved['log_index']}"
         server_ms = int(1000 * session.run("ask for the time", r.now(), **RAW_FORMATS)["epoch_time"])
         return format_time(server_ms) if meant.newest else parse_moment(moment, server_ms).lasting
     finally:

@@ -148,7 +148,7 @@ class WriteBack:
             else:
                 self.stop("The log did not take how far changes are written back.")  # the next tick begins anew
 
-        kept = self._records.put(OWNERSHIP, WRITTEN, self._document)
+        kept = self._records.update(OWNERSHIP, WRITTEN, self._document)
         kept.addCallbacks(lambda _: answer(True), lambda failure: answer(False))  # the failure was logged
 
     def keep_from(self) -> int | None:

@@ -1,23 +1,44 @@
-"""Lets queries change the catalog one after the other.
+"""Serializes changes to the catalog, whether a query or a background service makes them.
 
-One rule: a change begins once the one before it is applied, even if the query that made that one has ended.
+A change is computed from the applied catalog, so it may begin only when the previous one has been applied, even if the
+query that made the previous one has ended.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
+
+from twisted.internet.defer import Deferred
 
 from rewinddb.proxy.answers import Done
 from rewinddb.server.data.ports import Waits
 
 
 class CatalogLock:
-    """A lock for fibers. The first to wait is the first to get it."""
+    """A first-in, first-out lock for fibers (`acquire`) and for callback code (`run`)."""
 
     def __init__(self, fibers: Waits) -> None:
         self._fibers = fibers
         self._waiting: deque[Done] = deque()
         self._is_locked = False
+        self._pending_releases = 0
+
+    def run(self, change: Callable[[], Deferred[None]]) -> Deferred[None]:
+        """Calls `change` with the lock held, at once if the lock is free, and holds it until the result fires."""
+
+        def release(outcome: object) -> object:
+            self.release()
+            return outcome
+
+        acquired: Deferred[None] = Deferred()
+        acquired.addCallback(lambda _: change()).addBoth(release)
+        if self._is_locked:
+            self._waiting.append(lambda error: acquired.callback(None))
+        else:
+            self._is_locked = True
+            acquired.callback(None)
+        return acquired
 
     def acquire(self) -> None:
         """Returns when the calling fiber has the lock."""
@@ -41,7 +62,14 @@ class CatalogLock:
 
     def release(self) -> None:
         """To be called when the change is applied, or was given up."""
-        if self._waiting:
-            self._waiting.popleft()(None)
-        else:
-            self._is_locked = False
+        self._pending_releases += 1
+        if self._pending_releases > 1:  # a waiter with nothing to change: the loop below continues, without recursion
+            return
+        while self._pending_releases:
+            try:
+                if self._waiting:
+                    self._waiting.popleft()(None)
+                else:
+                    self._is_locked = False
+            finally:
+                self._pending_releases -= 1

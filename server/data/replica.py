@@ -95,7 +95,7 @@ class Replica:
         self._batch: WriteBatch | None = None  # the open one, see _add_to_batch
         self._shared: deque[int] = deque()  # entries that are not applied yet and hold writes of several queries
         self._marks = OriginMarks()
-        self._catalog_lock = CatalogLock(fibers)
+        self.catalog_lock = CatalogLock(fibers)
         self.on_catalog_changed = on_catalog_changed
         self.on_soft_write = on_soft_write
         self.followed = followed
@@ -249,19 +249,19 @@ class Replica:
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
         """Runs `change` under the catalog's lock, and commits its effects. Gives its result when they are applied."""
-        self._catalog_lock.acquire()
+        self.catalog_lock.acquire()
         try:
             unused = count(self.catalog.next_id)
             effects, result = change(self.catalog, unused.__next__)
             place = self._propose(with_rights(self.catalog, effects), query, are_rows=False) if effects else None
         except BaseException:
-            self._catalog_lock.release()
+            self.catalog_lock.release()
             raise
         if place is None:
-            self._catalog_lock.release()
+            self.catalog_lock.release()
             return result
         # The lock is released when the change is applied, even if its query ends before.
-        self._log.when_applied(*place, lambda error: self._catalog_lock.release())
+        self._log.when_applied(*place, lambda error: self.catalog_lock.release())
         self._wait_until_applied(place)
         if self.on_catalog_changed is not None:
             self.on_catalog_changed()

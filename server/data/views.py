@@ -114,20 +114,27 @@ class FixedData:
 
 
 class _View:
-    __slots__ = ("data", "opened_s", "used_s", "user")
+    __slots__ = ("data", "opened_epoch_s", "opened_s", "used_s", "user")
 
-    def __init__(self, opened_s: float, user: str) -> None:
+    def __init__(self, opened_s: float, opened_epoch_s: float, user: str) -> None:
         self.user = user
+        self.opened_epoch_s = opened_epoch_s
         self.opened_s = self.used_s = opened_s
         self.data: FixedData
 
 
 class Views:
-    """The views that are open, by id. `now_s` is the wall clock; `take` gives a new point-in-time read."""
+    """The views that are open, by id. `take` returns a new point-in-time read.
 
-    def __init__(self, take: Callable[[], FixedRows], now_s: Callable[[], float]) -> None:
+    monotonic_s measures idle time; epoch_s is the wall clock, for the dates that the system table shows.
+    """
+
+    def __init__(
+        self, take: Callable[[], FixedRows], monotonic_s: Callable[[], float], epoch_s: Callable[[], float]
+    ) -> None:
         self._take = take
-        self._now_s = now_s
+        self._now_s = monotonic_s
+        self._epoch_s = epoch_s
         self._views: dict[Any, _View] = {}
         self._places = Places(MAX_VIEWS, FOR_ADMIN)
 
@@ -139,7 +146,7 @@ class Views:
                 f"There are {len(self._views)} views already, {self._places.held[user]} of them of the user `{user}`; "
                 "delete one from `rethinkdb.views`."
             )
-        view = _View(self._now_s(), user)
+        view = _View(self._now_s(), self._epoch_s(), user)
 
         def used() -> None:
             view.used_s = self._now_s()
@@ -169,8 +176,8 @@ class Views:
             {
                 "id": view_id,
                 "log_index": view.data.applied_index,
-                "opened": make_time(view.opened_s),
-                "last_read": make_time(view.used_s),
+                "opened": make_time(view.opened_epoch_s),
+                "last_read": make_time(view.opened_epoch_s + (view.used_s - view.opened_s)),
             }
             for view_id, view in self._views.items()
         ]

@@ -64,7 +64,7 @@ class Comparisons:
         if left:
             follower.compare(left)
         else:
-            self._records.amend(SOURCES, source["id"], {"compare": None})
+            self._records.amend(SOURCES, source["id"], {"compare": None}, expected={"compare": wanted})
 
     def _written(self, outcome: Any) -> None:
         """A failure was logged; the table is compared again."""

@@ -143,7 +143,7 @@ class ImageWork:
             )
             missing = vault["missing"]
             if missing is not None and not outcome.selection and index >= missing[1]:
-                self._records.amend(VAULTS, vault["id"], {"missing": None})
+                self._records.amend(VAULTS, vault["id"], {"missing": None}, {"url": vault["url"], "missing": missing})
         job.update(images=images)  # also where the backup has failed: there it is whole, and has to expire some day
         if errors or not images:
             good = f" (It is whole in vault {', '.join(image['vault'] for image in images)}.)" if images else ""

@@ -1,28 +1,35 @@
-"""The open moments of the past, for the run option `at`.
+"""The open points in time ("moments") that the run option `at` reads.
 
-One rule: each uses disk space, so there are only a few. A new one replaces the one that was not read for longest. If
-queries are reading from all of them, it is refused.
+A moment is cached under a key that always means the same log position, never under text such as `latest`. Moments at
+which a table had the same contents share its files, so a table is rebuilt only if it has changed.
+
+Each moment uses disk space, so their number is limited. A new one evicts the least recently read; it is refused if
+queries are reading from all of them.
 """
 
 from __future__ import annotations
 
 import itertools
+import os
 import shutil
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 from weakref import WeakSet
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError
+from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
 from rewinddb.proxy.answers import Fibers
 from rewinddb.proxy.places import Places
 from rewinddb.server.backups.moments.rows import Once, PastRows
 from rewinddb.server.backups.restores.past import Past
 from rewinddb.server.backups.restores.request import moment_text
 from rewinddb.server.data.views import FixedData
+from rewinddb.server.system_tables import SystemTable
 
 MAX_MOMENTS: Final = 12  # of one user 8 at most
 FOR_ADMIN: Final = 2
@@ -30,6 +37,19 @@ IDLE_S: Final = 600.0  # nobody read from it for so long: it is closed
 BUSY_S: Final = 10.0  # after which an open query that reads nothing keeps no place
 
 Row = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class _TableVersion:
+    """A table whose rows are the same from `first_index` to `last_index`, with these secondary indexes."""
+
+    first_index: int
+    last_index: int
+    index_ids: frozenset[int]
+
+    def has_same_contents(self, other: _TableVersion) -> bool:
+        overlaps = self.first_index <= other.last_index and other.first_index <= self.last_index
+        return overlaps and self.index_ids == other.index_ids
 
 
 class _Moment:
@@ -43,6 +63,9 @@ class _Moment:
         self.rows: PastRows | None = None
         self.queries: WeakSet[FixedData] = WeakSet()  # the data of those that have not ended
         self.jobs = 0  # child processes that are bringing back parts of it
+        self.entry_ms: int | None = None  # the time of its last entry, if it can stand for later times too
+        self.versions: dict[int, _TableVersion] = {}  # by table ID
+        self.builds: dict[int, Once] = {}  # tables that are in its folder or being built, by table ID
 
     def is_in_use(self, quiet_s: float) -> bool:
         """Whether a query reads from it, or waits for it. One that has read nothing since quiet_s does not count."""
@@ -78,24 +101,24 @@ class Moments:
         self._now_s = now_s
         self._now_ms = now_ms
         self._numbers = itertools.count(1)
-        self._open: dict[str, _Moment] = {}  # by the words for the moment
+        self._open: dict[str, _Moment] = {}  # by the key from `_resolve`
         self._places = Places(MAX_MOMENTS, FOR_ADMIN)
 
     def data(self, run: Any, at: Any) -> FixedData:
         """The data as they were. Raises ReqlOpFailedError where nobody knows, ReqlResourceLimitError."""
         run.data.prepare_read(run.read_mode)  # a server that lags sends the query to the one that leads
         try:
-            words = moment_text(at, self._now_ms(), "at")
+            key, target = self._resolve(moment_text(at, self._now_ms(), "at"), run.data.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
-        moment = self._open.get(words)
+        moment = self._open.get(key)
         if moment is None:
-            moment = self._begin(words, run.user)
+            moment = self._begin(key, target, run.user)
         moment.used_s = self._now_s()
         try:
             told = moment.survey.wait(self._fibers)
         except ReqlOpFailedError:
-            self._close(words, moment)
+            self._close(key, moment)
             raise
         if moment.rows is None:
             moment.rows = self._rows(moment, told)
@@ -106,8 +129,8 @@ class Moments:
     def tick(self) -> None:
         """Now and then: lets go what nobody has read from for a while."""
         oldest_s = self._now_s() - IDLE_S
-        for words in [words for words, moment in self._open.items() if moment.used_s < oldest_s and not moment.jobs]:
-            self._close(words, self._open[words])
+        for key in [key for key, moment in self._open.items() if moment.used_s < oldest_s and not moment.jobs]:
+            self._close(key, self._open[key])
 
     def close_all(self) -> None:
         """The server has stopped. Blocks."""
@@ -119,13 +142,33 @@ class Moments:
 
     # -- inside
 
-    def _begin(self, words: str, user: str) -> _Moment:
+    def _resolve(self, target: str, applied_index: int) -> tuple[str, str]:
+        """Returns the cache key for a recovery target, and the target to open if that key is not cached."""
+        self._fibers.wait(Deferred.fromCoroutine(self._past.wait_until_readable(applied_index)))
+        parsed = parse_moment(target, self._now_ms())
+        if parsed.newest:
+            return f"index:{applied_index}", f"index:{applied_index}"
+        if parsed.before_drop is not None:
+            return f"{target} {self._past.drop_fingerprint()}", target
+        if parsed.time_ms is not None and target not in self._open:
+            earlier = [
+                (moment.rows.applied_index, key)
+                for key, moment in self._open.items()
+                if moment.rows is not None and moment.entry_ms is not None and moment.entry_ms <= parsed.time_ms
+            ]
+            if earlier:
+                log_index, key = max(earlier)
+                if self._past.is_last_entry_at(log_index, parsed.time_ms):
+                    return key, target
+        return target, target
+
+    def _begin(self, key: str, target: str, user: str) -> _Moment:
         held = self._places.held
         if not self._places.has_one_for(user):
             quiet_s = self._now_s() - BUSY_S
             at_rest = [
-                words
-                for words, moment in self._open.items()
+                key
+                for key, moment in self._open.items()
                 if not moment.is_in_use(quiet_s) and held[moment.user] >= held[user]  # not of those who have fewer
             ]
             idlest = min(at_rest, key=lambda name: self._open[name].used_s, default=None)
@@ -136,8 +179,8 @@ class Moments:
                 )
             self._close(idlest, self._open[idlest])
         self._places.take(user)
-        moment = self._open[words] = _Moment(self._folder / f"past-{next(self._numbers)}", user)
-        moment.survey = Once(moment.track(self._past.run_job({"job": "survey_moment", "to": words})))
+        moment = self._open[key] = _Moment(self._folder / f"past-{next(self._numbers)}", user)
+        moment.survey = Once(moment.track(self._past.run_job({"job": "survey_moment", "to": target})))
         return moment
 
     def _rows(self, moment: _Moment, told: Row) -> PastRows:
@@ -145,14 +188,20 @@ class Moments:
         for effect in told["effects"]:
             catalog.apply(tuple(effect))
         log_index = told["log_index"]
+        if told["time_ms"] and not told["has_copies"]:  # whether a copy was in sync depends on the exact time
+            moment.entry_ms = told["time_ms"]
+        for table_id, first_index in told["unchanged_since"]:
+            index_ids = frozenset(index.index_id for index in catalog.tables[table_id].indexes.values())
+            moment.versions[table_id] = _TableVersion(first_index, log_index, index_ids)
 
         def used() -> None:
             moment.used_s = self._now_s()
 
         def bring(table_id: int, folder: Path) -> Deferred[Any]:
             folder.parent.mkdir(parents=True, exist_ok=True)
-            order = {"job": "open_table", "to": f"index:{log_index}", "table_id": table_id, "folder": str(folder)}
-            return moment.track(self._past.run_job(order)).addBoth(brought)
+            build = moment.track(Deferred.fromCoroutine(self._build_table(moment, table_id, folder)))
+            moment.builds[table_id] = once = Once(build.addBoth(brought))
+            return once.result()
 
         def brought(outcome: Any) -> Any:
             if rows.is_closed:
@@ -162,9 +211,28 @@ class Moments:
         rows = PastRows(catalog, log_index, moment.folder, self._fibers, bring, used)
         return rows
 
-    def _close(self, words: str, moment: _Moment) -> None:
-        if self._open.get(words) is moment:
-            del self._open[words]
+    async def _build_table(self, moment: _Moment, table_id: int, folder: Path) -> None:
+        """Fills `folder` with hard links to another moment's copy of the table, or else rebuilds the table."""
+        version = moment.versions[table_id]
+        donors = [
+            (other.builds[table_id], other.folder / folder.name, other)
+            for other in self._open.values()
+            if other is not moment and table_id in other.builds and version.has_same_contents(other.versions[table_id])
+        ]
+        for build, source, donor in donors:
+            try:
+                await build.result()
+                if donor in self._open.values():  # the files of a closed moment are being deleted
+                    shutil.copytree(source, folder, copy_function=os.link)
+                    return
+            except (RewindError, OSError):  # the job below reports the cause if it affects this moment too
+                shutil.rmtree(folder, ignore_errors=True)
+        order = {"job": "open_table", "to": f"index:{version.last_index}", "table_id": table_id, "folder": str(folder)}
+        await self._past.run_job(order)
+
+    def _close(self, key: str, moment: _Moment) -> None:
+        if self._open.get(key) is moment:
+            del self._open[key]
             self._places.leave(moment.user)
         if moment.rows is not None:
             moment.rows.close()
@@ -172,3 +240,12 @@ class Moments:
 
     def _remove(self, folder: Path) -> None:
         self._in_thread(shutil.rmtree, folder, True)
+
+
+def recovery_targets_table(moments: Moments) -> SystemTable:
+    """`recovery_targets`: `get(target)` resolves any value of `at` to a log index, so that clients can pin it."""
+
+    def row(env: Any, key: Any, form: str) -> Row:
+        return {"id": key, "log_index": moments.data(env, key).applied_index}
+
+    return SystemTable("recovery_targets", lambda env, form: (), row=row, is_open=True)

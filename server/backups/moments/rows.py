@@ -50,15 +50,19 @@ class Once:
         else:
             one.callback(self._outcome)
 
-    def wait(self, fibers: Fibers) -> Any:
-        """What came of the work. Raises ReqlOpFailedError where it failed."""
+    def result(self) -> Deferred[Any]:
+        """A new Deferred that fires with the outcome of the work."""
         mine: Deferred[Any] = Deferred()
         if self.is_over:
             self._tell(mine)
         else:
             self._waiting.append(mine)
+        return mine
+
+    def wait(self, fibers: Fibers) -> Any:
+        """What came of the work. Raises ReqlOpFailedError where it failed."""
         try:
-            return fibers.wait(mine)
+            return fibers.wait(self.result())
         except RewindError as error:
             raise ReqlOpFailedError(str(error)) from error
 

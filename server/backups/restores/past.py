@@ -96,6 +96,29 @@ class Past:
         """A child's job about one moment, `to`, from the best source that has it."""
         return self._ask(order, order["to"])
 
+    def drop_fingerprint(self) -> tuple[int, int]:
+        """A value that changes whenever a table is dropped: either there are fewer tables, or an ID was allocated."""
+        catalog = self._catalog()
+        return catalog.next_id, len(catalog.tables)
+
+    async def wait_until_readable(self, log_index: int) -> None:
+        """Waits until an applied entry is on this server's disk. A quorum of other servers may have synced it first."""
+        while self._state.archivable_index < log_index:
+            await self._pace.pause(LOOK_AGAIN_S)
+
+    def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
+        """Whether the local log proves that nothing changed between an entry and a later time in the past.
+
+        Raises what `check_time` raises.
+        """
+        self._check_time(time_ms)
+        if time_ms >= self._records.now_ms() or log_index + 1 < self._state.first_index:
+            return False
+        if any(step["last_index"] >= log_index for step in self._records.documents(CLOCK_STEPS).values()):
+            return False
+        changed_ms = self._state.changed_ms(log_index)
+        return changed_ms is None or time_ms < changed_ms
+
     def _ask(self, order: Row, *moments: str) -> Deferred[Row]:
         async def asking() -> Row:
             sources = await self.sources(moments)

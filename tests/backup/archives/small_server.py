@@ -101,7 +101,7 @@ class SmallServer(SmallWorld):
 
     def __init__(self, version="rethinkdb 2.4.4", has_views=True):
         super().__init__()
-        self.views = Views(self.machine.store.view, self.now_s)
+        self.views = Views(self.machine.store.view, self.now_s, self.now_s)
         self.system = SystemTables(replace(self.system.site, version=version))
         if has_views:
             self.system.add(views_table(self.views))

@@ -117,7 +117,7 @@ class SmallWorld:
         self.data = Replica(log, self.machine.store, log.pending, self.fibers, now_ms)
         site = Site("51000000-0000-4000-8000-000000000000", "small", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0)
         self.system = SystemTables(site)
-        self.system.add(views_table(Views(self.machine.store.view, self.now_s)))
+        self.system.add(views_table(Views(self.machine.store.view, self.now_s, self.now_s)))
         self.traffic = TrafficTotals(self.now_s, lambda: (0, 0)).traffic
         self.server_name, self.server_uuid = site.name, site.server_id
         self.lineage = "00"

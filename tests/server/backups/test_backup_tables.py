@@ -215,12 +215,13 @@ def test_a_job_that_is_deleted_is_cancelled(world):
             )
         )
         done.addBoth(answers.append)
-    world.until(lambda: world.ask(SYSTEM.table("backup_tasks").get("first"))["state"] == "running")
+    world.until(lambda: world.children.of("verify"))
+    assert world.ask(SYSTEM.table("backup_tasks").get("first"))["state"] == "running"
     assert world.ask(SYSTEM.table("backup_tasks").get("second"))["state"] == "queued"
     assert world.ask(SYSTEM.table("backup_tasks").get("second").delete())["deleted"] == 1
     world.until(lambda: len(answers) == 1)
     assert "cancelled by admin" in answers[0]["first_error"]
-    child = world.children.started[-1]
+    [child] = world.children.of("verify")
     assert not child.is_killed
     world.ask(SYSTEM.table("backup_tasks").get("first").delete())
     world.until(lambda: len(answers) == 2)

@@ -3,7 +3,7 @@
 from uuid import UUID
 
 import pytest
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, succeed
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, Overloaded, RewindError
@@ -47,7 +47,7 @@ class World:
         self.is_full = False
         self.proposed = 0
         self.records = BackupRecords(
-            lambda: self.catalog, self.propose, lambda: self.leads, lambda: self.now_ms, self.poke
+            lambda: self.catalog, self.propose, lambda: self.leads, lambda: self.now_ms, self.poke, DeferredLock()
         )
         self.pokes = 0
 
@@ -467,6 +467,23 @@ def test_a_document_is_amended_only_where_that_changes_it(world):
     assert world.rows(VAULTS) == {"v": {"id": "v", "a": 1, "b": 2, "c": 3}}
 
 
+def test_job_cancelled_before_its_start_is_applied_does_no_work(world, work):
+    in_flight = []
+
+    def propose_late(effects):
+        in_flight.append(Deferred().addCallback(lambda _: world.propose(effects)))
+        return in_flight[-1]
+
+    world.put(BACKUPS, backup("a"))
+    records = BackupRecords(lambda: world.catalog, propose_late, lambda: True, lambda: 0, world.poke, DeferredLock())
+    job_queue = JobQueue(BACKUPS, records, lambda: 0.0, work, lambda row: ("event", "message", {}))
+    job_queue.tick()
+    job_queue.cancel("a", "cancelled")
+    while in_flight:
+        in_flight.pop().callback(None)
+    assert (work.begun, world.rows(BACKUPS)["a"]["state"]) == ([], "failed")
+
+
 # -- schedules
 
 
@@ -635,7 +652,9 @@ def test_a_schedule_waits_until_the_log_has_its_job(world, is_kept):
         asked.append((effects, Deferred()))
         return asked[-1][1]
 
-    records = BackupRecords(lambda: world.catalog, slowly, lambda: True, lambda: world.now_ms, world.poke)
+    records = BackupRecords(
+        lambda: world.catalog, slowly, lambda: True, lambda: world.now_ms, world.poke, DeferredLock()
+    )
     schedules = Schedules(records)
     world.now_ms += HOUR_MS
     for _ in range(3):

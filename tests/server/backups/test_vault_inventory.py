@@ -1,7 +1,7 @@
 """What is told of backups is what the vaults have: an image that is gone does not count, whatever was said once."""
 
 import pytest
-from twisted.internet.defer import succeed
+from twisted.internet.defer import DeferredLock, succeed
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.server.backups.records import BackupRecords
@@ -16,7 +16,7 @@ class World:
         self.catalog = Catalog()
         self.now_ms = 1_000_000_000
         self.records = BackupRecords(
-            lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None
+            lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None, DeferredLock()
         )
         self.inventories = {}
         self.vault_inventory = VaultInventory(self.records, self.inventories)

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from twisted.internet.defer import Deferred, ensureDeferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.model.catalog import Catalog
@@ -41,7 +41,9 @@ class Server:
         self.now_ms = 5
         self.aged_ms = None
         self.changes = 0
-        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: self.now_ms, self.changed)
+        records = BackupRecords(
+            lambda: self.catalog, None, lambda: True, lambda: self.now_ms, self.changed, DeferredLock()
+        )
         in_thread = lambda call, *args: succeed(call(*args))  # noqa: E731
         self.work = BackupWork(
             records, self, Pauses(self.clock), in_thread, folder, "c", "1.0", 60.0, lambda: self.aged_ms or self.now_ms

@@ -20,7 +20,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from rethinkdb import r
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.backup.child import JOBS
@@ -212,6 +212,7 @@ class World(SmallWorld):
         """path: for vaults, and for the data where no folder is given. takes_vaults: the setting `backup.enabled`."""
         self.path = path
         self._turns = 0
+        self._proposals: list[tuple[bytes, Deferred[None]]] = []
         self.clock = Clock()
         self.clock.advance(1000)
         self.folder = folder or DataFolder(path / "data")
@@ -247,7 +248,7 @@ class World(SmallWorld):
             self.log,  # type: ignore[arg-type]
             store,
             machine,
-            self.propose,
+            self._propose_late,
             lambda: None,
             None,  # type: ignore[arg-type]
             self.clock,
@@ -263,13 +264,26 @@ class World(SmallWorld):
         for table in backup_tables(self.service, takes_vaults):
             self.system.add(table)
 
-    def propose(self, effects: list[Effect]) -> Deferred[None]:
-        """The service's own changes."""
-        try:
-            self.log.propose(encode(effects, self.now_ms))
-        except RewindError as error:
-            return fail(error)
-        return succeed(None)
+    def propose(self, effects: list[Effect]) -> None:
+        """Applies effects at once, to set up a test."""
+        self.apply_proposals()
+        self.log.propose(encode(effects, self.now_ms))
+
+    def _propose_late(self, effects: list[Effect]) -> Deferred[None]:
+        """The service's own changes. As with a real log they are applied later: in the next turn, or at a query."""
+        self._proposals.append((encode(effects, self.now_ms), Deferred()))
+        return self._proposals[-1][1]
+
+    def apply_proposals(self) -> None:
+        """Applies the proposals in flight, including those that were waiting for them."""
+        while self._proposals:
+            payload, applied = self._proposals.pop(0)
+            try:
+                self.log.propose(payload)
+            except RewindError as error:
+                applied.errback(error)
+            else:
+                applied.callback(None)
 
     # -- time
 
@@ -279,6 +293,7 @@ class World(SmallWorld):
     def turn(self, wait_s: float = TURN_S, step_s: float = STEP_S) -> None:
         """Lets everybody do something: the threads, then the server, for which a moment passes."""
         self._turns += 1
+        self.apply_proposals()
         self.before_turn(self._turns)
         try:
             self.children.said.get(timeout=wait_s)()
@@ -315,9 +330,11 @@ class World(SmallWorld):
             return SmallWorld.run(self, query, **options)
 
         outcome: list[tuple[bool, Any]] = []
+        self.apply_proposals()
         done = self.fibers.run_task(run)
         done.addCallbacks(lambda value: outcome.append((True, value)), lambda why: outcome.append((False, why.value)))
         self.until(lambda: outcome)
+        self.apply_proposals()
         [(is_done, value)] = outcome
         if not is_done:
             raise value

@@ -22,7 +22,7 @@ class Leader:
         catalog.apply(own({"state": HERE, "source": {"url": "", "password_file": "", "tls_ca_file": ""}}))
         catalog.apply(put_effect(OWNERSHIP, WRITTEN, {"index": 3}))
         self.now_s, self.puts, self.children = 0.0, [], []
-        records = SimpleNamespace(is_leader=lambda: True, documents=catalog.documents, put=self.put)
+        records = SimpleNamespace(is_leader=lambda: True, documents=catalog.documents, update=self.put)
         children = SimpleNamespace(seconds=lambda: self.now_s, start=self.start)
         state = SimpleNamespace(first_index=1, archivable_index=0, folder="")
         self.write_back = WriteBack(lambda: catalog, records, children, state, str)

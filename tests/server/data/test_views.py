@@ -32,7 +32,7 @@ def now():
 
 @pytest.fixture
 def views(machine, now):
-    return Views(machine.store.view, now)
+    return Views(machine.store.view, now, lambda: 1_800_000_000.0)
 
 
 def test_a_view_stays_as_it_was(machine, views):
@@ -85,7 +85,10 @@ def test_an_idle_view_is_let_go_and_a_used_one_stays(views, now):
     assert [row["id"] for row in views.rows()] == ["used"]
 
 
-def test_rows_say_what_a_view_is_of(views):
+def test_rows_show_log_index_and_wall_clock_times(views, now):
     views.open("v", "ann")
+    now.s += 5
+    views.data("v")
     (row,) = views.rows()
-    assert (row["id"], row["log_index"], row["opened"]["epoch_time"]) == ("v", 1, 1000)
+    assert (row["id"], row["log_index"], row["opened"]["epoch_time"]) == ("v", 1, 1_800_000_000)
+    assert row["last_read"]["epoch_time"] == 1_800_000_005

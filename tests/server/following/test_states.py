@@ -1,7 +1,7 @@
 """The log says that a copy is in step only for as long as it is true."""
 
 import pytest
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, succeed
 
 from rewinddb.backup.vaults.copy_gaps import COPY_STATES, CopyGaps, Gap
 from rewinddb.model.catalog import Catalog
@@ -19,7 +19,9 @@ class World:
         self.gaps = CopyGaps(self.catalog)
         self.entries = 0
         self.stuck = None
-        records = BackupRecords(lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None)
+        records = BackupRecords(
+            lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None, DeferredLock()
+        )
         self.states = CopyStates(records)
 
     def propose(self, effects):

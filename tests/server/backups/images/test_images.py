@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec import structs
-from twisted.internet.defer import Deferred, ensureDeferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.model.catalog import Catalog
@@ -464,7 +464,9 @@ class Leader:
         self.server = Server(clock, folder)
         self.labels = {"main": LABEL}
         self.catalog = self.server.catalog
-        self.records = BackupRecords(lambda: self.catalog, self.propose, lambda: True, lambda: 77_000, lambda: None)
+        self.records = BackupRecords(
+            lambda: self.catalog, self.propose, lambda: True, lambda: 77_000, lambda: None, DeferredLock()
+        )
         self.records.put(VAULTS, "main", vault_document("main", {"id": "main", "url": f"file://{folder}/v"}, 0))
         self.work = ImageWork(self.server.taker, self.records, self, lambda name: self.records.documents(VAULTS)[name])
         self.others = []

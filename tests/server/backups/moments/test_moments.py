@@ -20,6 +20,17 @@ TABLE = [
 OF_ONE_USER = 8
 
 
+def surveyed(log_index):
+    """The result of the job `survey_moment`."""
+    return {
+        "log_index": log_index,
+        "time_ms": 0,
+        "effects": [list(effect) for effect in TABLE],
+        "unchanged_since": [[7, log_index]],
+        "has_copies": False,
+    }
+
+
 class Fibers:
     """Gives what a Deferred has; one that has nothing yet stands for a query that is interrupted."""
 
@@ -35,6 +46,7 @@ class Fibers:
 
 class Query:
     read_mode = "single"
+    applied_index = 1000
 
     def __init__(self, user):
         self.user = user
@@ -53,6 +65,9 @@ class Past:
         self.held = None
         self.error = None
 
+    async def wait_until_readable(self, log_index):
+        pass
+
     def run_job(self, order):
         self.asked.append(order)
         if self.error:
@@ -61,7 +76,7 @@ class Past:
             self.held.append(Deferred())
             return self.held[-1]
         if order["job"] == "survey_moment":
-            return succeed({"log_index": 5, "time_ms": 1, "effects": [list(effect) for effect in TABLE]})
+            return succeed(surveyed(int(order["to"].removeprefix("index:")) if "index:" in order["to"] else 5))
         from pathlib import Path
 
         machine = Machine(RocksEngine(Path(order["folder"]), RocksSettings(cache_bytes=1 << 20)))
@@ -152,7 +167,7 @@ def test_a_query_that_is_interrupted_leaves_the_work_to_the_next(bench):
     with pytest.raises(TimeoutError):
         bench.data("index:5")
     [survey] = bench.past.held
-    survey.callback({"log_index": 5, "time_ms": 1, "effects": [list(effect) for effect in TABLE]})
+    survey.callback(surveyed(5))
     assert bench.data("index:5").applied_index == 5
     assert len(bench.past.asked) == 1
 
@@ -185,7 +200,7 @@ def test_one_whose_table_list_is_awaited_keeps_its_place(bench):
     bench.past.held = []
     with pytest.raises(TimeoutError):
         bench.data("index:50")
-    bench.past.held.pop().callback({"log_index": 5, "time_ms": 1, "effects": [list(effect) for effect in TABLE]})
+    bench.past.held.pop().callback(surveyed(5))
     bench.past.held = None
     with pytest.raises(ReqlResourceLimitError):
         bench.data("index:99")

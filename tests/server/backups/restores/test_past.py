@@ -4,7 +4,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from twisted.internet.defer import ensureDeferred, fail, succeed
+from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
 
 from rewinddb.backup.vaults.plan import EndsEarly
 from rewinddb.model.catalog import Catalog
@@ -40,7 +40,7 @@ class Server:
         for name in (*self.shippings, "new"):
             document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
             self.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
-        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: 5, lambda: None)
+        records = BackupRecords(lambda: self.catalog, None, lambda: True, lambda: 5, lambda: None, DeferredLock())
         self.oldest = None
         self.check_time = lambda time_ms: None
         self.past = Past(

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
 from twisted.internet.task import Clock
 
 from rewinddb.backup.past.handover import hand_over
@@ -88,7 +88,7 @@ class Server:
         self.folder = "/log"
         self.oldest = None
         self.leads = True
-        records = BackupRecords(lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None)
+        records = BackupRecords(lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None, DeferredLock())
         ports = RestorePorts(self, self, self, self, Pauses(self.clock), 60.0)
         self.work = RestoreWork(ports, records, self, self, self, self.in_thread, folder, lambda time_ms: None)
 
