@@ -220,6 +220,8 @@ def test_write_hooks_and_requests_are_off_until_they_are_allowed(serve):
     r.table_create("t").run(conn)
     r.table("t").set_write_hook(lambda _, old, new: new.merge({"hooked": True})).run(conn)
     plain, allowed = make(conn, "plain"), make(conn, "allowed", allow=["http", "write_hooks"])
+    assert (plain["disabled_write_hooks"], "disabled_write_hooks" in allowed) == (["test.t"], False)
+    assert "--allow write_hooks" in said(server, "reset", "plain")[2]
     for row, is_hooked in ((plain, False), (allowed, True)):
         inside = enter(row)
         r.table("t").insert({"id": 1}).run(inside)
@@ -270,6 +272,35 @@ def test_a_command_runs_with_a_branch_of_its_own_that_is_gone_afterwards(serve, 
     assert r.table("t").count().run(conn) == 1
 
 
+PORT_PROBE = "import os, socket; socket.create_connection(('127.0.0.1', os.environ['RETHINKDB_DRIVER_PORT'])).close()"
+
+
+def test_run_fails_if_the_command_never_logs_in_to_the_branch(serve):
+    server = serve()
+    assert said(server, "run", "--", sys.executable, "-c", PORT_PROBE)[0] == 1
+    assert said(server, "run", "--", "sh", "-c", "exit 5")[0] == 5
+    assert said(server, "run", "--allow-unused", "--", "true")[0] == 0
+    conn = server.connect()
+    row = make(conn, "a")
+    assert row["used"] is False
+    enter(row).close()
+    assert BRANCHES.get("a")["used"].run(conn) is True
+    BRANCHES.get("a").update({"reset": True}).run(conn)
+    assert BRANCHES.get("a")["used"].run(conn) is False
+
+
+def test_reset_of_a_before_drop_branch_ignores_later_drops(serve):
+    conn = serve().connect()
+    for value in ("first", "second"):
+        r.table_create("t").run(conn)
+        r.table("t").insert({"id": value}).run(conn)
+        r.table_drop("t").run(conn)
+        if value == "first":
+            row = make(conn, "a", at="before-drop:test.t")
+    BRANCHES.get("a").update({"reset": True}).run(conn)
+    assert list(r.table("t").run(enter(row))) == [{"id": "first"}]
+
+
 def test_a_command_that_is_ended_leaves_no_branch(serve):
     server = serve()
     conn = server.connect()
@@ -306,6 +337,7 @@ users = r.table("users")
 users.update({"email": r.row["id"].coerce_to("string") + "@example.org"})
 users.update({"n": 1})
 r.table("notes").get(1).delete()
+[r.table(name).filter({"misspelled": True}).delete() for name in ["notes"]]
 """
 
 
@@ -324,6 +356,7 @@ def test_a_prepared_branch_has_nothing_of_the_old_values_and_without_success_the
     code, output, complaints = said(server, "create", "masked", "--prepare", str(mask))
     assert code == 0, complaints
     assert "mask.py:3: 3,000 replaced\n    mask.py:4: 3,000 replaced\n    mask.py:5: 1 deleted\n" in output
+    assert "mask.py:6" in complaints and "test.notes" in complaints
     inside = enter(BRANCHES.get("masked").run(conn))
     assert r.table("users").get_all("7@example.org", index="email").count().run(inside) == 1
     assert r.table("notes").count().run(inside) == 1
@@ -332,7 +365,7 @@ def test_a_prepared_branch_has_nothing_of_the_old_values_and_without_success_the
     assert traces_of(b"hush", folder) == []
     mask.write_text(MASK + "users.update({'email': r.row['fax']})")
     code, output, complaints = said(server, "create", "x", "--prepare", str(mask))
-    assert (code, output) == (1, "") and "mask.py:6: No attribute `fax` in object" in complaints
+    assert (code, output) == (1, "") and "mask.py:7: No attribute `fax` in object" in complaints
     assert names(conn) == ["masked"]
     assert [path.name for path in folder.iterdir()] == ["masked"]
 

@@ -54,6 +54,7 @@ class UserConnections:
         self._clients = clients
         self._limits_of = limits_of
         self._places = Places(most, min(KEPT_FOR_ADMIN, most // 50), SHARE)
+        self.on_next_login: Callable[[], object] | None = None  # called once, before any query of that connection
         self._is_short_of_files = open_files.limit() < 2 * most
 
     @property
@@ -77,6 +78,9 @@ class UserConnections:
     def entered(self, user: str) -> None:
         """A connection has logged in."""
         self._places.take(user)
+        if self.on_next_login is not None:
+            notify, self.on_next_login = self.on_next_login, None
+            notify()
 
     def left(self, user: str) -> None:
         """One of these is over."""

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from rewinddb.server.branches.disk import Size
 from rewinddb.server.branches.process import BranchProcess
-from rewinddb.server.branches.record import Record
+from rewinddb.server.branches.record import USED, Record
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -38,6 +38,7 @@ class Branch:
         self.record = record
         self.size = Size()
         self.prepared: list[dict[str, Any]] = []  # what its statements came to, as long as the server runs
+        self.disabled_hooks: list[str] = []  # tables whose write hook runs on the server, but not here; likewise
         self.process: BranchProcess | None = None
         self._loop = loop
         self._start = start
@@ -56,6 +57,11 @@ class Branch:
     @property
     def has_port(self) -> bool:
         return bool(self._sockets)
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a client has logged in since the branch was created or reset."""
+        return (self.folder / USED).exists()
 
     def listen(self, sockets: list[socket.socket]) -> None:
         """Wakes it when somebody connects. sockets: of `open_sockets`."""

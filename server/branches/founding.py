@@ -12,6 +12,7 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.scratch import is_scratch
 from rewinddb.proxy.auth import Credential
 from rewinddb.proxy.reql.permissions import ADMIN, USERS
 from rewinddb.server.host.data_folder import DataFolder
@@ -21,10 +22,10 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
 
-def found(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_ms: int) -> None:
+def found(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_ms: int) -> list[str]:
     """`path` has a folder `rows` and nothing else. Blocks. Raises DiskFull, SyncFailed, Corrupt.
 
-    credential: of all users who have a password; None: they keep theirs.
+    credential: of all users who have a password; None: they keep theirs. Returns the tables that have a write hook.
     """
     folder = DataFolder(path)
     try:
@@ -38,6 +39,12 @@ def found(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_
         begin_log(folder.log, log_index, raft_term, effects, now_ms)
     finally:
         folder.close()
+    return sorted(
+        f"{database.name}.{table.name}"
+        for database in catalog.databases.values()
+        for table in database.tables.values()
+        if table.write_hook is not None and not is_scratch(database)
+    )
 
 
 def first_entry(catalog: Catalog, cluster_id: str, credential: Mapping[str, Any] | None) -> list[Effect]:

@@ -29,10 +29,11 @@ class RowsSource(Protocol):
 
 
 class Made(NamedTuple):
-    """What the folder is as of, and what became of the statements that prepared it."""
+    """What the folder is as of, what became of the statements that prepared it, and the tables with a write hook."""
 
     checkpoint: Checkpoint
     prepared: list[dict[str, Any]]
+    hooked_tables: list[str]
 
 
 class Maker:
@@ -62,11 +63,11 @@ class Maker:
                 self._rebuild(request.at, data / "rows") if request.at else self._link(source, data / "rows")
             )
             prepared = await self._prepare(request, data / "rows") if request.prepare else []
-            await self._in_thread(found, data, checkpoint.raft_term, request.credential, self._now_ms())
+            hooked = await self._in_thread(found, data, checkpoint.raft_term, request.credential, self._now_ms())
         except BaseException:
             await self._in_thread(shutil.rmtree, folder)
             raise
-        return Made(checkpoint, prepared)
+        return Made(checkpoint, prepared, hooked)
 
     async def _prepare(self, request: Request, rows: Path) -> list[dict[str, Any]]:
         """Runs the statements in a child process. Raises ChildFailed."""

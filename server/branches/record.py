@@ -3,6 +3,7 @@
     branches/<name>/branch.json   the record
     branches/<name>/data/         an ordinary data folder
     branches/<name>/server.log    what its process has to say
+    branches/<name>/used          an empty file, created at the first login
 
 One rule: a folder without a dot in its name is a whole branch. While one is made or deleted, its folder has another
 name.
@@ -23,6 +24,8 @@ DATA: Final = "data"
 LOG: Final = "server.log"
 MAKING: Final = ".making"
 DROPPED: Final = ".dropped"
+REPLACED: Final = ".replaced"  # the previous folder during a reset, until the new one has its name
+USED: Final = "used"
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):

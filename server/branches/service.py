@@ -13,13 +13,13 @@ import secrets
 import shutil
 import socket
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
 
 from rewinddb.backup.past.checkpoints import Checkpoint
 from rewinddb.backup.vaults.timeline import parse_moment
@@ -32,8 +32,18 @@ from rewinddb.server.branches.branch import Branch
 from rewinddb.server.branches.disk import disk_for_branch, limit_of, measure
 from rewinddb.server.branches.making import Made, Maker, RowsSource
 from rewinddb.server.branches.process import REOPEN, ROOM, BranchProcess, load_code
-from rewinddb.server.branches.record import DATA, DROPPED, LOG, MAKING, Record, Request, read_record, write_record
-from rewinddb.server.branches.settings import settings_of_branch
+from rewinddb.server.branches.record import (
+    DATA,
+    DROPPED,
+    LOG,
+    MAKING,
+    REPLACED,
+    Record,
+    Request,
+    read_record,
+    write_record,
+)
+from rewinddb.server.branches.settings import WRITE_HOOKS, settings_of_branch
 from rewinddb.server.data.disk_space import reserved_bytes
 from rewinddb.server.host.ports import cannot_listen
 
@@ -77,6 +87,7 @@ class Branches:
         self.used_bytes = 0
         self._measured_s = float("-inf")
         self._is_busy = self._is_stopped = False
+        self._lock = DeferredLock()  # held while the folder, record or port of an existing branch changes
 
     def __iter__(self) -> Iterator[Branch]:
         return iter(list(self._all.values()))
@@ -91,7 +102,9 @@ class Branches:
     def begin(self) -> None:
         """Finds the branches that there are, and removes what was half done. Raises OSError."""
         for folder in sorted(self._folder.iterdir()) if self._folder.exists() else ():
-            if folder.suffix in (MAKING, DROPPED):
+            if folder.suffix == REPLACED and not folder.with_suffix("").exists():  # a reset was interrupted
+                folder = folder.rename(folder.with_suffix(""))
+            if folder.suffix in (MAKING, DROPPED, REPLACED):
                 shutil.rmtree(folder)
             elif folder.is_dir():
                 try:
@@ -117,6 +130,8 @@ class Branches:
         aged_ms = self._server.aged_ms()
         for branch in self:
             name, ends_ms = branch.record.name, branch.record.ends_ms
+            if self._all.get(name) is not branch:  # dropped or reset while an earlier one was waited for
+                continue
             if ends_ms and ends_ms <= aged_ms and name not in self._making:
                 log.info("the branch %s is dropped, since it has reached its age", name)
                 await self.drop(name)
@@ -158,39 +173,89 @@ class Branches:
         """If that fails, there is nothing of it."""
         if request.name in self._all:
             raise RewindError(f"There is a branch `{request.name}` already.")
+        if (self._folder / request.name).exists():
+            raise RewindError(
+                f"The folder of a damaged branch `{request.name}` still exists.",
+                f"Delete {self._folder / request.name}, or choose another name.",
+            )
         self._check_limits()
         async with self._made(request) as (folder, made):
             sockets = await self._free_port()
             try:
-                return await self._install(folder, request, made, sockets)
+                record = self._record(request, made.checkpoint, sockets[0].getsockname()[1])
+                await self._server.in_thread(write_record, folder, record)
+                self._check_running()
+                folder.rename(self._folder / record.name)
+                sync_path(self._folder)
             except BaseException:
                 _close(sockets)
                 raise
+            branch = self._open(record, made, sockets)
+        await self.measure()
+        return branch
 
     async def reset(self, name: str) -> Branch:
-        """Makes it again as it was asked for, at the same port. If that fails, it stays as it is."""
-        request = self.named(name).record.request
-        async with self._made(request) as (folder, made):
-            old = self.named(name)  # it may have been dropped meanwhile
-            del self._all[name]
-            sockets = await old.end(at_once=True) or await self._listen(old.record.port)
-            await self._server.in_thread(_remove, old.folder)
-            return await self._install(folder, request, made, sockets)
+        """Recreates a branch from its request, on the same port. If that fails, the branch is unchanged."""
+        old = self.named(name)
+        await self._open_port(old)
+        if not old.has_port:
+            raise RewindError(
+                f"The branch `{name}` was not reset, because another program uses its port {old.record.port}.",
+                "Stop that program, or drop the branch and create it again.",
+            )
+        request = old.record.request
+        if request.at and parse_moment(request.at, self._server.now_ms()).before_drop is not None:
+            request = msgspec.structs.replace(request, at=f"index:{old.record.log_index}")  # not a later drop
+        async with self._made(request) as (folder, made), self._lock:
+            if self._all.get(name) is not old:
+                raise RewindError(f"The branch `{name}` was dropped while it was being reset.")
+            record = self._record(old.record.request, made.checkpoint, old.record.port)
+            ends_ms = old.record.ends_ms and max(old.record.ends_ms, record.ends_ms)
+            record = msgspec.structs.replace(record, ends_ms=ends_ms)
+            await self._server.in_thread(write_record, folder, record)
+            branch = await self._replace(old, folder, record, made)
+        await self.measure()
+        return branch
+
+    async def _replace(self, old: Branch, folder: Path, record: Record, made: Made) -> Branch:
+        """Puts a complete folder in the place of a branch. The previous folder is deleted last."""
+        self._check_running()
+        del self._all[record.name]
+        sockets = await old.end(at_once=True)
+        previous = old.folder.with_suffix(REPLACED)
+        try:
+            self._check_running()
+            _swap(old.folder, folder, previous)
+        except BaseException:
+            if self._is_stopped:
+                _close(sockets)
+            else:
+                self._add(old.folder, old.record).listen(sockets)
+            raise
+        branch = self._open(record, made, sockets)
+        await self._server.in_thread(_remove, previous)
+        return branch
 
     async def keep(self, name: str, keep_ms: int) -> Branch:
-        """Keeps it for so long from now on; 0: until it is dropped."""
-        branch = self.named(name)
-        ends_ms = self._server.now_ms() + keep_ms if keep_ms else 0
-        branch.record = msgspec.structs.replace(branch.record, ends_ms=ends_ms)
-        await self._server.in_thread(write_record, branch.folder, branch.record)
-        return branch
+        """Sets the lifetime, counted from now and from each later reset; 0: until the branch is dropped."""
+        async with self._lock:
+            branch = self.named(name)
+            record = msgspec.structs.replace(
+                branch.record,
+                request=msgspec.structs.replace(branch.record.request, keep_ms=keep_ms),
+                ends_ms=self._server.now_ms() + keep_ms if keep_ms else 0,
+            )
+            await self._server.in_thread(write_record, branch.folder, record)
+            branch.record = record
+            return branch
 
     async def drop(self, name: str) -> None:
         """Returns when its port is free and its files are gone."""
-        branch = self.named(name)
-        del self._all[name]
-        _close(await branch.end(at_once=True))
-        await self._server.in_thread(_remove, branch.folder)
+        async with self._lock:
+            branch = self.named(name)
+            del self._all[name]
+            _close(await branch.end(at_once=True))
+            await self._server.in_thread(_remove, branch.folder)
 
     def named(self, name: str) -> Branch:
         """The branch of that name."""
@@ -238,31 +303,29 @@ class Branches:
             del self._making[request.name]
             await self._server.in_thread(shutil.rmtree, folder, True)
 
-    def _record(self, request: Request, checkpoint: Checkpoint, sockets: Sequence[socket.socket]) -> Record:
+    def _record(self, request: Request, checkpoint: Checkpoint, port: int) -> Record:
         now_ms = self._server.now_ms()
         asked_ms = parse_moment(request.at, now_ms).time_ms if request.at else now_ms
         return Record(
             request=request,
-            port=sockets[0].getsockname()[1],
+            port=port,
             log_index=checkpoint.log_index,
             moment_ms=asked_ms or checkpoint.time_ms,
             made_ms=now_ms,
             ends_ms=now_ms + request.keep_ms if request.keep_ms else 0,
         )
 
-    async def _install(self, folder: Path, request: Request, made: Made, sockets: list[socket.socket]) -> Branch:
-        """Gives the folder its name, and lets drivers in."""
-        record = self._record(request, made.checkpoint, sockets)
-        await self._server.in_thread(write_record, folder, record)
+    def _check_running(self) -> None:
         if self._is_stopped:
             raise RewindError("The server is being stopped.")
-        there = self._folder / record.name
-        folder.rename(there)
-        sync_path(self._folder)
-        branch = self._add(there, record)
+
+    def _open(self, record: Record, made: Made, sockets: list[socket.socket]) -> Branch:
+        """Registers a branch whose folder has its final name, and accepts connections for it."""
+        branch = self._add(self._folder / record.name, record)
         branch.prepared = made.prepared
+        if self._settings.writes.hooks and WRITE_HOOKS not in record.request.allow and not record.request.read_only:
+            branch.disabled_hooks = made.hooked_tables
         branch.listen(sockets)
-        await self.measure()
         return branch
 
     def _add(self, folder: Path, record: Record) -> Branch:
@@ -289,8 +352,11 @@ class Branches:
 
     async def _open_port(self, branch: Branch) -> None:
         """After a start another program may have it, or a process of before that is about to end."""
-        if sockets := await self._listen(branch.record.port):
-            branch.listen(sockets)
+        async with self._lock:
+            if branch.has_port or self._all.get(branch.record.name) is not branch:
+                return
+            if sockets := await self._listen(branch.record.port):
+                branch.listen(sockets)
 
     async def _listen(self, port: int) -> list[socket.socket]:
         """Sockets for a port; none if another program has it."""
@@ -306,6 +372,18 @@ class Branches:
 def _close(sockets: Iterable[socket.socket]) -> None:
     for one in sockets:
         one.close()
+
+
+def _swap(current: Path, new: Path, previous: Path) -> None:
+    """Renames `current` to `previous` and `new` to `current`, or does neither. Raises RewindError."""
+    try:
+        with ExitStack() as undo:
+            undo.callback(current.rename(previous).rename, current)
+            undo.callback(new.rename(current).rename, new)
+            sync_path(current.parent)
+            undo.pop_all()
+    except OSError as error:
+        raise RewindError(f"The branch `{current.name}` was not reset: {error}.") from error
 
 
 def _remove(folder: Path) -> None:

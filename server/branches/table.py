@@ -97,7 +97,8 @@ def _wait(change: Change, work: Deferred[T]) -> T:
 
 def _told(branch: Branch) -> Row:
     """The row for who has made the branch."""
-    return _row(branch) | ({"prepared": branch.prepared} if branch.prepared else {})
+    details = {"prepared": branch.prepared, "disabled_write_hooks": branch.disabled_hooks}
+    return _row(branch) | {name: value for name, value in details.items() if value}
 
 
 def _asked(request: Request) -> Row:
@@ -116,6 +117,7 @@ def _row(branch: Branch) -> Row:
         "port": record.port,
         "state": branch.state,
         "pid": None if branch.process is None else branch.process.pid,
+        "used": branch.is_used,
         **_asked(record.request),
         "log_index": record.log_index,
         "moment": time_at(record.moment_ms),

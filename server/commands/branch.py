@@ -19,7 +19,7 @@ from rewinddb.backup.progress import plural
 from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.server.branches.settings import ALLOWABLE
-from rewinddb.server.commands.branch_run import run_with
+from rewinddb.server.commands.branch_run import run_with, warn_about
 from rewinddb.server.commands.catalog import size
 from rewinddb.server.commands.members import aligned
 from rewinddb.server.commands.output import EXIT_CODES, MOMENTS, Output, now_ms
@@ -93,25 +93,28 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
             if jobs.row("branches", name) is not None:
                 raise ToolFailed(f"There is a branch {name} already.", f"`rewinddb branch reset {name}` makes it anew.")
             made = make(content, jobs, name=name, **ends)
+        warn_about(made, output)
         output.done(_ready_lines(made, target.host), made)
 
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND [ARGS]...")
+@click.option("--allow-unused", is_flag=True, help="Succeed even if the command never connects to the branch.")
 @content_flags
 @target_flags
-def run(command: tuple[str, ...], **flags: Any) -> None:
+def run(command: tuple[str, ...], allow_unused: bool, **flags: Any) -> None:
     """Run a command, such as a test suite, with a branch of its own, which is dropped at the end.
 
     The command finds the branch in its environment: RETHINKDB_HOSTNAME, RETHINKDB_DRIVER_PORT, and
-    RETHINKDB_PASSWORD if there is one. The exit code is that of the command.
+    RETHINKDB_PASSWORD if there is one. The exit code is that of the command, or 1 if the command succeeds
+    without ever connecting to the branch.
     """
     output = Output(flags, to_stderr=True)
     environment = click.get_current_context().find_root().obj
     with output.errors():
         content = content_of(flags)
         target = target_of(flags)
-        code = run_with(command, partial(make, content), asked(target), target.host, output, environment)
+        code = run_with(command, partial(make, content), asked(target), target.host, output, environment, allow_unused)
     raise SystemExit(code)
 
 
@@ -141,6 +144,7 @@ def reset(name: str, **flags: Any) -> None:
             jobs.named("branches", name)
             query = table("branches").get(name).update({"reset": True}, return_changes="always")
             made = _changed(jobs, f"reset the branch {name}", query)
+        warn_about(made, output)
         output.done(_ready_lines(made, target.host), made)
 
 
@@ -183,7 +187,9 @@ def _ready_lines(row: Mapping[str, Any], host: str) -> list[str]:
         f"{row['name']} is ready on port {row['port']}, with the data of {_time(row['moment'])}.",
         f"    r.connect({at}port={row['port']}{password})",
     ]
-    lines += [f"    {done['statement']}: {_outcome(done['result'])}" for done in row.get("prepared", ())]
+    lines += [
+        f"    {done['statement']}: {_outcome(done.get('totals', done['result']))}" for done in row.get("prepared", ())
+    ]
     if row["expires"] is not None:
         lines.append(f"It will be dropped in {_span(_seconds(row['made'], row['expires']))}.")
     return lines

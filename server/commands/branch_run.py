@@ -33,8 +33,10 @@ def run_with(
     host: str,
     output: Output,
     environment: Mapping[str, str],
+    allow_unused: bool = False,
 ) -> int:
-    """The exit code of the command. Raises ToolFailed where there is no branch for it, BadSetting.
+    """Returns the exit code of the command. Raises BadSetting; ToolFailed if the branch cannot be created, or if the
+    command succeeds without connecting to it, unless `allow_unused` is set.
 
     host: of the server. environment: of the command.
     """
@@ -42,10 +44,43 @@ def run_with(
         raise BadSetting(f"There is no command {command[0]!r}.")
     with temporary(make, jobs, "run") as made:
         output.say(f"{made['name']} is ready on port {made['port']}")
+        warn_about(made, output)
         place = {"RETHINKDB_HOSTNAME": host, "RETHINKDB_DRIVER_PORT": str(made["port"])}
         if made.get("password"):
             place["RETHINKDB_PASSWORD"] = made["password"]
-        return _follow(subprocess.Popen(command, env={**environment, **place}), jobs, made["name"], output)
+        code = _follow(subprocess.Popen(command, env={**environment, **place}), jobs, made["name"], output)
+        if not allow_unused:
+            _check_used(jobs, made["name"], code, output)
+        return code
+
+
+def warn_about(branch: Mapping[str, Any], output: Output) -> None:
+    """Prints the ways in which a new branch may differ from what its user expects."""
+    for statement in branch.get("prepared", ()):
+        for warning in statement.get("warnings", ()):
+            output.warn(f"{statement['statement']}: {warning}")
+    if tables := branch.get("disabled_write_hooks"):
+        output.warn(
+            f"The write hooks of {', '.join(tables)} do not run in this branch, so writes may succeed here that fail "
+            "on the server. Create the branch with `--allow write_hooks` to run them."
+        )
+
+
+def _check_used(jobs: Jobs, name: str, code: int, output: Output) -> None:
+    """Raises ToolFailed if a successful command did not use the branch; only warns if the command failed anyway."""
+    row = jobs.row("branches", name)
+    if row is None:
+        problem = ToolFailed(f"The branch {name} was dropped while the command ran, so its use is unknown.")
+    elif row.get("used", True):  # a server of an earlier release does not report it
+        return
+    else:
+        problem = ToolFailed(
+            "The command never connected to the branch. If it used a database, that may have been production.",
+            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT, or pass --allow-unused.",
+        )
+    if code == 0:
+        raise problem
+    output.warn(str(problem))
 
 
 @contextmanager

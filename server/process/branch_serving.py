@@ -13,6 +13,7 @@ import socket
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Final
@@ -23,6 +24,7 @@ from rewinddb.backup.child import ASKED_NICENESS
 from rewinddb.conf.settings import Settings
 from rewinddb.server.branches import process
 from rewinddb.server.branches.disk import disk_for_branch
+from rewinddb.server.branches.record import USED
 from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.host.event_loop import install_reactor
 from rewinddb.server.process.daemon import Daemon, begin_process
@@ -58,6 +60,7 @@ def serve(
         daemon = Daemon(settings, folder, loop, Inherited(sockets, disk_for_branch(lambda: parent.room), DISK_NAME))
         if refusal:
             daemon.refuse_writes(refusal)
+        daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED))
         parent.follow(daemon, loop, idle_s)
         code = daemon.run()
         folder.close()
@@ -67,6 +70,13 @@ def serve(
         logging.shutdown()
         sys.stdout.flush()
         os._exit(code)  # threads that wait for something would hold up an orderly end
+
+
+def _mark_used(marker: Path) -> None:
+    try:
+        marker.touch()
+    except OSError as error:  # a full disk must not prevent the login
+        log.warning("the first login could not be recorded in %s: %s", marker, error)
 
 
 def _be_second(log_file: Path) -> None:

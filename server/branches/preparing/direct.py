@@ -14,15 +14,17 @@ from uuid import uuid4
 
 import orjson
 
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.proxy.answers import ATOM, Answer, Done, QueryContext
 from rewinddb.proxy.reql.compiler import Compiler
 from rewinddb.proxy.reql.env import Data, Env
 from rewinddb.proxy.reql.evaluator import ReqlEvaluator
+from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.permissions import ADMIN, UserPermissions
 from rewinddb.proxy.reql.traffic import Traffic
 from rewinddb.proxy.reql.values import Func
 from rewinddb.server import VERSION
+from rewinddb.server.branches.preparing.audit import WriteAudit
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.system_tables import Site, SystemTables
 from rewinddb.storage.machine import Machine
@@ -108,16 +110,16 @@ class DirectWorld:
         self.server_uuid = str(uuid4())
         self.system: Any = SystemTables(Site(self.server_uuid, "", "", VERSION, os.getpid(), (), time.time(), 0.0))
         self.permissions = UserPermissions(self)
-        self._evaluator = ReqlEvaluator(self)
         self._dice = random.SystemRandom()
         self._traffic = Traffic()
 
-    def run(self, query: Any) -> Any:
-        """The answer to a raw query; that to a stream is how many items it has. Raises ReqlError."""
+    def run(self, query: Any, audit: WriteAudit | None = None) -> Any:
+        """Returns the answer to a raw query, or the number of items if that is a stream. Raises ReqlError."""
         while self._machine.build_step():  # indexes that are about to be used
             pass
         context = QueryContext(ADMIN, NOWHERE, 0, self._fibers)
-        answer = self._evaluator.start(orjson.dumps([1, query, {}]), context)
+        evaluator = ReqlEvaluator(self, Compiler if audit is None else audit.compiler)
+        answer = evaluator.start(orjson.dumps([1, query, {}]), context)
         assert isinstance(answer, Answer)
         if answer.kind == ATOM:
             return orjson.loads(answer.items[0])
@@ -127,10 +129,10 @@ class DirectWorld:
             count += len(answer.items)
         return count
 
-    def function(self, raw: Any) -> Func:
-        """The value of a raw FUNC term. Raises ReqlError."""
+    def function(self, raw: Any, parent: Term = Term.MAP) -> Func:
+        """Returns the value of a raw FUNC term, compiled as the second argument of `parent`. Raises ReqlError."""
         compiler = Compiler()
-        node = compiler.compile(raw)
+        node = compiler.child(raw, (), parent, first=False, literal_ok=parent is Term.UPDATE)
         function = node.run(Env(self, self._fibers, ADMIN, compiler.slot_count))
         assert isinstance(function, Func)
         return function
@@ -153,12 +155,3 @@ class DirectWorld:
 
     def past_data(self, env: Env, at: Any) -> Any:
         raise ReqlOpFailedError("The past cannot be read while a branch is prepared.")
-
-
-def check_written(answer: Any) -> None:
-    """Raises ReqlError if a write has failed for some rows."""
-    if isinstance(answer, dict) and answer.get("errors"):
-        raise ReqlOpFailedError(str(answer.get("first_error")))
-
-
-__all__ = ["DirectWorld", "ReqlError", "check_written"]

@@ -5,21 +5,24 @@ One rule: the first error ends it, and the server throws the rows away.
 
 from __future__ import annotations
 
+import gc
+import shutil
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import encode
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import FolderInUse, ReqlError
+from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.index_functions import index_function
 from rewinddb.server.backups.moments.indexes import build_indexes
 from rewinddb.server.branches.founding import first_entry
-from rewinddb.server.branches.preparing.direct import DirectWorld, check_written
+from rewinddb.server.branches.preparing.audit import WriteAudit, no_change_warning
+from rewinddb.server.branches.preparing.direct import DirectWorld
 from rewinddb.server.branches.preparing.masking import mask
 from rewinddb.server.branches.preparing.statements import Statement, TableChange, read_statements, steps_of
 from rewinddb.server.branches.preparing.table_changes import PrepareFailed, RowChange
@@ -50,6 +53,7 @@ def prepare_branch(job: Mapping[str, Any], line: ServerPipe) -> Done:
             preparing.run(step)
         else:
             preparing.change_tables(step)
+    _release_iterators()
     build_indexes(folder, line.step)
     WipingEngine(folder, SETTINGS).close_clean()
     return {"prepared": preparing.done}
@@ -66,7 +70,12 @@ class Preparing:
     @contextmanager
     def opened(self) -> Iterator[Machine]:
         """The rows, to be read and written. Whoever goes round the machine has to open it again."""
-        machine = Machine(WipingEngine(self._folder, SETTINGS), index_function)
+        try:
+            engine = WipingEngine(self._folder, SETTINGS)
+        except FolderInUse:
+            _release_iterators()
+            engine = WipingEngine(self._folder, SETTINGS)
+        machine = Machine(engine, index_function)
         try:
             yield machine
             machine.flush()
@@ -74,28 +83,41 @@ class Preparing:
             machine.close()
 
     def run(self, statement: Statement) -> None:
-        """Runs any statement. Raises PrepareFailed."""
+        """Runs any statement. Raises PrepareFailed, also for a row error in a nested write."""
+        audit = WriteAudit(statement.query)
         with self.opened() as machine:
             try:
-                answer = DirectWorld(machine).run(statement.query)
-                check_written(answer)
+                answer = DirectWorld(machine).run(statement.query, audit)
             except ReqlError as error:
-                raise PrepareFailed(f"{statement.place}: {error.message}") from error
-        self.done.append({"statement": statement.place, "result": answer})
+                raise PrepareFailed(f"{statement.place}: {audit.first_error or error.message}") from error
+        if audit.first_error is not None:
+            raise PrepareFailed(f"{statement.place}: {audit.first_error}")
+        self._report(statement.place, answer, audit.totals(), audit.warnings())
 
-    def change_tables(self, asked: Sequence[TableChange]) -> None:
-        """Looks at each table once, however many statements change it. Raises PrepareFailed."""
-        names = lambda one: (one.database, one.table)  # noqa: E731
-        changes = []
+    def change_tables(self, statements: Sequence[TableChange]) -> None:
+        """Scans each table once, however many statements change it. Raises PrepareFailed."""
         with self.opened() as machine:
             world = DirectWorld(machine)
-            for name, found in groupby(sorted(asked, key=names), names):
-                of_table = [RowChange(one, world) for one in found]
-                self._change(machine, _table(machine.catalog, *name, of_table[0].place), of_table)
-                changes += of_table
-        in_order = {one.place: at for at, one in enumerate(asked)}
-        for change in sorted(changes, key=lambda one: in_order[one.place]):
-            self.done.append({"statement": change.place, "result": {change.outcome: change.count}})
+            changes = [RowChange(statement, world) for statement in statements]
+            by_table: dict[tuple[str, str], list[RowChange]] = {}
+            for change in changes:
+                by_table.setdefault((change.statement.database, change.statement.table), []).append(change)
+            tables = [_table(machine.catalog, *name, found[0].statement.place) for name, found in by_table.items()]
+            for table, of_table in zip(tables, by_table.values(), strict=True):
+                self._change(machine, table, of_table)
+        for statement, change in zip(statements, changes, strict=True):
+            counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
+            warning = no_change_warning(statement.kind, (statement.database, statement.table), counts)
+            self._report(statement.place, counts, change.counts, [warning] if warning else [])
+
+    def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:
+        """Adds an entry to `done`. It has `totals` only if the result does not show them, and `warnings` if any."""
+        done = {"statement": place, "result": result}
+        if totals and not (isinstance(result, dict) and totals.items() <= result.items()):
+            done["totals"] = dict(totals)
+        if listed := list(warnings):
+            done["warnings"] = listed
+        self.done.append(done)
 
     def _change(self, machine: Machine, table: Table, changes: Sequence[RowChange]) -> None:
         scratch = self._folder.with_name("masked")
@@ -110,7 +132,13 @@ class Preparing:
         engine = machine.engine
         assert isinstance(engine, WipingEngine)
         mask(engine, table, changes, scratch, progress)
-        scratch.rmdir()
+        shutil.rmtree(scratch)
+
+
+def _release_iterators() -> None:
+    """An error that a query caught with `default` leaves a reference cycle through the frames of the scan. Until it is
+    collected, the scan's iterator keeps the closed engine's folder locked."""
+    gc.collect()
 
 
 def _table(catalog: Catalog, database: str, name: str, place: str) -> Table:

@@ -14,9 +14,7 @@ from typing import Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
-from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.reql.writing import stored_text
-from rewinddb.server.branches.preparing.table_changes import PrepareFailed, RowChange, apply_all
+from rewinddb.server.branches.preparing.table_changes import RowChange, StoredRow
 from rewinddb.storage.bulk import FILE_BYTES, SortedFile, write_sorted
 from rewinddb.storage.layout import after, count_key, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.wiping import WipingEngine
@@ -38,7 +36,7 @@ def mask(
     next_rows = engine.row_reader(prefix, after(prefix))
     chunks = _changed(next_rows, len(prefix), table.primary_key, changes, progress)
     files = list(_written(chunks, table.table_id, scratch))
-    if not any(change.count for change in changes):
+    if not any(change.has_changed_rows for change in changes):
         return
     ranges = [prefix, *(sindex_prefix(index.index_id) for index in table.indexes.values())]
     engine.wipe([(low, after(low)) for low in ranges])
@@ -57,22 +55,12 @@ def _changed(
     progress: Callable[[int], None],
 ) -> Iterator[Keyed]:
     while found := next_rows(CHUNK_ROWS):
-        before = [d.loads(text) for _, text in found]
-        after_all = apply_all(changes, before, primary_key)
-        keys, texts = [], []
-        for (key, text), old, new in zip(found, before, after_all, strict=True):
-            if new is not None:
-                keys.append(key[skip:])
-                texts.append(text if new is old else _text(new, changes))
+        rows: list[StoredRow | None] = [(d.loads(text), text) for _, text in found]
+        for change in changes:
+            change.apply(rows, primary_key)
+        keys = [key[skip:] for (key, _), row in zip(found, rows, strict=True) if row is not None]
         progress(len(found))
-        yield keys, texts
-
-
-def _text(row: object, changes: Sequence[RowChange]) -> bytes:
-    try:
-        return stored_text(row)
-    except ReqlError as error:
-        raise PrepareFailed(f"{', '.join(change.place for change in changes)}: {error.message}") from error
+        yield keys, [row[1] for row in rows if row is not None]
 
 
 def _written(chunks: Iterator[Keyed], table_id: int, scratch: Path) -> Iterator[SortedFile]:

@@ -14,9 +14,10 @@ from typing import Any, Final, NamedTuple
 
 import orjson
 
-from rewinddb.model.errors import BadSetting
+from rewinddb.model.errors import BadSetting, Path
 from rewinddb.proxy.forward_terms import terms_of
 from rewinddb.proxy.reql.ids import Term
+from rewinddb.proxy.reql.permissions import SYSTEM_DB
 
 DEFAULT_DATABASE: Final = "test"
 OF_NO_MATTER: Final = frozenset({"durability", "ignore_write_hook", "non_atomic"})  # options, where there is no log
@@ -79,10 +80,22 @@ def _understood(statement: Statement) -> Statement | TableChange:
         conditions.insert(0, (condition, filter_options))
     name = _table_in(selection)
     looked_at = [*changes, *(part for pair in conditions for part in pair)]
-    is_alone = all(term[0] != Term.TABLE for term in terms_of(looked_at))
-    if name is None or not is_alone or len(changes) != (kind != Term.DELETE):
+    is_alone = all(term[0] not in (Term.TABLE, Term.ARGS) for term in terms_of([int(Term.MAKE_ARRAY), looked_at]))
+    if name is None or name[0] == SYSTEM_DB or not is_alone or len(changes) != (kind != Term.DELETE):
         return statement
     return TableChange(statement.place, *name, Term(kind), changes[0] if changes else None, tuple(conditions))
+
+
+def table_of_write(query: Any, path: Path) -> tuple[str, str] | None:
+    """Returns the database and table of the write term at `path`, or None if their names are computed."""
+    raw = query
+    for frame in path:
+        _, arguments, options = _parts(raw)
+        children: Any = raw if isinstance(raw, dict) else {**dict(enumerate(arguments)), **options}
+        raw = children.get(frame)
+    while (parts := _parts(raw))[0] != Term.TABLE and parts[1]:
+        raw = parts[1][0]
+    return _table_in(raw)
 
 
 def _table_in(raw: Any) -> tuple[str, str] | None:

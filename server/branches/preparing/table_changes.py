@@ -1,23 +1,28 @@
-"""Changes of a table as functions of its rows: several of them in one look at each row.
+"""Applies `update`, `replace` and `delete` statements to chunks of rows, so that several need only one table scan.
 
-One rule: what comes out is what `update`, `replace` and `delete` would have made of the rows, one after the other. Any
-error ends it, and says for which row.
+The rows and counts equal those of running the statements one after the other; `test_one_pass.py` compares the two.
+The first error aborts the preparation and names the row.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.printing import print_datum
 from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.values import Func
-from rewinddb.proxy.reql.writing import check_row
+from rewinddb.proxy.reql.writing import check_row, is_changed, stored_text
 from rewinddb.server.branches.preparing.direct import DirectWorld
 from rewinddb.server.branches.preparing.statements import TableChange
 
-ROW: Final = -1  # the name of the variable; users' have positive ones
+ROW: Final = -1  # the number of the variable; drivers use positive ones
+
+StoredRow = tuple[Any, bytes]
+"""A row and the text that it is stored as."""
 
 
 class PrepareFailed(RewindError):
@@ -29,76 +34,88 @@ def _function(body: Any) -> list[Any]:
 
 
 class RowChange:
-    """One statement. count: how many rows it has changed; outcome: what that is called in an answer."""
+    """One compiled statement. counts: how many rows it has replaced, deleted and left unchanged so far."""
 
-    def __init__(self, asked: TableChange, world: DirectWorld) -> None:
-        row = [int(Term.VAR), [ROW]]
-        self.place = asked.place
-        self.outcome = "deleted" if asked.kind == Term.DELETE else "replaced"
-        self.count = 0
+    def __init__(self, statement: TableChange, world: DirectWorld) -> None:
+        self.statement = statement
+        self.counts: Counter[str] = Counter()
+        rows = [int(Term.VAR), [ROW]]
         try:
             self._conditions = [
-                world.function(_function([int(Term.FILTER), [row, condition], options]))  # of an array of rows
-                for condition, options in asked.conditions
+                world.function(_function([int(Term.FILTER), [rows, condition], options]))
+                for condition, options in statement.conditions
             ]
             self._change = None
-            if asked.kind == Term.UPDATE:
-                self._change = world.function(_function([int(Term.MERGE), [row, asked.change]]))
-            elif asked.kind == Term.REPLACE:
-                self._change = world.function(_function([int(Term.FUNCALL), [asked.change, row]]))
+            if statement.kind != Term.DELETE:
+                change = statement.change
+                is_function = isinstance(change, list) and change[:1] == [Term.FUNC]
+                self._change = world.function(change if is_function else _function(change), statement.kind)
         except ReqlError as error:
-            raise PrepareFailed(f"{self.place}: {error.message}") from error
+            raise PrepareFailed(f"{statement.place}: {error.message}") from error
 
-    def apply(self, rows: list[Any], primary_key: str) -> list[Any]:
-        """What becomes of the rows; None for those that are deleted, before or now."""
-        before = [row for row in rows if row is not None]
+    @property
+    def has_changed_rows(self) -> bool:
+        return bool(self.counts["replaced"] or self.counts["deleted"])
+
+    def apply(self, rows: list[StoredRow | None], primary_key: str) -> None:
+        """Changes the list in place; None stands for a deleted row. Raises PrepareFailed."""
+        present = {id(row[0]): (slot, row[1]) for slot, row in enumerate(rows) if row is not None}
+        matched = [row[0] for row in rows if row is not None]
         for condition in self._conditions:
-            before = self._kept(condition, before, primary_key)
-        if not before:
-            return rows
-        after = [None] * len(before) if self._change is None else self._each(self._change, before, primary_key)
-        places = {id(row): at for at, row in enumerate(rows)}
-        out = list(rows)
-        for old, new in zip(before, after, strict=True):
-            if new is not None:
-                try:
-                    check_row(primary_key, b"", old, new)
-                except ReqlError as error:
-                    raise self._failed(error, old, primary_key) from error
-            out[places[id(old)]] = new
-        self.count += len(before)
-        return out
+            matched = self._filter(condition, matched, primary_key)
+        values = [None] * len(matched) if self._change is None else self._evaluate(self._change, matched, primary_key)
+        for old, value in zip(matched, values, strict=True):
+            slot, old_text = present[id(old)]
+            try:
+                new = self._new_row(old, value, primary_key)
+            except ReqlError as error:
+                raise self._failed(error, old, primary_key) from error
+            if new is None:
+                rows[slot] = None
+                self.counts["deleted"] += 1
+            elif is_changed(old, old_text, *new):
+                rows[slot] = new
+                self.counts["replaced"] += 1
+            else:
+                self.counts["unchanged"] += 1
 
-    def _kept(self, condition: Func, rows: list[Any], primary_key: str) -> list[Any]:
-        """Those of the rows, the very same objects, that a filter leaves."""
+    def _new_row(self, old: Any, value: Any, primary_key: str) -> StoredRow | None:
+        """Returns the row that results from the value of the statement's function. Raises ReqlError."""
+        if self.statement.kind == Term.UPDATE:
+            if value is None:
+                return old, stored_text(old)
+            d.check_layer(value)
+            value = d.merge(old, value)
+        if value is None:
+            return None
+        check_row(primary_key, b"", old, value)
+        return value, stored_text(value)
+
+    def _filter(self, condition: Func, rows: list[Any], primary_key: str) -> list[Any]:
+        """Returns the matching rows themselves, not copies."""
         try:
             kept: list[Any] = condition.datum(rows)
-        except ReqlError:
-            self._find_failure(lambda row: condition.datum([row]), rows, primary_key)
-            raise
+        except ReqlError as error:
+            raise self._locate(error, lambda row: condition.datum([row]), rows, primary_key) from error
         return kept
 
-    def _each(self, function: Func, rows: list[Any], primary_key: str) -> list[Any]:
+    def _evaluate(self, function: Func, rows: list[Any], primary_key: str) -> list[Any]:
         try:
             return function.each(rows)
-        except ReqlError:
-            self._find_failure(function.datum, rows, primary_key)
-            raise
+        except ReqlError as error:
+            raise self._locate(error, function.datum, rows, primary_key) from error
 
-    def _find_failure(self, function: Callable[[Any], Any], rows: list[Any], primary_key: str) -> None:
-        """Raises PrepareFailed for the first row that the function fails for."""
+    def _locate(
+        self, error: ReqlError, function: Callable[[Any], Any], rows: Sequence[Any], primary_key: str
+    ) -> PrepareFailed:
+        """Returns the failure for the first row on which the function fails."""
         for row in rows:
             try:
                 function(row)
-            except ReqlError as error:
-                raise self._failed(error, row, primary_key) from error
+            except ReqlError as of_row:
+                return self._failed(of_row, row, primary_key)
+        return PrepareFailed(f"{self.statement.place}: {error.message}")
 
     def _failed(self, error: ReqlError, row: Any, primary_key: str) -> PrepareFailed:
-        return PrepareFailed(f"{self.place}: {error.message}\nThe row has the key {print_datum(row[primary_key])}.")
-
-
-def apply_all(changes: Sequence[RowChange], rows: list[Any], primary_key: str) -> list[Any]:
-    """What becomes of rows by several statements."""
-    for change in changes:
-        rows = change.apply(rows, primary_key)
-    return rows
+        key = print_datum(row[primary_key])
+        return PrepareFailed(f"{self.statement.place}: {error.message}\nThe row has the key {key}.")

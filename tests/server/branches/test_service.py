@@ -1,6 +1,8 @@
 """Making, resetting and dropping branches on a real disk, without their processes."""
 
+import socket
 import time
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -116,6 +118,62 @@ async def test_a_reset_keeps_port_and_age(world):
     assert world.files() == ["a"]
 
 
+@pytest.mark.parametrize(
+    ("created_ms", "kept_ms", "ends_ms"), [(500, 0, 0), (500, 9000, 1_009_100), (0, 700, 1_000_800)]
+)
+@pytest_twisted.ensureDeferred
+async def test_reset_uses_the_lifetime_that_was_set_last(world, created_ms, kept_ms, ends_ms):
+    await world.branches.create(Request(name="a", keep_ms=created_ms))
+    await world.branches.keep("a", kept_ms)
+    await world.branches.stop()
+    world.begin()
+    world.now_ms += 100
+    assert (await world.branches.reset("a")).record.ends_ms == ends_ms
+
+
+@pytest_twisted.ensureDeferred
+async def test_reset_is_refused_while_the_port_is_taken_and_works_afterwards(world):
+    before = (await world.branches.create(Request(name="a"))).record
+    await world.branches.stop()
+    with socket.create_server(("127.0.0.1", before.port)):
+        world.begin()
+        with pytest.raises(RewindError, match=str(before.port)):
+            await world.branches.reset("a")
+        assert (world.branches.named("a").record, world.files()) == (before, ["a"])
+    assert (await world.branches.reset("a")).state == "asleep"
+
+
+@pytest.mark.parametrize("failing", ["a", "a.making"])
+@pytest_twisted.ensureDeferred
+async def test_reset_that_cannot_rename_a_folder_keeps_the_branch(world, monkeypatch, failing):
+    before = (await world.branches.create(Request(name="a"))).record
+    (world.path / "branches" / "a" / "own").touch()
+    rename = Path.rename
+
+    def rename_or_fail(path, target):
+        if path.name == failing:
+            raise OSError("input/output error")
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", rename_or_fail)
+    with pytest.raises(RewindError):
+        await world.branches.reset("a")
+    assert (world.branches.named("a").record, listed(world), world.files()) == (before, [("a", "asleep")], ["a"])
+    assert (world.path / "branches" / "a" / "own").exists()
+
+
+@pytest_twisted.ensureDeferred
+async def test_crash_during_reset_leaves_the_old_or_the_new_branch(world):
+    records = [(await world.branches.create(Request(name=name))).record for name in ("a", "b")]
+    await world.branches.stop()
+    folder = world.path / "branches"
+    (folder / "a").rename(folder / "a.replaced")  # between the two renames
+    (folder / "a.making").mkdir()
+    (folder / "b.replaced").mkdir()  # after both
+    world.begin()
+    assert ([branch.record for branch in world.branches], world.files()) == (records, ["a", "b"])
+
+
 @pytest_twisted.ensureDeferred
 async def test_there_are_only_so_many(world):
     for name in ("a", "b", "c"):
@@ -136,4 +194,6 @@ async def test_a_damaged_record_is_left_alone(world):
     await world.branches.stop()
     (world.path / "branches" / "a" / FILE).write_text("{")
     world.begin()
+    with pytest.raises(RewindError, match="damaged"):
+        await world.branches.create(Request(name="a"))
     assert listed(world) == [] and world.files() == ["a"]

@@ -15,6 +15,7 @@ from tests.storage.table_files import traces_of
 
 USERS = r.table("users")
 SECRET = b"secret"
+FAILING = USERS.get(1).update({"email": r.row["phone"]})
 
 
 class Line:
@@ -53,9 +54,13 @@ def build(query):
 
 
 def prepare(folder, *queries, credential=None):
+    return [(done["statement"], done["result"]) for done in report_of(folder, *queries, credential=credential)]
+
+
+def report_of(folder, *queries, credential=None):
     text = json.dumps([[f"mask.py:{at}", build(query)] for at, query in enumerate(queries, 1)])
     job = {"folder": str(folder), "prepare": text, "credential": credential, "now_ms": round(1000 * time.time())}
-    return [(done["statement"], done["result"]) for done in prepare_branch(job, Line())["prepared"]]
+    return prepare_branch(job, Line())["prepared"]
 
 
 def ask(folder, query):
@@ -110,12 +115,41 @@ def test_statements_of_all_kinds_come_one_after_the_other(rows):
         (USERS.get(1).update({"email": r.row["phone"]}), "mask.py:2: No attribute `phone`"),
         (USERS.insert({"id": 1}), "mask.py:2: Duplicate primary key"),
         (r.expr([1]).get_field("a"), "mask.py:2"),
+        (r.expr([FAILING, USERS.get(2).delete()]), "mask.py:2: No attribute `phone`"),
+        (r.expr({"a": {"b": FAILING}}), "mask.py:2: No attribute `phone`"),
+        (FAILING.do(lambda _: USERS.get(2).delete()), "mask.py:2: No attribute `phone`"),
+        (FAILING["replaced"], "mask.py:2: No attribute `phone`"),
+        (FAILING["missing"].default(0), "mask.py:2: No attribute `phone`"),
+        (r.expr([1]).for_each(lambda _: USERS.insert({"id": 1}).without("errors")), "mask.py:2: Duplicate primary"),
+        (USERS.between(1, 5).group("n").update({"email": r.row["phone"]}), "mask.py:2: "),
     ],
 )
 def test_the_first_error_ends_it_and_names_its_place(rows, query, said):
     with pytest.raises(RewindError) as caught:
         prepare(rows, USERS.update({"m": 1}), query)
     assert said in str(caught.value)
+
+
+def test_each_write_that_changes_no_row_is_reported_with_its_table(rows):
+    notes = r.table("notes")
+    misspelled = r.row.has_fields("e-mail")
+    report = report_of(
+        rows,
+        USERS.filter(misspelled).update({"email": ""}),
+        notes.filter(misspelled).delete(),
+        USERS.update(lambda row: None),
+        USERS.get("nobody").delete(),
+        r.expr([USERS.get(1).delete(), notes.filter(misspelled).delete(), USERS.get(2).update({"n": -1})]),
+        USERS.without("email"),
+        r.expr([5, "nobody"]).for_each(lambda key: USERS.get(key).delete()),
+        r.table_create("extra"),
+    )
+    assert [len(done.get("warnings", ())) for done in report] == [1, 1, 1, 1, 1, 1, 0, 0]
+    tables = ["users", "notes", "users", "users", "notes"]
+    assert all(f"test.{table}" in done["warnings"][0] for table, done in zip(tables, report, strict=False))
+    assert [done["result"] for done in report[:3]] == [{"replaced": 0}, {"deleted": 0}, {"unchanged": 3000}]
+    assert report[4]["totals"] == {"deleted": 1, "replaced": 1}
+    assert ask(rows, USERS.count()) == 2998
 
 
 def test_nothing_of_the_servers_own_secrets_is_left(rows):
