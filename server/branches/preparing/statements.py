@@ -83,6 +83,8 @@ def _understood(statement: Statement) -> Statement | TableChange:
     is_alone = all(term[0] not in (Term.TABLE, Term.ARGS) for term in terms_of([int(Term.MAKE_ARRAY), looked_at]))
     if name is None or name[0] == SYSTEM_DB or not is_alone or len(changes) != (kind != Term.DELETE):
         return statement
+    if kind == Term.REPLACE and _parts(changes[0])[0] != Term.FUNC:  # evaluated once, not for each row
+        return statement
     return TableChange(statement.place, *name, Term(kind), changes[0] if changes else None, tuple(conditions))
 
 

@@ -78,7 +78,7 @@ def ordinary(rows, queries):
 
 
 def in_one_pass(rows, queries):
-    [step] = steps_of([Statement("mask.py:1", query) for query in queries])
+    steps = steps_of([Statement("mask.py:1", query) for query in queries])
     with tempfile.TemporaryDirectory() as directory:
         preparing = Preparing(Path(directory) / "rows", Line())
         with preparing.opened() as machine:
@@ -86,7 +86,8 @@ def in_one_pass(rows, queries):
             for query in (r.db_create("test"), r.table_create("t"), TABLE.insert(rows)):
                 DirectWorld(machine).run(build(query))
         try:
-            preparing.change_tables(step)
+            for step in steps:
+                preparing.run(step) if isinstance(step, Statement) else preparing.change_tables(step)
         except RewindError:
             return None
         with preparing.opened() as machine:
