@@ -109,6 +109,8 @@ def test_others_have_turns_while_a_long_text_is_read(text, message):
     ],
 )
 def test_a_fault_behind_many_values_is_found_without_a_look_at_each(text, message):
+    with pytest.raises(BadJson):
+        parse(text)  # the first call in a process compiles patterns, which is not the cost under test
     lines = []
     with pytest.raises(BadJson) as caught:
         trace(lambda: parse(text), lambda *_: lambda frame, event, argument: lines.append(None))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import random
+import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -537,15 +539,25 @@ def test_a_folder_that_is_there_already_is_opened_with_the_settings_of_now(
     opened.close()
 
 
-def test_compactions_yield_to_what_somebody_waits_for(engine: RocksEngine) -> None:
-    niceness = {
-        (task / "comm").read_text().strip(): os.getpriority(os.PRIO_PROCESS, int(task.name))
-        for task in Path("/proc/self/task").glob("*")
-    }
-    own = os.getpriority(os.PRIO_PROCESS, 0)
-    assert (
-        niceness.get("rocksdb:low", 10) >= 10 and niceness.get("rocksdb:high", own) == own
-    )  # elsewhere: no threads seen
+THREAD_PRIORITIES = """
+import json, os, sys
+from pathlib import Path
+from rewinddb.storage.rocks import RocksEngine
+
+engine = RocksEngine(Path(sys.argv[1]))
+threads = {(task / "comm").read_text().strip(): int(task.name) for task in Path("/proc/self/task").iterdir()}
+print(json.dumps({name: os.getpriority(os.PRIO_PROCESS, thread) for name, thread in threads.items()}))
+engine.close()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a priority for each thread")
+def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> None:
+    """In a process of its own: RocksDB's threads are shared by all engines, and other tests stop and start them."""
+    printed = subprocess.check_output([sys.executable, "-c", THREAD_PRIORITIES, tmp_path / "db"], timeout=60)
+    niceness = json.loads(printed)
+    assert niceness["rocksdb:low"] >= 10
+    assert niceness["rocksdb:high"] == os.getpriority(os.PRIO_PROCESS, 0)
 
 
 @pytest.mark.parametrize("compression", ["lz4", "zstd"])

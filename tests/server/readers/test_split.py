@@ -204,12 +204,13 @@ def test_the_same_answer_in_parts(rows, scan, before, at_the_end, parts, options
         world.run(TABLE.index_create(index))
     world.run(TABLE.index_create("tags", multi=True))
     query = at_the_end(before(scan))
+    # Both sides read chunks of one size. An operation sees a whole chunk before the next operation does, so the size
+    # decides which of several failing rows is reported, and which of equal group keys (0 and -0) stands for its group.
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("rewinddb.proxy.reql.stored_tables.MAX_CHUNK", 2)
         patch.setattr("rewinddb.proxy.reql.stored_tables.FIRST_CHUNK", 2)
         patch.setattr("rewinddb.proxy.reql.stored_tables.FIRST_ENTRIES", 2)
-        found = outcome(world.run, query, **options)
-    assert found == outcome(world.run_whole, query, **options)
+        assert outcome(world.run, query, **options) == outcome(world.run_whole, query, **options)
 
 
 @pytest.mark.parametrize(
