@@ -1,20 +1,61 @@
-"""How random tests run: the same examples in CI each time, so that a failure is the change's; new ones elsewhere.
+"""Hypothesis profiles, and the division of the unit tests into quick and slow ones.
 
-`make test` tries few examples, and leaves out what is marked as slow. `make explore` looks for new ones with many more
-examples. `make mutants` has to know only whether a test fails, not for which smallest example. No example is failed
-for being slow: that is the machine's.
+| profile | used by | examples |
+| --- | --- | --- |
+| quick | `make test` | a fifth, the same in every run |
+| ci | `make test-slow` | all, the same in every run |
+| random | pytest alone | all, new in every run |
+| explore | `make explore` | five times as many, new in every run |
+| mutants | `make mutants` | as quick, without shrinking |
+
+A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow.
 """
 
+import gc
+import math
 import os
+from collections import defaultdict
 
+import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from tests.effort import FULL_EXAMPLES
+
+QUICK_SHARE = 1 / 5
+QUICK_EXAMPLES = round(FULL_EXAMPLES * QUICK_SHARE)
+
 for name, options in {
-    "random": {},
-    "ci": {"derandomize": True},
-    "quick": {"max_examples": 20},
-    "mutants": {"max_examples": 20, "derandomize": True, "phases": (Phase.explicit, Phase.generate)},
-    "explore": {"max_examples": 500},
+    "quick": {"max_examples": QUICK_EXAMPLES, "derandomize": True},
+    "ci": {"max_examples": FULL_EXAMPLES, "derandomize": True},
+    "random": {"max_examples": FULL_EXAMPLES},
+    "explore": {"max_examples": 5 * FULL_EXAMPLES},
+    "mutants": {"max_examples": QUICK_EXAMPLES, "derandomize": True, "phases": (Phase.explicit, Phase.generate)},
 }.items():
+    # The duration of an example depends on the machine's load, so it is never a failure.
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keeps the collected tests, millions of objects that live until the end, away from the garbage collector."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects
+def pytest_collection_modifyitems(items):
+    cases = defaultdict(list)
+    for item in items:
+        if hasattr(item, "callspec") and "seed" in item.callspec.params:
+            cases[item.function].append((item.callspec.params["seed"], item))
+    for seeded in cases.values():
+        seeds = sorted({seed for seed, _ in seeded})
+        quick = seeds[: math.ceil(len(seeds) * QUICK_SHARE)]
+        for seed, item in seeded:
+            if seed not in quick:
+                item.add_marker(pytest.mark.slow)

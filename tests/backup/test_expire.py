@@ -27,6 +27,7 @@ from rewinddb.storage.image import Image
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.past_history import CLUSTER, History
 from tests.backup.small_vaults import new_vault, objects, put_image, put_slice, slice_of, spoil
+from tests.effort import examples
 
 NOW_MS = 100 * DAY_MS
 
@@ -69,7 +70,7 @@ policies = st.builds(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(images, policies, st.integers(0, 3))
 def test_the_window_can_be_restored_at_every_moment(drawn, policy, first_slice):
     """After expiry, every index and time of the window can still be planned, if it could before."""

@@ -492,6 +492,7 @@ def test_a_mark_replaces_the_one_before(url, log):
     assert [(mark.index, mark.time_ms) for mark in marks_of(vault)] == [(20, 7000)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [None, "kill", "killed", "before"])
 def test_merging_leaves_a_whole_chain_at_every_moment(url, kind):
     log = Log()

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from rewinddb.consensus.confchange import BadConfChange, Changed, changed, enter_joint, leave_joint, restore, simple
 from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, ConfState, Transition
 from rewinddb.consensus.tracker import Membership, Progress, Tracker
+from tests.effort import examples
 
 CHANGE = st.builds(Change, st.sampled_from(ChangeKind), st.integers(0, 6))
 STEP = st.tuples(st.sampled_from(["simple", "enter", "leave"]), st.lists(CHANGE, max_size=4), st.booleans())
@@ -39,7 +40,7 @@ def quorums(membership: Membership) -> list[frozenset[int]]:
     return [first | second for first in majorities(membership.voters) for second in majorities(membership.outgoing)]
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
 def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[str, list[Change], bool]]) -> None:
     tracker = Tracker(10)
@@ -56,7 +57,7 @@ def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[s
             assert list(tracker.progress) == sorted(tracker.progress)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
 def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[Change], bool]]) -> None:
     tracker = Tracker(10)
@@ -71,7 +72,7 @@ def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[Change]
     }
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(st.lists(CHANGE, max_size=5))
 def test_a_joint_change_comes_to_what_its_changes_say(changes: list[Change]) -> None:
     """Entered and left, it ends with the same voters as the changes made one by one in a plain set."""

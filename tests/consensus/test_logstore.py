@@ -27,6 +27,7 @@ from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailab
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.wal import space
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
+from tests.effort import examples
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 ALL = 1 << 40
@@ -75,7 +76,7 @@ STEPS = st.sampled_from(["reopen", "let go", "release", "restart"])
 
 
 @mock.patch.object(logstore, "LET_GO_BYTES", 0)
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 @given(st.lists(st.one_of(appends, appends, STEPS), max_size=20), st.sampled_from([0, 500, ALL]))
 @example(
     [*2 * [(0, 1, 0, 0)], (0, 2, 0, 93), "restart", (0, 1, 0, 0), "reopen", *2 * [(0, 1, 0, 0)], (1, 6, 0, 95),

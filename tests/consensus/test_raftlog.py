@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from rewinddb.consensus.messages import Entry, Snapshot, entries_bytes, limit_entries
 from rewinddb.consensus.raftlog import Compacted, RaftLog, Unavailable
 from rewinddb.model.errors import Corrupt
+from tests.effort import examples
 from tests.memory_storage import MemoryStorage
 
 
@@ -103,7 +104,7 @@ class LogModel(RuleBasedStateMachine):
 
 
 TestLogModel: Any = LogModel.TestCase
-TestLogModel.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestLogModel.settings = settings(max_examples=examples(60), stateful_step_count=30)
 
 
 def log_of(*terms: int) -> RaftLog:

@@ -17,6 +17,7 @@ from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.sindex import entry_keys
+from tests.effort import examples
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
 from tests.storage.storage_log import (
@@ -127,7 +128,7 @@ def test_any_chunking_gives_the_same_state(entries: Entries, cuts: list[int], ot
     assert state(one) == state(other)
 
 
-@settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(25), suppress_health_check=[HealthCheck.too_slow])
 @given(HISTORIES, CUTS)
 def test_both_engines_give_the_same_state(entries: Entries, cuts: list[int]) -> None:
     model = Machine(MemoryEngine(), index_function)

@@ -16,6 +16,7 @@ from rewinddb.storage import rocks, tombstone_ranges
 from rewinddb.storage.engine import Reader, View, WriteSet, scan
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.effort import examples
 from tests.memory_engine import MemoryEngine
 
 SCATTERED = st.binary(min_size=1, max_size=3).map(lambda tail: b"r" + tail)
@@ -201,7 +202,7 @@ class EnginesThatRememberGaps(Engines):
 
 
 TestEngines = Engines.TestCase
-TestEngines.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
+TestEngines.settings = settings(max_examples=examples(25), stateful_step_count=25)
 TestEnginesWithRowsInRing = EnginesWithRowsInRing.TestCase
 TestEnginesWithRowsInRing.settings = TestEngines.settings
 TestEnginesThatRememberGaps = EnginesThatRememberGaps.TestCase

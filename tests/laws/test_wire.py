@@ -26,6 +26,7 @@ from rewinddb.proxy.handshake import (
     Ready,
     Refuse,
 )
+from tests.effort import examples
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 MAX_QUERY_BYTES = 4096
@@ -192,7 +193,7 @@ def test_mutated_handshakes(seed):
     check_end(connection, wire, clients)
 
 
-@settings(max_examples=200)
+@settings(max_examples=examples(200))
 @given(st.binary(max_size=200), st.lists(st.binary(max_size=3000), max_size=4))
 def test_a_handshake_takes_any_bytes_and_keeps_few(start, more):
     login = UserDirectory({"admin": passwordless_admin()}.get, b"secret", lambda: 0.0)
@@ -209,7 +210,7 @@ def test_a_handshake_takes_any_bytes_and_keeps_few(start, more):
                 assert isinstance(json.loads(event.removesuffix(b"\0")), dict)
 
 
-@settings(max_examples=200)
+@settings(max_examples=examples(200))
 @given(st.binary(max_size=300))
 def test_a_session_takes_any_bytes(data):
     connection, wire, clients = connect(LOG_IN)

@@ -114,6 +114,7 @@ def test_a_leap_ahead_that_is_set_right_leaves_nothing_unsure() -> None:
     assert len(machine.steps) == 2 and machine.unsure_s == 0
 
 
+@pytest.mark.slow
 def test_a_machine_that_is_switched_off_each_night_does_expire_things() -> None:
     machine = Machine()
     for _ in range(30):

@@ -16,6 +16,7 @@ from rewinddb.proxy.auth import (
     make_credential,
     passwordless_admin,
 )
+from tests.effort import examples
 
 
 class Clock:
@@ -37,7 +38,7 @@ def test_the_example_of_rfc_7677():
     assert base64.b64encode(credential.server_key) == b"wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
 
 
-@settings(max_examples=20)
+@settings(max_examples=examples(20))
 @example("", "\0", 1)
 @given(st.text(max_size=20), st.text(max_size=20), st.integers(1, 5))
 def test_only_the_password_fits(password, other, iterations):

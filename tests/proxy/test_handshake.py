@@ -27,6 +27,7 @@ from rewinddb.proxy.handshake import (
     Ready,
     Refuse,
 )
+from tests.effort import examples
 
 USERS = {
     "admin": passwordless_admin(),
@@ -153,7 +154,7 @@ def test_the_challenge_is_rethinkdbs():
     assert sent_json(events[1])["authentication"].endswith(",i=4096")
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(40))
 @given(st.lists(st.integers(0, 400), max_size=12), st.booleans())
 def test_any_cutting_gives_the_same_events(cuts, is_right):
     talk, _ = handshake()

@@ -264,6 +264,7 @@ async def test_an_open_port_wants_a_login_even_without_a_password(web):
     await in_thread(session)
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_guessing_gets_slow(web):
     server = await web()

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from rewinddb.model.errors import ReqlUserError
 from rewinddb.proxy.answers import Answer, Interrupted, QueryContext
 from rewinddb.proxy.session import KILLED, Close, Disconnect, Interrupt, Query, Session, Start
+from tests.effort import examples
 
 ATOM = Answer("atom", [b"1"])
 END = {"t": 2, "r": [], "n": []}
@@ -407,7 +408,7 @@ QUERIES = st.sampled_from(
 )
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 4), QUERIES), max_size=14), st.lists(st.integers(0, 400), max_size=10))
 def test_any_cutting_of_the_bytes_is_the_same(frame, responses, queries, cuts):
     """As long as outcomes come at the same points of the byte stream: here, at its end."""
@@ -438,7 +439,7 @@ def test_any_cutting_of_the_bytes_is_the_same(frame, responses, queries, cuts):
         assert driver.session._running == whole.session._running == 0
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 3), QUERIES), max_size=20), st.randoms(use_true_random=False))
 def test_slots_and_tokens_are_given_back_whatever_happens(frame, responses, queries, dice):
     d = Driver(frame, responses, max_running=2)
@@ -467,7 +468,7 @@ def end(d, query, dice):
 
 
 @given(data=st.data())
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 def test_what_waits_can_be_taken_to_another_server_as_it_came(frame, responses, data):
     queries = b"".join(frame(token, [1, "x" * 50 * token]) for token in range(6))
     places = sorted(data.draw(st.lists(st.integers(0, len(queries)), max_size=5)))

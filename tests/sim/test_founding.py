@@ -34,6 +34,7 @@ def history(seed: int) -> Founding:
     return founding
 
 
+@pytest.mark.slow
 def test_servers_that_know_each_other_become_one_cluster() -> None:
     ended = []
     for seed in range(HISTORIES):

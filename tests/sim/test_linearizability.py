@@ -8,6 +8,7 @@ from math import inf
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.effort import examples
 from tests.sim.linearizability import Act, Operation, Value, check
 
 
@@ -135,7 +136,7 @@ def operations(draw: st.DrawFn, acts: list[Act]) -> Operation:
     return cas(called, returned, draw(values), draw(st.sampled_from([1, 2])), draw(st.booleans()))
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(
     st.sampled_from(
         [list(Act), [Act.READ, Act.WRITE, Act.CAS], [Act.READ, Act.ADD], [Act.READ, Act.INSERT, Act.DELETE]]

@@ -88,6 +88,7 @@ def test_other_seeds_are_other_histories() -> None:
     assert len({plan_of(seed) for seed in range(50)}) > 40
 
 
+@pytest.mark.slow
 def test_the_command_says_how_to_replay(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--seed", "1", "--tail", "5"]) == 0
     output = capsys.readouterr().out

@@ -10,6 +10,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.wal.log_tail import READ_BYTES, EntriesGone, Known, LogTail
 from rewinddb.wal.record import HEAD_BYTES
+from tests.effort import examples
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 ALL = 1 << 40
@@ -57,7 +58,7 @@ def as_entries(records):
 steps = st.tuples(st.integers(0, 5), st.integers(1, 6), st.integers(1, 150), st.integers(0, 8), st.integers(1, 4000))
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80))
 @given(st.lists(steps, max_size=14), st.sampled_from([HEAD_BYTES, 300, READ_BYTES]))
 def test_it_gives_out_what_is_committed_and_nothing_else(steps, read_bytes):
     written, raft_term, committed, shipped = Written(read_bytes), 1, 0, 0

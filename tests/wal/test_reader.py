@@ -21,6 +21,7 @@ from rewinddb.wal.record import HEAD_BYTES, Kind, Record, decode, encode_all
 from rewinddb.wal.segment import FORMAT_VERSION, segment_name
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import LogWriter
+from tests.effort import examples
 from tests.wal.log_session import LogSession, state_after
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
 
@@ -120,7 +121,7 @@ def play(disk, number, script, dice, fail_after):
     return disk
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(steps, min_size=1, max_size=3), st.integers(1, 60), st.integers(0, 10**9))
 def test_a_power_cut_loses_nothing_acknowledged_and_revives_nothing(lives, cut_after, seed):
     dice = random.Random(seed)
@@ -203,6 +204,7 @@ def last_segment(folder):
     return max(folder.glob("*.wal"))
 
 
+@pytest.mark.slow
 def test_a_log_of_earlier_versions_cut_at_every_byte_of_its_last_segment_is_a_prefix(log):
     (log / SYNCED_NAME).unlink()
     all_indexes, opened = indexes(log)
@@ -643,7 +645,7 @@ def test_the_real_files_do_what_the_port_says(tmp_path):
     assert files.names(tmp_path) == []
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(
     st.lists(st.lists(st.integers(0, 700), min_size=1, max_size=4), max_size=6),
     st.integers(HEAD_BYTES, 900),

@@ -31,6 +31,7 @@ from rewinddb.backup.archives.codec import (
 from rewinddb.backup.archives.tar_input import TarInput
 from rewinddb.backup.archives.tar_output import TarOutput
 from rewinddb.model.errors import UnfitArchive
+from tests.effort import examples
 
 CODECS = [GzCodec, ZstCodec, PlainCodec]
 LONG = "top/" + "d" * 100 + "/" + "t" * 120 + ".json"
@@ -106,7 +107,7 @@ def test_gzip_accepts_the_checksum(out: Callable[[], io.BytesIO]) -> None:
     assert len(data) < 100_000
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(
     st.lists(st.binary(max_size=2000) | st.lists(st.binary(max_size=2000), max_size=4), max_size=6),
     st.sampled_from(CODECS),
@@ -171,7 +172,7 @@ def test_damage_and_cuts_are_noticed(codec: Any) -> None:
             read_here(packed[: len(packed) // 2])
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(st.data())
 def test_changed_bytes_never_break_the_reader(data: st.DataObject) -> None:
     archive = bytearray(ARCHIVE)

@@ -12,6 +12,7 @@ from rethinkdb.ast import ReQLEncoder, RqlQuery
 
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlInternalError, ReqlNonExistenceError
+from tests.effort import examples
 from tests.proxy.reql.conftest import SmallWorld
 from tests.proxy.reql.reference import Absent, Reference, Wrong
 
@@ -105,7 +106,7 @@ def normal(value: Any) -> Any:
     return value
 
 
-@settings(max_examples=250, deadline=None)
+@settings(max_examples=examples(250))
 @given(rows=ROWS, query=EXPRESSIONS)
 def test_the_compiled_query_and_the_reference_agree(rows: list[dict[str, Any]], query: RqlQuery) -> None:
     world = SmallWorld()
@@ -130,7 +131,7 @@ def test_the_compiled_query_and_the_reference_agree(rows: list[dict[str, Any]], 
 BOUNDS = st.one_of(st.integers(-5, 5), st.sampled_from(["", "x", "yy"]))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100))
 @given(rows=ROWS, low=BOUNDS, high=BOUNDS)
 def test_an_index_gives_what_a_filter_gives(rows: list[dict[str, Any]], low: Any, high: Any) -> None:
     world = SmallWorld()

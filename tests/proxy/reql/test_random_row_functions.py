@@ -15,6 +15,7 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.reql.index_functions import compile_function
 from rewinddb.proxy.reql.no_fibers import begin_row
 from rewinddb.proxy.reql.rowcode import ASK, pair_code, row_code
+from tests.effort import examples
 
 FIELDS = st.sampled_from(["a", "b", "c"])
 TIMES = st.integers(0, 3).map(lambda day: {"$reql_type$": "TIME", "epoch_time": day * 86_400, "timezone": "+02:00"})
@@ -119,7 +120,7 @@ def compiled(make: Any) -> Any:
     return compile_function(orjson.loads(ReQLEncoder().encode(r.expr(make))))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(st.data(), ROWS)
 def test_code_gives_what_the_closures_give(data: st.DataObject, rows: list[Any]) -> None:
     functions = Functions(data.draw)
@@ -136,7 +137,7 @@ def test_code_gives_what_the_closures_give(data: st.DataObject, rows: list[Any])
         assert given_up or bool(kept) == (expected not in ("None", "False"))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100))
 @given(st.data(), ROWS)
 def test_a_value_is_led_through_rows_as_by_the_closures(data: st.DataObject, rows: list[Any]) -> None:
     functions = Functions(data.draw)

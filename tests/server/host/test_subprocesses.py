@@ -8,6 +8,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 import pytest_twisted
 import uvloop
 from twisted.internet.defer import Deferred
@@ -66,6 +67,7 @@ async def test_the_memory_is_not_copied():
         await Deferred.fromFuture(listener.ended)
 
 
+@pytest.mark.slow
 def test_the_end_of_a_program_closes_no_file_of_another_thread():
     """A number closed twice is another file's by then: one that is gone, for who opened it, once in 20 programs."""
     lost, is_over = [], threading.Event()

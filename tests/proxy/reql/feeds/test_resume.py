@@ -16,6 +16,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.reql.feeds.hub import FeedHub
+from tests.effort import examples
 from tests.proxy.reql.conftest import SmallWorld
 
 
@@ -95,7 +96,7 @@ STEPS = st.lists(
 )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 @given(steps=STEPS, cut=st.integers(0, 40), known_from=st.integers(0, 40))
 def test_resumed_at_any_change_a_feed_tells_the_rest(steps: list[Any], cut: int, known_from: int) -> None:
     """Whatever the storage remembers of what was replaced."""

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
+from tests.effort import examples
 
 T = r.table("t")
 WHERE = "Index `{}` is not a geospatial index.  {} can only be used with a geospatial index."
@@ -134,7 +135,7 @@ triangles = st.lists(places, min_size=3, max_size=4).map(
 geometries = st.one_of(points, lines, triangles)
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40))
 @given(st.lists(geometries, max_size=8), geometries)
 def test_an_index_finds_what_a_look_at_every_row_finds(world_of_module, stored, wanted):
     """Invalid geometries are in no index, and cannot be looked for."""

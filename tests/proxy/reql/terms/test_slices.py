@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
+from tests.effort import examples
 
 ROWS = [{"id": i, "a": i % 3} for i in range(300)]
 
@@ -30,7 +31,7 @@ def world(world_of_module):
 
 
 class TestSlices:
-    @settings(max_examples=60, deadline=None)
+    @settings(max_examples=examples(60))
     @given(st.integers(0, 320), st.integers(-1, 320), st.booleans(), st.booleans())
     def test_of_streams_are_those_of_lists(self, run, t, left, right, left_open, right_open):
         if right == -1 and right_open:
@@ -44,7 +45,7 @@ class TestSlices:
         end = len(ROWS) if right == -1 else right + (not right_open)
         assert run(query) == ROWS[left + left_open : max(end, 0)]
 
-    @settings(max_examples=100, deadline=None)
+    @settings(max_examples=examples(100))
     @given(st.lists(st.integers(0, 9), max_size=6), st.integers(-8, 8), st.integers(-8, 8))
     def test_of_arrays_and_strings_count_from_the_end_where_negative(self, run, items, left, right):
         size = len(items)
