@@ -12,14 +12,22 @@ START ?= 1
 JOBS ?= 1
 COUNT ?= 20
 SEED ?= 1
-# The process that is done first takes tests of the other.
-TESTS := tests -q -n 2 --dist worksteal
-# Real processes need no reactor in the test's own, and often wait for something: more of them than there are processors.
-REAL := -q -p no:twisted -o addopts=--import-mode=importlib -n 4 --dist loadfile --no-loadscope-reorder --durations 15
+# More options for pytest, such as ARGS=--random-order or ARGS="-k undo".
+ARGS ?=
+# External test suites, which are not part of this repository.
+SUITES ?= ../shared
+TESTS := tests -q -rfEs -n 2 --dist worksteal $(ARGS)
+# Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
+REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 4 --dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
+# Without cached bytecode, every process that a test starts would compile the source again.
+unexport PYTHONDONTWRITEBYTECODE
 
 FOLDERS := backup conf consensus model proxy server storage wal src/rewinddb
 
-.PHONY: demo serve cluster test check format integration explore crash starts soak sim mutants console pictures docs clean
+.PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
+	integration-extended conformance conformance-readers explore crash starts soak sim mutants console console-check \
+	pictures docs clean
+.NOTPARALLEL:
 
 demo: .venv/.compiled  ## the example of the README against a server of its own, then stop
 	$(BIN)/python -m rewinddb.server.commands.demo
@@ -30,15 +38,22 @@ serve: .venv/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/
 cluster: .venv/.compiled  ## three servers on this machine, until Ctrl-C (docs/cluster.md)
 	$(BIN)/python -m rewinddb.server.commands.local_cluster
 
-test: .venv/.tools .venv/.compiled  ## the quick tests, in a few minutes; `make check` and CI run all
+test: .venv/.tools .venv/.compiled  ## the unit tests, with a fifth of the random examples and seeds
 	HYPOTHESIS_PROFILE=quick $(BIN)/pytest $(TESTS) -m "not slow"
 
-check: .venv/.tools
+test-slow: .venv/.tools .venv/.compiled  ## the slow unit tests, and all random examples and seeds
+	HYPOTHESIS_PROFILE=ci $(BIN)/pytest $(TESTS) -m "slow or hypothesis"
+
+lint: .venv/.tools  ## format, lint, types and import layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict --package rewinddb
 	$(BIN)/lint-imports
-	$(BIN)/pytest $(TESTS)
+
+check: lint test test-slow
+
+test-all: check console-check integration-core conformance integration-extended conformance-readers  ## every test
+	$(MAKE) sim START=13 SEEDS=48 JOBS=2
 
 format: .venv/.tools
 	$(BIN)/ruff format .
@@ -46,6 +61,18 @@ format: .venv/.tools
 
 integration: .venv/.tools .venv/.compiled  ## real processes: kill -9, the official tools, full disk
 	$(BIN)/pytest integration $(REAL) --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
+
+integration-core: .venv/.tools .venv/.compiled  ## the integration tests that protect data
+	$(BIN)/pytest integration $(REAL) -m "not extended" --rounds 6 --cluster-seconds 30 --seed 1
+
+integration-extended: .venv/.tools .venv/.compiled  ## the others: see integration/suites.py
+	$(BIN)/pytest integration $(REAL) -m extended --rounds 6 --cluster-seconds 30 --seed 1
+
+conformance: .venv/.tools .venv/.compiled  ## RethinkDB's own test suite, its recorded answers, and published Raft cases
+	bash .ci/conformance $(SUITES)
+
+conformance-readers: .venv/.tools .venv/.compiled  ## the recorded answers, served by reader processes
+	bash .ci/conformance $(SUITES) --readers
 
 explore: .venv/.tools  ## random tests with new examples, many more of them
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest $(TESTS) --timeout 1200
@@ -68,6 +95,12 @@ mutants: .venv/.tools  ## would the tests notice a mistake? IN=wal SEED=2 COUNT=
 console:  ## builds the web console from console/ (needs node 20 and npm)
 	cd console && npm ci --ignore-scripts --no-audit --no-fund --silent
 	cd console && npm run --silent check && npm run --silent build
+
+console-check:  ## fails if the committed files of the console differ from a build of its sources
+	@if command -v npm >/dev/null && npm ping >/dev/null 2>&1; then \
+		$(MAKE) console && test -z "$$(git status --porcelain -- proxy/console)" || \
+		{ echo "The console does not build, or proxy/console/ is out of date: run 'make console' and commit the result."; exit 1; }; \
+	else echo "SKIPPED console-check: npm is missing or cannot reach its registry"; fi
 
 pictures: .venv/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
 	$(BIN)/python -m integration.console_pictures docs/pictures

@@ -2,9 +2,7 @@
 
 import os
 import random
-import shutil
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -13,43 +11,28 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
 from integration.following_kit import source, there  # noqa: F401  (fixtures
-from integration.named_hosts import can_be_made as networks_can_be_made
 from integration.readers_kit import BY_READERS
-from integration.rethinkdb_process import BINARY
-from integration.small_disk import can_be_made
+from integration.suites import is_extended, missing_requirement
 from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
 from rewinddb.server.process.server_process import COMMAND, ServerProcess
 
-# The drivers of npm are tested where npm is and reaches its packages.
-collect_ignore = []
-if shutil.which("npm") is None or subprocess.run(["npm", "ping"], capture_output=True, check=False).returncode:
-    collect_ignore += ["test_cut_over_apps.py", "test_drivers_js.py"]
-if shutil.which("cc") is None:  # it makes clocks for servers
-    collect_ignore += ["test_clocks.py", "test_cluster_clocks.py", "test_following_clocks.py"]
-if BINARY is None:
-    collect_ignore += ["test_cut_over_cluster.py", "test_following_shards.py"]
-if shutil.which("chromedriver") is None:
-    collect_ignore += [file.name for file in Path(__file__).parent.glob("test_console*.py")]
-if not networks_can_be_made():
-    collect_ignore += ["test_peers.py", "test_rethinkdb_files.py"]
-if not (shutil.which("nginx") and shutil.which("caddy")):
-    collect_ignore.append("test_reverse_proxy.py")
-if not (Path(__file__).parents[1] / "console/node_modules/axe-core").exists():  # `make console` brings it
-    collect_ignore.append("test_console_access.py")
 
-
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(config, items):
-    """No test waits for ever; those of full disks run where a file system can be mounted without further rights."""
     for item in items:
         item.add_marker(pytest.mark.timeout(4 * DEADLINE_S))
-    if not can_be_made():
-        gone = [item for item in items if "small_disk" in item.fixturenames]
-        config.hook.pytest_deselected(items=gone)
-        items[:] = [item for item in items if item not in gone]
+        if is_extended(item):
+            item.add_marker(pytest.mark.extended)
     if config.getoption("--by-readers"):
         own = [item for item in items if item.get_closest_marker("own_placement")]
         config.hook.pytest_deselected(items=own)
         items[:] = [item for item in items if item not in own]
+
+
+@pytest.hookimpl(tryfirst=True)  # before fixtures start servers
+def pytest_runtest_setup(item):
+    if missing := missing_requirement(item):
+        pytest.skip(f"{item.path.name} needs {missing}")
 
 
 def pytest_configure(config):

@@ -1,0 +1,66 @@
+"""Which integration tests CI leaves to `make test-all`, and which ones need more than Python.
+
+A pattern is matched against `FILE::TEST`, without the directory.
+"""
+
+import functools
+import shutil
+import subprocess
+from fnmatch import fnmatchcase
+
+from integration import ROOT, named_hosts, small_disk
+from integration.rethinkdb_process import BINARY
+
+EXTENDED = (
+    "test_console*",
+    "test_cut_over_apps.py*",
+    "test_drivers_js.py*",
+    "test_install.py*",
+    "test_reverse_proxy.py*",
+    "test_soak.py*",
+)
+"""Slow tests of features that cannot lose or corrupt data. A test that protects data does not belong here."""
+
+
+@functools.cache
+def _has_npm():
+    return shutil.which("npm") and not subprocess.run(["npm", "ping"], capture_output=True, check=False).returncode
+
+
+def _has(*programs):
+    return lambda: all(map(shutil.which, programs))
+
+
+REQUIREMENTS = (
+    ("npm and its registry", _has_npm, ("test_cut_over_apps.py*", "test_drivers_js.py*")),
+    ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
+    (
+        "a RethinkDB server, named by the environment variable RETHINKDB",
+        lambda: BINARY,
+        ("test_cut_over_cluster.py*", "test_following_shards.py*"),
+    ),
+    ("chromedriver", _has("chromedriver"), ("test_console*",)),
+    ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_access.py*",)),
+    ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
+    (
+        "ip, and permission to create network namespaces",
+        functools.cache(named_hosts.can_be_made),
+        ("test_peers.py*", "test_rethinkdb_files.py*"),
+    ),
+)
+"""(what is needed, whether this machine has it, the tests that need it)"""
+
+
+def _matches(item, patterns):
+    return any(fnmatchcase(f"{item.path.name}::{item.name}", pattern) for pattern in patterns)
+
+
+def is_extended(item):
+    return _matches(item, EXTENDED)
+
+
+def missing_requirement(item):
+    """What a test needs and this machine lacks, or None."""
+    if "small_disk" in item.fixturenames and not small_disk.can_be_made():
+        return "permission to mount a file system"
+    return next((what for what, is_met, tests in REQUIREMENTS if _matches(item, tests) and not is_met()), None)
