@@ -86,6 +86,7 @@ class Cluster:
     address: str = text("127.0.0.1")
     port: int = port(29015)
     advertise: str = ""
+    aliases: tuple[str, ...] = ()
     join: str = field(default="", repr=False, metadata={"secret": True})
     peers: tuple[str, ...] = ()
     secret_file: str = file_name()
@@ -169,6 +170,22 @@ class Backup:
 
 
 @dataclass(frozen=True, slots=True)
+class Alerts:
+    begin_after_ms: int = whole(30_000, 0, 86_400_000)
+    end_after_ms: int = whole(60_000, 0, 86_400_000)
+
+
+@dataclass(frozen=True, slots=True)
+class Bootstrap:
+    """The vault that a cluster without data is restored from."""
+
+    vault: str = ""
+    key_file: str = file_name()
+    passphrase_file: str = file_name()
+    options_file: str = file_name()
+
+
+@dataclass(frozen=True, slots=True)
 class Branches:
     limit: int = whole(50, 0, 1000)
     first_port: int = whole(28100, 1024, 65_000)
@@ -217,6 +234,8 @@ class Settings:
     admin: Admin = Admin()
     reql: Reql = Reql()
     backup: Backup = Backup()
+    bootstrap: Bootstrap = Bootstrap()
+    alerts: Alerts = Alerts()
     branches: Branches = Branches()
     sources: tuple[Source, ...] = ()
     logging: Logging = Logging()

@@ -48,6 +48,8 @@ cluster:
   # Where the other servers find this one: host or host:port. Empty: `address`, or the machine's name if that is
   # every network.
   advertise: ""
+  # Further addresses of this server, host or host:port, that `server_status` lists for clients.
+  aliases: []
   # The token that `rewinddb member invite` printed: an empty data folder becomes that of a new member. A folder that
   # belongs to the cluster already is left as it is, so the token may stay here.
   join: ""
@@ -167,6 +169,23 @@ backup:
   # Alarms in current_issues: changes that a vault lacks for longer, a newest backup that is older. 0: no such alarm.
   alarm_gap_ms: 60_000
   alarm_age_ms: 172_800_000
+
+# The vault to restore from when no server has data (docs/disaster-recovery.md). A server with an empty data directory
+# restores the newest state in it, or stays unready and logs why. If the vault is empty, the cluster starts empty.
+bootstrap:
+  # Its URL. Empty: a server without data starts an empty database.
+  vault: ""
+  # As the fields of a vault with these names (docs/backup.md#vaults).
+  key_file: ""
+  passphrase_file: ""
+  options_file: ""
+
+# When the targets of alerts are notified (docs/operations.md#alerts).
+alerts:
+  # An issue has to last this long. A new leader needs some seconds to learn the state of the cluster.
+  begin_after_ms: 30_000
+  # An issue has to be absent this long. The time doubles, up to an hour, each time that it returns within an hour.
+  end_after_ms: 60_000
 
 # Writable copies of the whole database beside this server (docs/branches.md).
 branches:

@@ -1,21 +1,22 @@
-"""Somebody who does not sit before the console is told of a lost server: once, and once when it is back."""
+"""Targets are notified of a lost server once, and once when it is back, whichever server leads."""
 
 import subprocess
 import sys
-import time
 
 import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
+from integration.backup_kit import add_vault
 from integration.cluster_kit import Cluster, wait_until
-from rewinddb.server.alerts.alarms import BEGINS_AFTER_S, ENDS_AFTER_S
 from tests.server.alerts.receivers import Web
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = Cluster(tmp_path)
+    settings = tmp_path / "settings.yaml"
+    settings.write_text("alerts: {begin_after_ms: 1000, end_after_ms: 1000}\n")
+    cluster = Cluster(tmp_path, "--config", str(settings), "--readers", "0")
     yield cluster
     cluster.close()
 
@@ -34,32 +35,37 @@ def alerts(member, *words, code=0):
     return ended.stdout + ended.stderr
 
 
-def test_a_lost_server_is_told_of_once(cluster, web):
+def statuses(web, kind):
+    return [alarm["status"] for document in web.documents for alarm in document["alarms"] if alarm["type"] == kind]
+
+
+def test_alarms_outlast_failovers_and_restarts(cluster, web, tmp_path):
     lost = cluster.grow(3).leader()
-    with lost.connect() as conn:
-        r.table_create("t").run(conn)
     follower = cluster.followers()[0]
     alerts(follower, "add", "hook", web.url)
-    assert "hook has taken the test" in alerts(follower, "test", "hook")
-    assert "hook: all alarms by webhook, ok" in alerts(follower, "list")
-    [test] = web.documents
-    assert test["alarms"][0]["type"] == "alert_test"
+    alerts(follower, "test", "hook")
+    assert statuses(web, "alert_test") == ["firing"]
     web.answers = [503]
-    assert "The test did not reach hook: It answered with status 503" in alerts(follower, "test", "hook", code=1)
-    web.requests.clear()
+    assert "503" in alerts(follower, "test", "hook", code=1)
 
-    def heard():
-        return [(alarm["type"], alarm["status"]) for document in web.documents for alarm in document["alarms"]]
-
-    began, over = ("table_availability", "firing"), ("table_availability", "resolved")
+    # A vault without a backup raises a warning that lasts.
+    with cluster.leader().connect() as conn:
+        add_vault(conn, f"file://{tmp_path}/vault")
+        delivered = r.db("rethinkdb").table("alert_targets").get("hook")["delivered"]
+        wait_until(lambda: statuses(web, "backup_too_old") and delivered.run(conn), "the warning")
+        r.table_create("t").run(conn)  # commits after the record of the delivery
     lost.kill()
-    wait_until(lambda: heard() == [began], "the alarm", BEGINS_AFTER_S + DEADLINE_S)
+    wait_until(lambda: statuses(web, "table_availability"), "the alarm of the lost server")
     lost.start()
-    wait_until(lambda: heard() == [began, over], "its end", ENDS_AFTER_S + DEADLINE_S)
-    cluster.leader().kill()
-    cluster.leader()
+    wait_until(lambda: statuses(web, "table_availability")[-1] == "resolved", "its end")
+
+    # The survivor reports the lost majority, and is restarted before the majority is back.
+    survivor, *others = cluster.members
+    for member in others:
+        member.kill()
+    wait_until(lambda: statuses(web, "cluster_unavailable")[-1:] == ["firing"], "the alarm of the lost majority")
+    assert survivor.process.stop() == 0
     for member in cluster.members:
-        if not member.is_up:
-            member.start()
-    time.sleep(BEGINS_AFTER_S + 10)
-    assert heard() == [began, over]
+        member.start()
+    wait_until(lambda: statuses(web, "cluster_unavailable")[-1] == "resolved", "its end after the restart")
+    assert statuses(web, "backup_too_old") == ["firing"]

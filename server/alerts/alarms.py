@@ -1,29 +1,32 @@
-"""When an alarm begins and when it is over, so that one that comes and goes is told of a few times and not for ever.
+"""When an alarm begins, changes its severity and ends. The delays keep a flapping issue from flooding the targets.
 
-    begins     once it was there for BEGINS_AFTER_S
-    is over    once it was away for ENDS_AFTER_S; twice as long each time it has come back within CALM_MS
+    begins       once the issue has lasted `begin_after_s`
+    escalates    once it has been critical for `begin_after_s`; it is a warning again after `end_after_s`
+    ends         once it has been absent for `end_after_s`; twice as long each time it returns within CALM_MS
 
-One rule: nothing here is told to anybody, and nothing waits. A record is plain JSON:
+This module does no I/O. A record is plain JSON:
 
-    {"id", "type", "critical", "description", "info", "since", "until", "times", "told": {target: None|BEGAN|ENDED}}
+    {"id", "type", "critical", "description", "info", "since", "until", "times", "told": {target: None | state}}
+
+`told` holds the state that each target last received. An open record is in state BEGAN at its first severity, and
+in state CHANGED (`"is_changed": true`) at the other one. `"cluster_id"` is present if the alarm may have to be resolved
+after the cluster got a new ID.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from rewinddb.model.issue import Issue
 
-BEGINS_AFTER_S: Final = 30.0
-"""A server that has just started, or begins to lead, does not know everything at once."""
-ENDS_AFTER_S: Final = 60.0
 MAX_ENDS_AFTER_S: Final = 3600.0
 CALM_MS: Final = 3_600_000
 KEPT_MS: Final = 7 * 86_400_000  # for a target that is away
 BEGAN: Final = "began"
+CHANGED: Final = "changed"
 ENDED: Final = "ended"
 
 OF_TABLES: Final = frozenset({"table_availability", "source_table"})
@@ -32,6 +35,18 @@ OF_TABLES: Final = frozenset({"table_availability", "source_table"})
 Row = dict[str, Any]
 Targets = Mapping[str, bool]
 """Who is to be told, by name: whether of critical alarms only."""
+
+
+@dataclass(frozen=True, slots=True)
+class Delays:
+    """The settings `alerts.begin_after_ms` and `alerts.end_after_ms`, in seconds."""
+
+    begin_after_s: float
+    end_after_s: float
+
+    def until_end_s(self, times: int) -> float:
+        """How long an alarm that began so many times has to be absent."""
+        return min(self.end_after_s * 2.0 ** min(times - 1, 20), max(MAX_ENDS_AFTER_S, self.end_after_s))
 
 
 def combined(issues: Iterable[Issue]) -> dict[str, Issue]:
@@ -56,7 +71,9 @@ def combined(issues: Iterable[Issue]) -> dict[str, Issue]:
 class Watch:
     """What has lasted so far, as this server sees it. seconds: of a clock that only goes forward."""
 
-    def __init__(self) -> None:
+    def __init__(self, delays: Delays) -> None:
+        self._delays = delays
+        self._changed_s: dict[str, float] = {}
         self._seen_s: dict[str, float] = {}
         self._gone_s: dict[str, float] = {}
 
@@ -67,21 +84,35 @@ class Watch:
         self._seen_s = {key: self._seen_s.get(key, now_s) for key in issues}
         gone = [key for key, record in known.items() if record["until"] is None and key not in issues]
         self._gone_s = {key: self._gone_s.get(key, now_s) for key in gone}
+        changed = [
+            key
+            for key, record in known.items()
+            if record["until"] is None and key in issues and issues[key].is_critical != record["critical"]
+        ]
+        self._changed_s = {key: self._changed_s.get(key, now_s) for key in changed}
         changes: dict[str, Row | None] = {}
+        for key in changed:
+            issue = issues[key]
+            delay_s = self._delays.begin_after_s if issue.is_critical else self._delays.end_after_s
+            if now_s - self._changed_s[key] >= delay_s:
+                changes[key] = known[key] | _described(issue, known[key])
         for key, issue in issues.items():
             record, lasts_s = known.get(key), now_s - self._seen_s[key]
-            if (record is None or record["until"] is not None) and lasts_s >= BEGINS_AFTER_S:
+            if (record is None or record["until"] is not None) and lasts_s >= self._delays.begin_after_s:
                 changes[key] = _begun(key, issue, record, targets, now_ms - int(1000 * lasts_s))
         for key in gone:
             away_s = now_s - self._gone_s[key]
-            if away_s >= ends_after_s(known[key]["times"]):
+            if away_s >= self._delays.until_end_s(known[key]["times"]):
                 changes[key] = {**known[key], "until": now_ms - int(1000 * away_s)}
-        return changes | {key: None for key, record in known.items() if _is_forgotten(record, targets, now_ms)}
+        return {key: None for key, record in known.items() if _is_forgotten(record, targets, now_ms)} | changes
 
 
-def ends_after_s(times: int) -> float:
-    """How long an alarm has to be away that began so many times."""
-    return min(ENDS_AFTER_S * 2 ** min(times - 1, 10), MAX_ENDS_AFTER_S)
+def _described(issue: Issue, before: Row | None) -> Row:
+    """The fields of a record that follow the issue."""
+    fields: Row = {"critical": issue.is_critical, "description": issue.description, "info": issue.info}
+    if before is not None:
+        fields["is_changed"] = before.get("is_changed", False) != (before["critical"] != issue.is_critical)
+    return fields
 
 
 def _begun(key: str, issue: Issue, before: Row | None, targets: Targets, since_ms: int) -> Row:
@@ -91,9 +122,7 @@ def _begun(key: str, issue: Issue, before: Row | None, targets: Targets, since_m
     return {
         "id": key,
         "type": issue.kind,
-        "critical": issue.is_critical,
-        "description": issue.description,
-        "info": issue.info,
+        **_described(issue, before),
         "since": since_ms,
         "until": None,
         "times": 1 if before is None else before["times"] + 1,
@@ -110,20 +139,49 @@ def _is_forgotten(record: Row, targets: Targets, now_ms: int) -> bool:
 
 
 def untold(known: Mapping[str, Row], target: str, only_critical: bool) -> list[Row]:
-    """The records that a target does not know as they are, the oldest first."""
+    """The records whose present state a target has not received, the oldest first."""
     news = []
     for record in known.values():
-        last = record["told"].get(target) if record["until"] is None else record["told"].get(target, ENDED)
-        if last != state_of(record) and (record["critical"] or not only_critical):
+        state, last = state_for(record, only_critical), record["told"].get(target, ENDED)
+        missed_all_of_it = last is None and (record["critical"] or not only_critical)
+        if last != state and (last is not None or missed_all_of_it):
             news.append(record)
     return sorted(news, key=lambda record: (record["since"], record["id"]))
 
 
 def with_told(record: Row, target: str, state: str) -> Row:
-    """The record once a target was told that it began, or that it is over."""
+    """The record after a target has received that state."""
     return {**record, "told": {**record["told"], target: state}}
 
 
-def state_of(record: Row) -> str:
-    """What there is to tell of an alarm."""
-    return BEGAN if record["until"] is None else ENDED
+def without_target(known: Mapping[str, Row], target: str) -> dict[str, Row]:
+    """The records that change when a target is removed, so that a new one with its name gets all open alarms."""
+    return {
+        key: {**record, "told": {name: last for name, last in record["told"].items() if name != target}}
+        for key, record in known.items()
+        if target in record["told"]
+    }
+
+
+def state_for(record: Row, only_critical: bool) -> str:
+    """The state of an alarm for a target. For one that gets critical alarms only, a warning is over."""
+    if record["until"] is not None or (only_critical and not record["critical"]):
+        return ENDED
+    return _open_state(record)
+
+
+def _open_state(record: Row) -> str:
+    return CHANGED if record.get("is_changed") else BEGAN
+
+
+def notification(record: Row, target: str, only_critical: bool, now_ms: int) -> Row:
+    """A record as it is sent to a target.
+
+    `is_new`: the target has not heard of the alarm. `replaces_severity`: it knows the alarm with the other severity.
+    """
+    last = record["told"].get(target)
+    knows_other = last in (BEGAN, CHANGED) and last != _open_state(record)
+    if state_for(record, only_critical) != ENDED:
+        return {**record, "is_new": last is None, "replaces_severity": knows_other}
+    until_ms = max(now_ms, record["since"]) if record["until"] is None else record["until"]
+    return {**record, "is_new": last is None, "until": until_ms, "critical": record["critical"] != knows_other}

@@ -11,11 +11,13 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
+from rewinddb.server.alerts.alarms import Delays
 from rewinddb.server.alerts.messages import Row, Sender
 from rewinddb.server.alerts.sending import Threads, send
-from rewinddb.server.alerts.service import Alerts, LogBook, MemoryBook
-from rewinddb.server.alerts.table import targets_table
+from rewinddb.server.alerts.service import Alerts, LocalBook, LogBook
+from rewinddb.server.alerts.table import LATER_FIELDS, targets_table
 from rewinddb.server.backups.records import BackupRecords
+from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.membership.cluster import Cluster
 from rewinddb.server.membership.shared_status import SharedStatus
 from rewinddb.server.monitoring.issues import LEADERLESS, Issues
@@ -34,6 +36,8 @@ def wire_alerts(
     cluster: Cluster,
     shared_status: SharedStatus,
     soon: Callable[..., object],
+    folder: DataFolder,
+    delays: Delays,
 ) -> Callable[[], None]:
     """Adds the table `alert_targets`. What it gives is to be called each second. soon: runs a function on the reactor's
     thread."""
@@ -43,7 +47,7 @@ def wire_alerts(
         return issues.current(catalog)
 
     def targets() -> Mapping[str, Row]:
-        return records.documents(TARGETS)
+        return {name: LATER_FIELDS | document for name, document in records.documents(TARGETS).items()}
 
     def sender() -> Sender:
         return Sender(cluster.name, cluster.cluster_id)
@@ -51,10 +55,10 @@ def wire_alerts(
     def deliver(target: Row, sender: Sender, told: Sequence[Row]) -> Deferred[None]:
         return threads.run(partial(send, target, sender, told))
 
-    parts: Any = (targets, sender, deliver, time.monotonic, records.now_ms)
+    parts: Any = (targets, sender, deliver, time.monotonic, records.now_ms, delays)
     of_leader = Alerts(LogBook(records), current, *parts)
-    book = MemoryBook()
-    leaderless = Alerts(book, lambda: _leaderless(current(), cluster, bool(book.alarms())), *parts)
+    book = LocalBook(folder.alerts_note, folder.note_alerts, cluster.cluster_id)
+    leaderless = Alerts(book, lambda: _leaderless(current(), cluster, book.alarms()), *parts)
     system.add(targets_table(of_leader))
     issues.add(issues_of_leader(SUBJECT, of_leader.issues, cluster, shared_status))
 
@@ -65,12 +69,12 @@ def wire_alerts(
     return tick
 
 
-def _leaderless(issues: Iterable[Issue], cluster: Cluster, is_told: bool) -> Iterator[Issue]:
+def _leaderless(issues: Iterable[Issue], cluster: Cluster, own_alarms: Mapping[str, Row]) -> Iterator[Issue]:
     """That nobody leads, for the one server that tells it: of those that reach each other, the one with the lowest id.
 
-    is_told: whether this one has told it already.
+    own_alarms: what this server has reported. It goes on with an open alarm whatever the links do.
     """
     if cluster.leader_id is None:
         reached = [cluster.member_id, *(cluster.links_of(cluster.member_id) or ())]
-        if is_told or min(reached) == cluster.member_id:
+        if any(record["until"] is None for record in own_alarms.values()) or min(reached) == cluster.member_id:
             yield from (issue for issue in issues if issue.kind == LEADERLESS)

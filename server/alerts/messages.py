@@ -72,7 +72,7 @@ def web_messages(kind: str, target: Row, sender: Sender, records: Sequence[Row])
             for event in pagerduty_events(target["routing_key"], sender, record):
                 yield target["url"], event
     elif kind == ALERTMANAGER:
-        yield target["url"], [alertmanager_alert(sender, record) for record in records]
+        yield target["url"], [alert for record in records for alert in alertmanager_alerts(sender, record)]
     else:
         alarms = [_plain(record) for record in records]
         yield target["url"], {"server": sender.server, "cluster_id": sender.cluster_id, "alarms": alarms}
@@ -108,8 +108,11 @@ def _and_more(records: Sequence[Row]) -> list[str]:
 
 
 def pagerduty_events(routing_key: str, sender: Sender, record: Row) -> Iterator[Row]:
-    """Its beginning, and its end where it is over: PagerDuty ignores the end of what it never heard of."""
-    event = {"routing_key": routing_key, "dedup_key": f"{sender.cluster_id} {record['id']}"}
+    """The trigger, and the resolve if the alarm is over: PagerDuty ignores the end of an alert that it never had.
+
+    A change of severity resolves the alert first, since a trigger for an open alert pages nobody.
+    """
+    event = {"routing_key": routing_key, "dedup_key": f"{_cluster_of(sender, record)} {record['id']}"}
     payload = {
         "summary": one_line(record["description"].partition("\n")[0])[:SUMMARY_LENGTH],
         "source": sender.server,
@@ -119,20 +122,36 @@ def pagerduty_events(routing_key: str, sender: Sender, record: Row) -> Iterator[
         "group": sender.cluster_id,
         "custom_details": {"description": record["description"], **record["info"]},
     }
+    if record.get("replaces_severity"):
+        yield {**event, "event_action": "resolve"}
     if record["until"] is None or record["is_new"]:
         yield {**event, "event_action": "trigger", "client": "RewindDB", "payload": payload}
     if record["until"] is not None:
         yield {**event, "event_action": "resolve"}
 
 
-def alertmanager_alert(sender: Sender, record: Row) -> Row:
+def _cluster_of(sender: Sender, record: Row) -> str:
+    """The ID that the cluster had when the alarm began: it is part of the alarm's identity at the target."""
+    return str(record.get("cluster_id", sender.cluster_id))
+
+
+def alertmanager_alerts(sender: Sender, record: Row) -> Iterator[Row]:
+    """Alertmanager identifies an alert by its labels, so a change of severity ends one alert and begins another."""
+    if record.get("replaces_severity"):
+        now_ms = int(1000 * datetime.now(UTC).timestamp())
+        ended = {"critical": not record["critical"], "since": min(record["since"], now_ms), "until": now_ms}
+        yield _alertmanager_alert(sender, record | ended)
+    yield _alertmanager_alert(sender, record)
+
+
+def _alertmanager_alert(sender: Sender, record: Row) -> Row:
     """Its labels are those that every leader gives it."""
     stands_until = datetime.now(UTC) + STANDS
     return {
         "labels": {
             "alertname": record["type"],
             "severity": _severity(record),
-            "cluster": sender.cluster_id,
+            "cluster": _cluster_of(sender, record),
             "alarm": record["id"],
         },
         "annotations": {"summary": headline({**record, "until": None}), "description": record["description"]},

@@ -5,13 +5,15 @@ One rule: a thread never holds up the server's end. What was under way then is s
 
 from __future__ import annotations
 
+import base64
 import json
 import logging
 import smtplib
 import ssl
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -22,7 +24,7 @@ from rewinddb.model.file_names import with_home
 from rewinddb.model.shown_text import one_line
 from rewinddb.model.text_files import read_text
 from rewinddb.proxy.reql.web import WebFailure, WebRequest
-from rewinddb.server.alerts.messages import MAIL, Row, Sender, mail, web_messages
+from rewinddb.server.alerts.messages import MAIL, PAGERDUTY, Row, Sender, mail, web_messages
 
 log = logging.getLogger("rewinddb.server")
 
@@ -32,10 +34,21 @@ SHOWN_LENGTH: Final = 200  # of an answer that says why not
 OK: Final = range(200, 300)
 SMTP_PORTS: Final = {"smtp": 25, "smtps": 465}
 LOGIN_PORT: Final = 587
+NO_PROXY: Final = "none"
+SMTP_AUTHENTICATED: Final = 235
+SMTP_CONTINUE: Final = 334
+SMTP_PERMANENT: Final = 500  # and above
 
 
 class NotDelivered(RewindError):
-    """The target did not take a message. The message says why, without the target's secrets."""
+    """The target did not accept a message. The message says why, without the target's secrets.
+
+    delivered: how many of the records, from the first on, need not be sent again. retry_to: the mail addresses to send
+    the others to, if only some recipients lack them.
+    """
+
+    delivered = 0
+    retry_to: Sequence[str] = ()
 
 
 class Threads:
@@ -61,15 +74,48 @@ class Threads:
 
 
 def send(target: Row, sender: Sender, records: Sequence[Row]) -> None:
-    """Tells a target of alarms. Blocks. Raises NotDelivered."""
+    """Notifies a target of alarms. Blocks. Raises NotDelivered."""
     if target["kind"] == MAIL:
         _send_mail(target, sender, records)
         return
-    for url, document in web_messages(target["kind"], target, sender, records):
-        _post(url, document, with_home(target["tls_ca_file"]))
+    # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped.
+    batches = [[record] for record in records] if target["kind"] == PAGERDUTY else [records]
+    for delivered, batch in enumerate(batches):
+        try:
+            for url, document in web_messages(target["kind"], target, sender, batch):
+                _post(url, document, with_home(target["tls_ca_file"]), proxy_for(url, target["proxy"]))
+        except NotDelivered as error:
+            error.delivered = delivered
+            raise
 
 
-def _post(url: str, document: Any, ca_file: str) -> None:
+def proxy_for(url: str, configured: str) -> str:
+    """The proxy to reach a URL through; "" for none.
+
+    Without a configured one, `https_proxy`, `http_proxy`, `all_proxy` and `no_proxy` decide. They do not apply to
+    private addresses and names without a dot, which a proxy to the internet does not reach.
+    """
+    if configured:
+        return "" if configured == NO_PROXY else configured
+    from urllib.request import getproxies, proxy_bypass
+
+    place = urlsplit(url)
+    host, proxies = place.hostname or "", getproxies()
+    address = _ip_address(host)
+    is_local = "." not in host if address is None else address.is_private
+    if is_local or proxy_bypass(place.netloc.rpartition("@")[2]):
+        return ""
+    return proxies.get(place.scheme) or proxies.get("all", "")
+
+
+def _ip_address(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
     from rewinddb.server.external.http_client import Exchange  # only here: it takes long to import
 
     request = WebRequest(
@@ -83,9 +129,9 @@ def _post(url: str, document: Any, ca_file: str) -> None:
     )
     try:
         # An administrator's own address may be private, as that of an Alertmanager mostly is.
-        answer = Exchange(request, True, ANSWER_BYTES, "RewindDB", ca_file).run()
+        answer = Exchange(request, True, ANSWER_BYTES, "RewindDB", ca_file, proxy).run()
     except WebFailure as error:
-        raise NotDelivered(f"The request failed: {error.message}.") from error
+        raise NotDelivered(f"The request{' through the proxy' if proxy else ''} failed: {error.message}.") from error
     if answer.status not in OK:
         said = one_line(" ".join(answer.body[:SHOWN_LENGTH].decode("utf-8", "replace").split()))
         raise NotDelivered(f"It answered with status {answer.status}{f': {said}' if said else '.'}")
@@ -96,24 +142,74 @@ def _send_mail(target: Row, sender: Sender, records: Sequence[Row]) -> None:
     user = unquote(place.username or "")
     port = place.port or (LOGIN_PORT if user and place.scheme == "smtp" else SMTP_PORTS[place.scheme])
     try:
-        context = ssl.create_default_context(cafile=with_home(target["tls_ca_file"]) or None)
+        context = _tls_context(place.hostname or "", with_home(target["tls_ca_file"]), bool(user))
         connect = partial(smtplib.SMTP_SSL, context=context) if place.scheme == "smtps" else smtplib.SMTP
         with connect(place.hostname or "", port, timeout=TIMEOUT_S) as server:
             server.ehlo()
-            if place.scheme == "smtp" and (user or server.has_extn("starttls")):
-                server.starttls(context=context)  # which fails where there is none: no password goes over the line
+            if place.scheme == "smtp" and (user or (target["starttls"] and server.has_extn("starttls"))):
+                server.starttls(context=context)  # fails if it is not offered, so no password is sent in clear
             if user:
-                server.login(user, _password_in(target["password_file"]))
-            server.send_message(mail(target, sender, records))
+                _log_in(server, user, _password_in(target["password_file"]))
+            refused = server.send_message(mail(target, sender, records))
     except smtplib.SMTPResponseException as error:
         said = error.smtp_error.decode("utf-8", "replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
         raise NotDelivered(
             f"The mail server answered {error.smtp_code}: {one_line(str(said))[:SHOWN_LENGTH]}"
         ) from error
     except smtplib.SMTPRecipientsRefused as error:
-        raise NotDelivered(f"The mail server refuses the recipients {', '.join(error.recipients)}.") from error
+        raise _refusal(error.recipients) from error
     except (smtplib.SMTPException, OSError, ValueError) as error:
         raise NotDelivered(f"The mail was not sent: {one_line(str(error)) or type(error).__name__}.") from error
+    if refused:
+        failure = _refusal(refused)
+        failure.retry_to = [address for address, (code, _) in refused.items() if code < SMTP_PERMANENT]
+        failure.delivered = 0 if failure.retry_to else len(records)
+        raise failure
+
+
+def _refusal(refused: Mapping[str, tuple[int, bytes]]) -> NotDelivered:
+    reasons = (
+        f"{address} ({code} {one_line(text.decode('utf-8', 'replace'))[:SHOWN_LENGTH]})"
+        for address, (code, text) in refused.items()
+    )
+    return NotDelivered(f"The mail server refuses the recipients {', '.join(reasons)}.")
+
+
+def _tls_context(host: str, ca_file: str, has_login: bool) -> ssl.SSLContext:
+    """Verifies the server fully, except for a relay on this machine.
+
+    Such a relay has a certificate for the machine's name, mostly self-signed. It is checked against `ca_file` under
+    any name; without that file and without a password to protect, it is not checked.
+    """
+    context = ssl.create_default_context(cafile=ca_file or None)
+    address = _ip_address(host)
+    is_loopback = host == "localhost" if address is None else address.is_loopback
+    if is_loopback and (ca_file or not has_login):
+        context.check_hostname = False
+        if not ca_file:
+            context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:
+    """smtplib encodes credentials as ASCII. Others are sent here as UTF-8, as SASL prescribes."""
+    if (user + password).isascii():
+        server.login(user, password)
+        return
+    server.ehlo_or_helo_if_needed()
+    offered = server.esmtp_features.get("auth", "").upper().split()
+    if "PLAIN" in offered:
+        mechanism, responses = "PLAIN", [f"\0{user}\0{password}"]
+    elif "LOGIN" in offered:
+        mechanism, responses = "LOGIN", [user, password]
+    else:
+        raise smtplib.SMTPNotSupportedError("the server offers neither AUTH PLAIN nor AUTH LOGIN")
+    code, text = server.docmd("AUTH", mechanism)
+    for response in responses:
+        if code == SMTP_CONTINUE:
+            code, text = server.docmd(base64.b64encode(response.encode()).decode())
+    if code != SMTP_AUTHENTICATED:
+        raise smtplib.SMTPAuthenticationError(code, text)
 
 
 def _password_in(file: str) -> str:

@@ -1,31 +1,44 @@
-"""Tells targets of alarms: the leader, and where nobody leads one of the servers that are left.
+"""Notifies targets of alarms. The leader does it; without a leader, one of the remaining servers does.
 
-One rule: what was told is written down after it was taken, and a target is told one thing after the other. So a target
-that is away gets everything later, and only a server that fails in between tells something twice.
+A notification is recorded after the target has accepted it, and each target has one request under way at a time. So an
+unreachable target gets everything later, and a duplicate is sent only if the server fails between the two steps.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 from uuid import uuid4
 
+import msgspec
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.alarms import BEGAN, Watch, combined, state_of, untold, with_told
+from rewinddb.server.alerts.alarms import (
+    ENDED,
+    Delays,
+    Watch,
+    combined,
+    notification,
+    state_for,
+    untold,
+    with_told,
+    without_target,
+)
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, Row, Sender
+from rewinddb.server.alerts.sending import NotDelivered
 from rewinddb.server.backups.records import BackupRecords, delete_effect, put_effect
 from rewinddb.server.backups.rows import time_at
 from rewinddb.server.system_tables.alert_documents import ALERTS
 
 log = logging.getLogger("rewinddb.server")
 
-LOOK_EVERY_TICKS: Final = 5
+MAX_TICKS_BETWEEN_CHECKS: Final = 5
 FIRST_PAUSE_S: Final = 5.0
 MAX_PAUSE_S: Final = 300.0
 REPEAT_S: Final = 60.0  # for Alertmanager, which forgets alarms when it is started anew
@@ -73,19 +86,33 @@ class LogBook:
         )
 
 
-class MemoryBook:
-    """Of this server alone, for what cannot be written to the log: that nobody leads."""
+class LocalBook:
+    """In the data directory, for the one alarm that cannot be written to the log: that there is no leader.
+
+    It survives the restart that usually ends the outage. stored: the text that `store` was last called with.
+    """
 
     is_open = True
 
-    def __init__(self) -> None:
+    def __init__(self, stored: str, store: Callable[[str], None], cluster_id: str) -> None:
+        self._store = store
+        self._cluster_id = cluster_id
         self._alarms: dict[str, Row] = {}
+        try:
+            self._alarms = msgspec.json.decode(stored or "{}", type=dict[str, Row])
+        except msgspec.DecodeError as error:
+            log.warning("the record of this server's alerts is damaged; resolve open ones at the targets: %s", error)
 
     def alarms(self) -> Mapping[str, Row]:
         return self._alarms
 
     def write(self, changes: Mapping[str, Row | None]) -> Deferred[None]:
-        self._alarms = {key: row for key, row in {**self._alarms, **changes}.items() if row is not None}
+        merged = {**self._alarms, **changes}
+        self._alarms = {key: {"cluster_id": self._cluster_id, **row} for key, row in merged.items() if row is not None}
+        try:
+            self._store(json.dumps(self._alarms))
+        except OSError as error:  # a full disk may be the cause of the outage, and must not suppress the alert
+            log.warning("the record of this server's alerts is kept in memory only: %s", error)
         return succeed(None)
 
 
@@ -102,7 +129,9 @@ class _Delivery:
     repeated_s: float = float("-inf")
     delivered_ms: int | None = None
     unwritten: dict[str, str] = field(default_factory=dict)
-    """What it was told of alarms and the book does not say yet, by their ids."""
+    """The states that the target has received and the book does not have yet, by alarm ID."""
+    retry: tuple[dict[str, str], Sequence[str]] | None = None
+    """(states by alarm ID, the mail recipients who still lack that message)."""
 
 
 class Alerts:
@@ -117,6 +146,7 @@ class Alerts:
         send: Send,
         seconds: Callable[[], float],
         now_ms: Callable[[], int],
+        delays: Delays,
     ) -> None:
         """seconds: of a clock that only goes forward. now_ms: the log's time."""
         self._book = book
@@ -126,18 +156,21 @@ class Alerts:
         self._send = send
         self._seconds = seconds
         self._now_ms = now_ms
-        self._watch = Watch()
+        self._delays = delays
+        self._check_every_ticks = min(max(int(delays.begin_after_s) // 5, 1), MAX_TICKS_BETWEEN_CHECKS)
+        self._watch = Watch(delays)
         self._deliveries: dict[str, _Delivery] = {}
         self._ticks = 0
         self._is_writing = False
 
     def tick(self) -> None:
         if not self._book.is_open:
-            self._watch = Watch()
+            self._watch = Watch(self._delays)
             self._deliveries.clear()  # what is under way ends, and is written down if the log takes it
             return
         targets = self._enabled()
-        if self._ticks % LOOK_EVERY_TICKS == 0 and not self._is_writing and (targets or self._book.alarms()):
+        self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
+        if self._ticks % self._check_every_ticks == 0 and not self._is_writing and (targets or self._book.alarms()):
             self._look(targets)
         self._ticks += 1
         for name, target in targets.items():
@@ -163,6 +196,10 @@ class Alerts:
                 text = f"Alerts do not reach {name}: {delivery.error}"
                 yield Issue("alerts_undelivered", name, False, text, {"target": name, "error": delivery.error})
 
+    def without_target(self, name: str) -> dict[str, Row]:
+        """The records to be written together with the removal of a target."""
+        return without_target(self._book.alarms(), name)
+
     def test(self, name: str) -> Deferred[None]:
         """Tells a target of an alarm that is none. Fails with why it was not taken."""
         target, now_ms = self._targets()[name], self._now_ms()
@@ -177,7 +214,7 @@ class Alerts:
             "until": until_ms,
             "is_new": True,
         }
-        return self._send(target, self._sender(), [record])
+        return self._send(target, self._sender(), [record]).addCallback(lambda _: self._clear_error(name))
 
     # -- inside
 
@@ -202,32 +239,47 @@ class Alerts:
         delivery = self._deliveries.get(name)
         if delivery is None:
             self._deliveries[name] = delivery = _Delivery(target)
-        elif delivery.of is not target:
+        elif delivery.of != target:
             delivery.of, delivery.retry_s, delivery.pause_s = target, 0.0, FIRST_PAUSE_S
+            delivery.error, delivery.retry = "", None
         if delivery.is_under_way or now_s < delivery.retry_s:
             return
-        alarms = self._book.alarms()
-        news = untold(alarms, name, target["critical_only"])
-        fresh = [record for record in news if delivery.unwritten.get(record["id"]) != state_of(record)]
+        alarms, only_critical = self._book.alarms(), target["critical_only"]
+        news = untold(alarms, name, only_critical)
+        states = {record["id"]: state_for(record, only_critical) for record in news}
+        fresh = {key: state for key, state in states.items() if delivery.unwritten.get(key) != state}
         repeated = []
         if target["kind"] == ALERTMANAGER and now_s - delivery.repeated_s >= REPEAT_S:
             delivery.repeated_s = now_s
-            repeated = [record for record in alarms.values() if record["told"].get(name) == BEGAN == state_of(record)]
+            repeated = [
+                key for key, record in alarms.items() if key not in fresh and state_for(record, only_critical) != ENDED
+            ]
         if fresh or repeated:
             delivery.is_under_way = True
-            told = [{**record, "is_new": record["told"].get(name) is None} for record in [*fresh, *repeated]]
-            self._send(target, self._sender(), told).addCallbacks(
+            sent = [notification(alarms[key], name, only_critical, self._now_ms()) for key in (*fresh, *repeated)]
+            if delivery.retry is not None and delivery.retry[0] == fresh:
+                target = {**target, "to": list(delivery.retry[1])}
+            self._send(target, self._sender(), sent).addCallbacks(
                 lambda _: self._taken(name, delivery, fresh),
-                lambda failure: self._failed(name, delivery, failure.value),
+                lambda failure: self._failed(name, delivery, fresh, failure.value),
             )
         elif news:
             self._write_down(name, delivery)
 
-    def _taken(self, name: str, delivery: _Delivery, told: Sequence[Row]) -> None:
-        if delivery.error:
+    def _clear_error(self, name: str) -> None:
+        delivery = self._deliveries.get(name)
+        if delivery is not None and delivery.error:
             log.info("alerts reach %s again", name)
-        delivery.error, delivery.pause_s, delivery.delivered_ms = "", FIRST_PAUSE_S, self._now_ms()
-        delivery.unwritten |= {record["id"]: state_of(record) for record in told}
+            delivery.error, delivery.retry_s = "", 0.0
+
+    def _taken(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
+        self._clear_error(name)
+        delivery.retry = None
+        self._note_delivered(name, delivery, states)
+
+    def _note_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
+        delivery.pause_s, delivery.delivered_ms = FIRST_PAUSE_S, self._now_ms()
+        delivery.unwritten |= states
         self._write_down(name, delivery)
 
     def _write_down(self, name: str, delivery: _Delivery) -> None:
@@ -244,10 +296,15 @@ class Alerts:
 
         (self._book.write(changes) if changes else succeed(None)).addBoth(written)
 
-    def _failed(self, name: str, delivery: _Delivery, error: Exception) -> None:
+    def _failed(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
         if not isinstance(error, RewindError):
             log.error("alerts to %s failed in an unexpected way", name, exc_info=error)
         delivery.is_under_way = False
+        if isinstance(error, NotDelivered) and error.retry_to:
+            delivery.retry = (states, error.retry_to)
+        elif isinstance(error, NotDelivered) and error.delivered:
+            delivery.retry = None
+            self._note_delivered(name, delivery, dict(list(states.items())[: error.delivered]))
         now_s, text = self._seconds(), str(error) or type(error).__name__
         if not delivery.error:
             delivery.failing_since_s = now_s

@@ -25,12 +25,12 @@ from rewinddb.server.alerts.messages import (
     WEBHOOK,
     Row,
 )
-from rewinddb.server.alerts.sending import SMTP_PORTS
+from rewinddb.server.alerts.sending import NO_PROXY, SMTP_PORTS
 from rewinddb.server.alerts.service import Alerts
 from rewinddb.server.backups.records import delete_effect, put_effect
 from rewinddb.server.backups.rows import Fields, refuse
 from rewinddb.server.system_tables import Change, SystemTable
-from rewinddb.server.system_tables.alert_documents import TARGETS
+from rewinddb.server.system_tables.alert_documents import ALERTS, TARGETS
 
 TEST: Final = "test"
 SETTABLE: Final = (
@@ -42,9 +42,14 @@ SETTABLE: Final = (
     "to",
     "password_file",
     "tls_ca_file",
+    "starttls",
+    "proxy",
     "critical_only",
     "enabled",
 )
+LATER_FIELDS: Final[Row] = {"starttls": True, "proxy": ""}
+"""Defaults for documents that earlier versions wrote."""
+PROXY_SCHEMES: Final = ("http", "https", "socks5", "socks5h")
 
 
 def targets_table(alerts: Alerts) -> SystemTable:
@@ -54,6 +59,7 @@ def targets_table(alerts: Alerts) -> SystemTable:
         if change.new is None:
             if change.old is not None:
                 change.effects.append(delete_effect(TARGETS, change.key))
+                change.effects.extend(put_effect(ALERTS, *item) for item in alerts.without_target(change.key).items())
             return None
         given = _given(change)
         if given.pop(TEST, False) is True:
@@ -106,6 +112,8 @@ def target_document(key: Any, row: Row) -> Row:
         "to": fields.names("to", "to"),
         "password_file": fields.text("password_file", ""),
         "tls_ca_file": fields.text("tls_ca_file", ""),
+        "starttls": fields.flag("starttls", True),
+        "proxy": fields.text("proxy", ""),
         "critical_only": fields.flag("critical_only", False),
         "enabled": fields.flag("enabled", True),
     }
@@ -122,8 +130,12 @@ def _check_web(document: Row) -> None:
         document["url"] = place._replace(path=place.path.rstrip("/") + ALERTMANAGER_PATH).geturl()
     if (document["kind"] == PAGERDUTY) != bool(document["routing_key"]):
         raise refuse("A target of kind pagerduty needs the `routing_key` of its integration, and no other has one.")
-    if document["from"] or document["to"] or document["password_file"]:
-        raise refuse("`from`, `to` and `password_file` go with the kind mail.")
+    if document["from"] or document["to"] or document["password_file"] or not document["starttls"]:
+        raise refuse("`from`, `to`, `starttls` and `password_file` go with the kind mail.")
+    if document["proxy"] not in ("", NO_PROXY):
+        proxy = _split(document["proxy"], "proxy")
+        if proxy.scheme not in PROXY_SCHEMES or not proxy.hostname:
+            raise refuse(f"`proxy` is `{NO_PROXY}`, or a URL such as http://proxy.example.com:3128 or socks5://....")
 
 
 def _check_mail(document: Row) -> None:
@@ -136,6 +148,10 @@ def _check_mail(document: Row) -> None:
         raise refuse("A login takes a user in the `url`, smtp://user@host, and a `password_file` on the servers.")
     if document["routing_key"]:
         raise refuse("`routing_key` goes with the kind pagerduty.")
+    if document["proxy"]:
+        raise refuse("`proxy` does not go with the kind mail: name a relay in the `url`.")
+    if not document["starttls"] and (place.username is not None or place.scheme != "smtp"):
+        raise refuse("`starttls` can be false only for smtp:// without a login: a password is never sent in clear.")
     if not document["to"]:
         raise refuse("A target of kind mail needs `to`: an address, or a list of them.")
     document["from"] = document["from"] or f"rewinddb@{place.hostname}"
@@ -145,10 +161,10 @@ def _check_mail(document: Row) -> None:
             raise refuse(f"{address!r} is no mail address such as ops@example.com.")
 
 
-def _split(url: str) -> SplitResult:
+def _split(url: str, field: str = "url") -> SplitResult:
     try:
         place = urlsplit(url)
         _ = place.port  # which raises if it is none
     except ValueError as error:
-        raise refuse(f"The `url` cannot be read: {error}.") from error
+        raise refuse(f"The `{field}` cannot be read: {error}.") from error
     return place

@@ -39,6 +39,8 @@ def alerts() -> None:
 @click.option(
     "--tls-ca-file", type=FileName(), metavar="FILE", help="On the servers: the certificates to trust. [the usual ones]"
 )
+@click.option("--no-starttls", is_flag=True, help="For mail without a login: do not encrypt the connection.")
+@click.option("--proxy", metavar="URL|none", help="HTTP or SOCKS proxy. [https_proxy or http_proxy of the servers]")
 @click.option("--critical-only", is_flag=True, help="Tell it of critical alarms only.")
 @target_flags
 def add(
@@ -51,6 +53,8 @@ def add(
     sender: str | None,
     mail_password_file: str | None,
     tls_ca_file: str | None,
+    no_starttls: bool,
+    proxy: str | None,
     critical_only: bool,
     **flags: Any,
 ) -> None:
@@ -70,6 +74,8 @@ def add(
             "from": sender,
             "password_file": mail_password_file,
             "tls_ca_file": tls_ca_file,
+            "starttls": False if no_starttls else None,
+            "proxy": proxy,
             "critical_only": critical_only or None,
         }
         jobs.insert(TARGETS, {"name": name, **{field: value for field, value in given.items() if value is not None}})

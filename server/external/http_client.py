@@ -129,9 +129,19 @@ class Exchange:
     """One request with all its attempts, in one thread. `gone` ends it."""
 
     def __init__(
-        self, request: WebRequest, private_addresses: bool, max_bytes: int, agent: str, ca_file: str = ""
+        self,
+        request: WebRequest,
+        private_addresses: bool,
+        max_bytes: int,
+        agent: str,
+        ca_file: str = "",
+        proxy: str = "",
     ) -> None:
-        """ca_file: with the certificates to trust, in place of the usual ones."""
+        """ca_file: with the certificates to trust, in place of the usual ones.
+
+        proxy: its URL. Only for trusted requests: the check of private addresses would see the proxy's address alone.
+        """
+        self._proxy = proxy
         self.gone = Event()
         self._request = request
         self._private_addresses = private_addresses
@@ -213,7 +223,8 @@ class Exchange:
             (pycurl.HTTP_VERSION, pycurl.CURL_HTTP_VERSION_1_1),
             (pycurl.USERAGENT, self._agent),
             (pycurl.ACCEPT_ENCODING, ""),
-            (pycurl.PROXY, ""),  # nor what the environment names
+            (pycurl.PROXY, self._proxy),  # if it is empty, curl ignores the environment too
+            (pycurl.NOPROXY, ""),
             (pycurl.NOSIGNAL, 1),
             (pycurl.COOKIEFILE, ""),
             (pycurl.CAINFO, self._ca_file),

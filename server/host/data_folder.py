@@ -41,6 +41,7 @@ _ROWS = "rows"
 _CURRENT = "rows.current"
 _ASKED_NAME = "asked_name"
 _PEERS = "peers.json"
+_ALERTS = "alerts.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +157,15 @@ class DataFolder:
     def peers_note(self) -> str:
         """What was noted of them last. It is in a file of its own, as the name."""
         return self._read_file(_PEERS)
+
+    def note_alerts(self, text: str) -> None:
+        """Stores the alerts that this server sent while the cluster had no leader."""
+        self._replace_file(_ALERTS, text)
+
+    @property
+    def alerts_note(self) -> str:
+        """What `note_alerts` stored last."""
+        return self._read_file(_ALERTS)
 
     @property
     def has_cluster(self) -> bool:

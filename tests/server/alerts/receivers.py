@@ -46,7 +46,7 @@ class Web:
             self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
         self.port = self._server.server_port
         self.url = f"http{'s' * (context is not None)}://127.0.0.1:{self.port}"
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
 
     @property
     def documents(self) -> list[Any]:
@@ -123,4 +123,6 @@ class Post:
     def validateTo(self, user: Any) -> Any:
         if user.dest.local == b"nobody":
             raise smtp.SMTPBadRcpt(user)
+        if user.dest.local == b"later":
+            raise smtp.SMTPBadRcpt(user, code=450)
         return lambda: _Letter(self)

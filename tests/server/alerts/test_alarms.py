@@ -1,21 +1,26 @@
 """When alarms begin and end, and what a target is still to be told."""
 
+from dataclasses import replace
+
 import pytest
 
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.alarms import (
-    BEGINS_AFTER_S,
     CALM_MS,
-    ENDS_AFTER_S,
     KEPT_MS,
     MAX_ENDS_AFTER_S,
+    Delays,
     Watch,
     combined,
-    ends_after_s,
+    notification,
+    state_for,
     untold,
     with_told,
 )
 
+BEGINS_AFTER_S, ENDS_AFTER_S = 30, 60
+DELAYS = Delays(BEGINS_AFTER_S, ENDS_AFTER_S)
+ends_after_s = DELAYS.until_end_s
 GAP = Issue("backup_gap", "main", True, "Vault main lacks changes.", {"vault": "main"})
 OLD = Issue("backup_too_old", "all", False, "The newest backup is old.", {})
 
@@ -24,11 +29,12 @@ class World:
     """A watch whose changes are written down at once, and targets that take what they are told."""
 
     def __init__(self, *targets, critical_only=False):
-        self.watch = Watch()
+        self.watch = Watch(DELAYS)
         self.known = {}
         self.targets = dict.fromkeys(targets, critical_only)
         self.now_s = 1000.0
         self.heard = []  # (target, kind of alarm, whether it is over)
+        self.sent = []  # (target, critical, whether it is over, whether it replaces the other severity)
 
     def pass_time(self, seconds, *issues, step_s=5.0):
         until_s = self.now_s + seconds
@@ -42,9 +48,11 @@ class World:
 
     def tell(self, target, critical_only=False):
         for record in untold(self.known, target, critical_only):
-            is_over = record["until"] is not None
+            sent = notification(record, target, critical_only, int(1000 * self.now_s))
+            is_over = sent["until"] is not None
+            self.sent.append((target, sent["critical"], is_over, sent.get("replaces_severity", False)))
             self.heard.append((target, record["type"], is_over))
-            self.known[record["id"]] = with_told(record, target, "ended" if is_over else "began")
+            self.known[record["id"]] = with_told(record, target, state_for(record, critical_only))
 
 
 def test_an_alarm_is_told_once_when_it_begins_and_once_when_it_ends():
@@ -131,3 +139,59 @@ def test_one_cause_for_many_tables_is_one_alarm(count):
     assert whole.id == next(iter(combined(tables[:1])))
     assert whole.is_critical == (count > 1)
     assert whole.description == ("Table 0." if count == 1 else "700 tables have this alarm. The first: Table 1.")
+
+
+TOO_OLD = replace(OLD, is_critical=True, description="The newest backup is far too old.")
+
+
+def test_a_warning_that_turns_critical_reaches_every_target():
+    world = World("team")
+    world.targets["pager"] = True
+    world.pass_time(60, OLD)
+    world.pass_time(600, TOO_OLD)
+    assert world.sent == [("team", False, False, False), ("team", True, False, True), ("pager", True, False, False)]
+    assert world.known[OLD.id]["description"] == TOO_OLD.description
+    world.pass_time(600, OLD)
+    assert world.sent[3:] == [("team", False, False, True), ("pager", True, True, False)]
+    world.pass_time(600, TOO_OLD)
+    assert world.sent[5:] == [("team", True, False, True), ("pager", True, False, False)]
+    world.pass_time(600)
+    assert world.sent[7:] == [("team", True, True, False), ("pager", True, True, False)]
+
+
+def test_a_severity_that_flaps_is_not_reported():
+    world = World("a")
+    world.pass_time(60, TOO_OLD)
+    for _ in range(20):
+        world.pass_time(40, OLD)
+        world.pass_time(10, TOO_OLD)
+    assert world.sent == [("a", True, False, False)]
+
+
+@pytest.mark.parametrize("critical_only", [False, True])
+def test_a_target_that_missed_a_change_gets_the_end_of_the_severity_that_it_knows(critical_only):
+    world = World("a", critical_only=critical_only)
+    world.pass_time(60, TOO_OLD)
+    deliver, world.tell = world.tell, lambda target, critical_only: None
+    world.pass_time(300, OLD)
+    world.pass_time(300)
+    deliver("a", critical_only)
+    assert world.sent == [("a", True, False, False), ("a", True, True, False)]
+
+
+def test_an_alarm_that_returns_as_critical_before_its_end_was_delivered():
+    world = World("a")
+    world.pass_time(60, OLD)
+    deliver, world.tell = world.tell, lambda target, critical_only: None
+    world.pass_time(300)
+    world.pass_time(300, TOO_OLD)
+    deliver("a")
+    assert world.sent == [("a", False, False, False), ("a", True, False, True)]
+
+
+def test_a_target_that_becomes_critical_only_gets_the_end_of_its_warnings():
+    world = World("a")
+    world.pass_time(60, OLD)
+    world.targets["a"] = True
+    world.pass_time(600, OLD)
+    assert world.sent == [("a", False, False, False), ("a", False, True, False)]

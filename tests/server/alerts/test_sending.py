@@ -9,7 +9,7 @@ from twisted.internet.ssl import CertificateOptions, PrivateCertificate
 
 from rewinddb.server.alerts import sending
 from rewinddb.server.alerts.messages import Sender
-from rewinddb.server.alerts.sending import NotDelivered, send
+from rewinddb.server.alerts.sending import NotDelivered, proxy_for, send
 from rewinddb.server.alerts.table import target_document
 from tests import pem
 from tests.server.alerts.receivers import Post, Web
@@ -189,3 +189,88 @@ def test_a_mail_server_that_says_nothing(monkeypatch):
     monkeypatch.setattr(sending, "TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(NotDelivered, match="timed out"):
         tell("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
+
+
+def test_a_change_of_severity_ends_the_alert_with_the_other_one(web):
+    escalated = {**ALARM, "is_new": False, "replaces_severity": True, "cluster_id": "c0"}
+    tell("alertmanager", web.url, escalated)
+    warning, critical = web.documents[0]
+    assert [alert["labels"]["severity"] for alert in (warning, critical)] == ["warning", "critical"]
+    assert warning["endsAt"] < critical["endsAt"] and critical["labels"]["cluster"] == "c0"
+    tell("pagerduty", web.url, escalated, routing_key="k")
+    events = [(event["event_action"], event["dedup_key"]) for event in web.documents[1:]]
+    assert events == [("resolve", "c0 a1"), ("trigger", "c0 a1")]
+
+
+def test_requests_go_through_a_proxy(web, monkeypatch):
+    """The receiver acts as the proxy, which gets the whole URL as the path."""
+    url = "http://hooks.invalid/x"
+    tell("webhook", url, proxy=web.url)
+    monkeypatch.setenv("http_proxy", web.url)
+    monkeypatch.setenv("no_proxy", "")
+    tell("webhook", url)
+    assert [path for path, _, _ in web.requests] == [url, url]
+
+
+@pytest.mark.parametrize(
+    ("url", "configured", "expected"),
+    [
+        ("https://hooks.example.com/x", "", "http://proxy:3128"),
+        ("https://hooks.example.com/x", "none", ""),
+        ("http://hooks.example.com/x", "", ""),
+        ("https://user:word@am.corp.example:9093/", "", ""),
+        ("https://10.1.2.3/", "", ""),
+        ("https://[::1]/", "", ""),
+        ("https://alertmanager/", "", ""),
+        ("https://alertmanager/", "socks5://other", "socks5://other"),
+    ],
+)
+def test_which_proxy_is_used(monkeypatch, url, configured, expected):
+    monkeypatch.setattr("os.environ", {"https_proxy": "http://proxy:3128", "no_proxy": ".corp.example"})
+    assert proxy_for(url, configured) == expected
+
+
+@in_thread
+def test_one_refused_recipient_is_an_error_and_the_others_need_no_repeat(post):
+    box, port = post()
+    with pytest.raises(NotDelivered, match=r"nobody@example\.com \(550") as failure:
+        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (1, 2, [])
+    with pytest.raises(NotDelivered) as failure:
+        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "later@example.com", "nobody@example.com"])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (2, 0, ["later@example.com"])
+
+
+def tls_options(certificate, key):
+    both = PrivateCertificate.loadPEM(certificate.read_bytes() + key.read_bytes())
+    return CertificateOptions(privateKey=both.privateKey.original, certificate=both.original)
+
+
+@in_thread
+def test_a_local_relay_with_a_self_signed_certificate(post, tmp_path):
+    certificate, key = pem.make(tmp_path)
+    (tmp_path / "other").mkdir()
+    other, _ = pem.make(tmp_path / "other")
+    box, port = post(b"", tls_options(certificate, key))
+    url = f"smtp://127.0.0.1:{port}"
+    tell("mail", url, to="a@example.com")
+    tell("mail", url, to="a@example.com", tls_ca_file=str(certificate))
+    with pytest.raises(NotDelivered, match="certificate verify failed"):
+        tell("mail", url, to="a@example.com", tls_ca_file=str(other))
+    tell("mail", url, to="a@example.com", tls_ca_file=str(other), starttls=False)
+    assert len(box.mails) == 3
+
+
+@in_thread
+def test_a_password_that_is_not_ascii(post, tmp_path):
+    certificate, key = pem.make(tmp_path)
+    password = tmp_path / "password"
+    fields = {"to": "a@example.com", "password_file": str(password), "tls_ca_file": str(certificate)}
+    box, port = post("Straße".encode(), tls_options(certificate, key))
+    password.write_text("Maß\n", encoding="utf-8")
+    with pytest.raises(NotDelivered, match="535") as failure:
+        tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    assert "ß" not in str(failure.value) and "xdf" not in str(failure.value)
+    password.write_text("Straße\n", encoding="utf-8")
+    tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    assert len(box.mails) == 1

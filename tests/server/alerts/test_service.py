@@ -4,10 +4,15 @@ import socket
 
 import pytest
 from rethinkdb import r
-from twisted.internet.defer import fail
+from twisted.internet.defer import fail, succeed
 
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.issue import Issue
+from rewinddb.server.alerts.alarms import Delays
+from rewinddb.server.alerts.messages import Sender
+from rewinddb.server.alerts.sending import NotDelivered, send
+from rewinddb.server.alerts.service import Alerts, LocalBook
+from rewinddb.server.alerts.table import target_document
 from tests.server.alerts.receivers import Web
 from tests.server.backups.members import Members
 from tests.server.backups.world import SYSTEM
@@ -144,3 +149,97 @@ def test_what_the_log_does_not_take_is_not_told_twice(members, web, monkeypatch)
     assert heard(web) == [("backup_too_old", "firing")]
     [record] = members.leader.service.records.documents("alerts").values()
     assert record["told"] == {"hook": "began"}
+
+
+def test_a_target_that_is_added_again_gets_the_open_alarms(members, web):
+    members.leader.add_vault()
+    wait_for(members, web, ("backup_too_old", "firing"))
+    members.leader.ask(TARGETS.get("hook").delete())
+    members.leader.ask(TARGETS.insert({"name": "hook", "url": web.url}))
+    wait_for(members, web, *[("backup_too_old", "firing")] * 2)
+
+
+class OneServer:
+    """The service with a book of its own and a clock that moves when it is asked to. Sending blocks."""
+
+    def __init__(self, target, deliver=send):
+        self.targets = {"t": target_document("t", target)}
+        self.issues = []
+        self.now_s = 0
+        self.stored = ""
+        self.deliver = deliver
+        self.start("c1")
+
+    def start(self, cluster_id):
+        book = LocalBook(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
+        clocks = lambda: self.now_s, lambda: 1000 * self.now_s
+        sender = lambda: Sender("alpha", cluster_id)  # noqa: E731
+        self.alerts = Alerts(book, lambda: self.issues, lambda: self.targets, sender, self.send, *clocks, Delays(0, 0))
+
+    def send(self, *arguments):
+        try:
+            return succeed(self.deliver(*arguments))
+        except NotDelivered as error:
+            return fail(error)
+
+    def pass_time(self, seconds):
+        for _ in range(seconds):
+            self.now_s += 1
+            self.alerts.tick()
+
+
+def issue(about=""):
+    return Issue("cluster_unavailable", about, True, "No server leads the cluster.", {})
+
+
+def test_an_alarm_is_resolved_after_a_restart_as_another_cluster(web):
+    server = OneServer({"kind": "pagerduty", "url": web.url, "routing_key": "k"})
+    server.issues = [issue()]
+    server.pass_time(3)
+    server.issues = []
+    server.start("c2")
+    server.pass_time(3)
+    events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
+    assert events == [("trigger", f"c1 {issue().id}"), ("resolve", f"c1 {issue().id}")]
+
+
+def test_a_batch_larger_than_the_rate_limit_is_delivered_once(web):
+    server = OneServer({"kind": "pagerduty", "url": web.url, "routing_key": "k"})
+    statuses = [202, 202, 429] * 2 + [202]
+    web.answers = list(statuses)
+    server.issues = [issue(str(number)) for number in range(5)]
+    server.pass_time(60)
+    accepted = [event["dedup_key"] for event, status in zip(web.documents, statuses, strict=True) if status == 202]
+    assert sorted(accepted) == sorted(f"c1 {one.id}" for one in server.issues)
+
+
+@pytest.mark.parametrize("change", ["remove", "pause", "correct"])
+def test_the_issue_of_a_failing_target_ends_with_it(web, change):
+    server = OneServer({"url": web.url})
+    web.answers = [500] * 100
+    server.issues = [issue()]
+    server.pass_time(400)
+    assert [one.kind for one in server.alerts.issues()] == ["alerts_undelivered"]
+    fields = {"pause": {"enabled": False}, "correct": {"url": f"{web.url}/right"}}
+    server.targets = {} if change == "remove" else {"t": server.targets["t"] | fields[change]}
+    server.pass_time(1)
+    assert list(server.alerts.issues()) == []
+
+
+def test_mail_is_repeated_only_for_a_recipient_that_was_deferred():
+    recipients = []
+
+    def deliver(target, sender, records):
+        recipients.append(target["to"])
+        if len(recipients) < 3:
+            error = NotDelivered("450")
+            error.retry_to = ["b@example.com"]
+            raise error
+
+    server = OneServer({"url": "smtp://mail.invalid", "to": ["a@example.com", "b@example.com"]}, deliver)
+    server.issues = [issue()]
+    server.pass_time(100)
+    server.issues = []
+    server.pass_time(3)
+    both, second = ["a@example.com", "b@example.com"], ["b@example.com"]
+    assert recipients == [both, second, second, both]

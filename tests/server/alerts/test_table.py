@@ -7,8 +7,9 @@ from rethinkdb import r
 from twisted.internet.defer import fail, succeed
 
 from rewinddb.model.errors import ReqlPermissionError, RewindError
+from rewinddb.server.alerts.alarms import Delays
 from rewinddb.server.alerts.messages import Sender
-from rewinddb.server.alerts.service import Alerts, MemoryBook
+from rewinddb.server.alerts.service import Alerts, LocalBook
 from rewinddb.server.alerts.table import targets_table
 from rewinddb.server.system_tables.alert_documents import TARGETS
 from tests.proxy.reql.conftest import SmallWorld
@@ -25,13 +26,14 @@ class World(SmallWorld):
         self.fibers.wait = self.outcome
         targets = lambda: self.machine.catalog.documents(TARGETS)  # noqa: E731
         alerts = Alerts(
-            MemoryBook(),
+            LocalBook("", lambda text: None, "c1"),
             list,
             targets,
             lambda: Sender("alpha", "c1"),
             self.send,
             lambda: 0.0,
             lambda: 1_700_000_000_000,
+            Delays(30, 60),
         )
         self.system.add(targets_table(alerts))
 
@@ -63,6 +65,8 @@ def test_rows_as_they_are_shown(world):
         "to": [],
         "password_file": "",
         "tls_ca_file": "",
+        "starttls": True,
+        "proxy": "",
         "critical_only": False,
         "enabled": True,
         "state": "ok",

@@ -14,6 +14,7 @@ from typing import Any
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
 from rewinddb.server.alerts import alert_wiring
+from rewinddb.server.alerts.alarms import Delays
 from rewinddb.server.backups.images import image_wiring
 from rewinddb.server.backups.images.image_wiring import wire_images
 from rewinddb.server.host.data_folder import DataFolder
@@ -131,6 +132,8 @@ class MemberWorld(World):
             self.cluster,
             self.shared_status,
             lambda call, *arguments: self.children.said.put(lambda: call(*arguments)),
+            folder,
+            Delays(begin_after_s=30, end_after_s=60),
         )
 
     def turn(self, wait_s: float = TURN_S, step_s: float = STEP_S) -> None:
