@@ -79,7 +79,8 @@ Job = Callable[[Mapping[str, Any], ServerPipe], dict[str, Any]]
 
 def main() -> int:
     """Does the job on standard input; the exit code is 0 if it was done."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C at the server's terminal is the server's to answer
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)  # sent to the whole process group or unit; the server ends its children
     line = ServerPipe()
     kind = str(line.job.get("job"))
     _lower_priority(NICENESS_OF.get(kind, NICENESS))

@@ -6,11 +6,44 @@ where the store lists all objects at once.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Awaitable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from rewinddb.backup.stores.deadlines import while_answering, write_deadline_s
 from rewinddb.backup.stores.store import part_of
+
+
+class BoundedFileSystem:
+    """The calls of `FsspecStore` on an asynchronous file system with atomic writes, each bounded by `deadlines`."""
+
+    def __init__(self, fs: Any, root: str) -> None:
+        self.wrapped = fs
+        self._probed = f"{root}/vault.json"
+        self.invalidate_cache = fs.invalidate_cache
+
+    def cat_file(self, path: str) -> Any:
+        return self._run(self.wrapped._cat_file(path))
+
+    def info(self, path: str) -> Any:
+        return self._run(self.wrapped._info(path))
+
+    def pipe_file(self, path: str, content: bytes) -> None:
+        self._run(self.wrapped._pipe_file(path, content), write_deadline_s(len(content)))
+
+    def rm_file(self, path: str) -> None:
+        self._run(self.wrapped._rm_file(path), write_deadline_s(0))
+
+    def find(self, path: str, detail: bool) -> Any:
+        return self._run(self.wrapped._find(path, detail=detail))
+
+    def ls(self, path: str, detail: bool) -> Any:
+        return self._run(self.wrapped._ls(path, detail=detail))
+
+    def _run(self, request: Awaitable[Any], deadline_s: float | None = None) -> Any:
+        bounded = while_answering(request, lambda: self.wrapped._info(self._probed), deadline_s)
+        return asyncio.run_coroutine_threadsafe(bounded, self.wrapped.loop).result()
 
 
 class FsspecStore:
@@ -19,7 +52,7 @@ class FsspecStore:
     def __init__(self, fs: Any, is_whole: bool) -> None:
         self._fs = fs
         self._is_whole = is_whole
-        self._lists_at_once = _lists_at_once(fs)
+        self._lists_at_once = _lists_at_once(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
 
     def read(self, path: str) -> bytes:
         content: bytes = self._fs.cat_file(path)

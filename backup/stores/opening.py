@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.folder import FolderStore
-from rewinddb.backup.stores.fsspec_store import FsspecStore
+from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore
 from rewinddb.backup.stores.store import Store
 from rewinddb.model.errors import BadSetting
 
@@ -49,6 +49,8 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
     protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
     if protocols & {"file", "local"}:
         return FolderStore(opened[0]), opened[0]
+    if kind in CACHED_LISTINGS - S3:
+        fs = BoundedFileSystem(fs, opened[0])
     return FsspecStore(fs, bool(ATOMIC_PUTS & protocols)), opened[0]
 
 

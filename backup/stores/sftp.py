@@ -28,7 +28,8 @@ from rewinddb.model.errors import BadSetting
 T = TypeVar("T")
 DEFAULTS: Final[Mapping[str, Any]] = {
     "known_hosts": (),  # asyncssh's word for what ~/.ssh/config says, or else ~/.ssh/known_hosts
-    "keepalive_interval": 15,  # seconds; a connection whose other end is gone would be waited for without end
+    "keepalive_interval": 5,  # seconds; the connection is given up after four intervals without a byte from the server
+    "connect_timeout": 20,  # seconds, including the login
 }
 
 

@@ -27,6 +27,15 @@ from rewinddb.model.text_files import read_text
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}\Z")
 MAX_LEVEL: Final = 19
 _SECRET_WORDS: Final = ("password", "secret", "token", "passphrase", "credential")
+_SECRET_NAME: Final = re.compile(
+    r"password|passwd|secret|token|passphrase|credential|connection_?string|authorization"
+    r"|^key$|(account|access|private|api|customer|encryption|shared)_?key$",
+    re.IGNORECASE,
+)
+_SECRET_VALUE: Final = re.compile(
+    r"AccountKey=|SharedAccess(Key|Signature)=|[?&](sig|X-Amz-Signature)=|://[^/@:\s]*:[^/@\s]+@|PRIVATE KEY-----",
+    re.IGNORECASE,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +92,7 @@ def stored_access(document: Mapping[str, Any]) -> VaultAccess:
 def access_to_url(url: str, key_file: str = "", passphrase_file: str = "", options_file: str = "") -> VaultAccess:
     """The access to a vault of which only the URL is known, as on a command line. Raises BadSetting."""
     check_new_url(url)
+    check_no_secrets({"url": url})
     return VaultAccess("vault", url, key_file=key_file, passphrase_file=passphrase_file, options_file=options_file)
 
 
@@ -195,6 +205,37 @@ def staying(vault: Vault) -> Iterator[None]:
         raise PlaceLost(vault)
 
 
+def secret_in(vault: Mapping[str, Any]) -> str:
+    """The path of a field of a vault's `url` or `options` that looks like a secret; "" if there is none."""
+    pending: list[tuple[str, Any]] = [(name, vault.get(name)) for name in ("url", "options")]
+    while pending:
+        path, value = pending.pop()
+        if isinstance(value, str | bytes) and value:
+            text = value if isinstance(value, str) else value.decode("latin-1")
+            if _SECRET_NAME.search(path.rpartition(".")[2].replace("-", "_")) or _SECRET_VALUE.search(text):
+                return path
+        elif isinstance(value, Mapping):
+            if value and _SECRET_NAME.search(path.rpartition(".")[2]):
+                return path
+            pending += [(f"{path}.{name}", inner) for name, inner in value.items()]
+        elif isinstance(value, list | tuple):
+            pending += [(path, inner) for inner in value]
+    return ""
+
+
+def check_no_secrets(vault: Mapping[str, Any]) -> None:
+    """Raises BadSetting for a vault that would put a secret into the log. Vaults that are stored already still open."""
+    if path := secret_in(vault):
+        raise _secret_refused(path)
+
+
+def _secret_refused(path: str) -> BadSetting:
+    return BadSetting(
+        f"A vault's `url` and `options` are in the log and shown to who reads the table; `{path}` looks like a secret.",
+        "Put it into an `options_file`, or name an environment variable in `environment`.",
+    )
+
+
 def _options_in(file: str) -> dict[str, Any]:
     if not file:
         return {}
@@ -231,7 +272,4 @@ def _check(access: VaultAccess) -> None:
         raise BadSetting("A vault's `options` is an object.")
     for option in access.options:
         if any(word in str(option).lower() for word in _SECRET_WORDS) or option == "key":
-            raise BadSetting(
-                f"A vault's `options` are shown to who reads the table; `{option}` looks like a secret.",
-                "Put it into an `options_file`, or name an environment variable in `environment`.",
-            )
+            raise _secret_refused(option)

@@ -61,6 +61,7 @@ _OF_CLOCKS: Final = re.compile(
 )
 """What S3, certificates, Azure and Google say to a clock that is wrong."""
 PAUSES_S: Final = (0.2, 1.0, 3.0)  # between attempts
+MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the report of an outage by minutes
 
 
 class Vault:
@@ -235,12 +236,16 @@ class Vault:
 
     def _retried(self, what: str, ask: Callable[[Store], T]) -> T:
         """Asks the place for something; again after each pause while it is unavailable."""
+        timeouts = 0
         for pause_s in self._pauses_s:
             try:
                 return self._try(what, ask)
             except NotInVault:
                 raise
-            except VaultUnavailable:
+            except VaultUnavailable as error:
+                timeouts += isinstance(error.__cause__, TimeoutError)
+                if timeouts == MAX_TIMEOUTS:
+                    raise
                 time.sleep(pause_s)
         return self._try(what, ask)
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from rewinddb.backup.vaults.access import secret_in
 from rewinddb.model.issue import Issue
 from rewinddb.server.backups.archiver import REFUSED, UNAVAILABLE, Archiver, Shipping
 from rewinddb.server.backups.records import BackupRecords
@@ -62,6 +63,12 @@ class Alarms:
             yield from self._of_servers(document)
         if shipping.warning:
             yield Issue("backup_vault_exposed", name, False, shipping.warning, info)
+        if secret := secret_in(document):
+            text = (
+                f"`{secret}` of vault {name} looks like a secret, and is in the log and in backups. Replace the "
+                "credential, and put the new one into an `options_file` or the `environment`."
+            )
+            yield Issue("backup_vault_secret", name, False, text, {"vault": name, "field": secret})
         if document["missing"]:
             first, last = document["missing"]
             text = (

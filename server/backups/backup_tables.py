@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from rewinddb.backup.vaults.access import FILE_FIELDS, stored_access
+from rewinddb.backup.vaults.access import FILE_FIELDS, check_no_secrets, stored_access
 from rewinddb.backup.vaults.places import why_no_folder, why_not_there
 from rewinddb.proxy.answers import WaitTimeout
 from rewinddb.proxy.reql.dropped_rights import rights_now
@@ -37,6 +37,7 @@ from rewinddb.server.backups.rows import (
     VAULTS,
     Row,
     backup_document,
+    checked,
     refuse,
     restore_document,
     schedule_document,
@@ -173,6 +174,8 @@ def _write_vault(service: BackupService, change: Change) -> Row | None:
         if given.get(name) == "" and (old is None or old[name]):
             raise refuse(f"`{name}` is empty, as if from a variable that is not set. For no encryption leave it out.")
     document = vault_document(change.key, given, service.state.archivable_index)
+    changed = {name: document[name] for name in ("url", "options") if old is None or document[name] != old[name]}
+    checked(lambda: check_no_secrets(changed))
     _check_unique(service, VAULTS, change.key, document["name"])
     if old is None or place["url"] != document["url"]:
         _check_place(service, change, document["url"], must_be_possible)

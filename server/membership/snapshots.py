@@ -14,9 +14,11 @@ from __future__ import annotations
 import logging
 import os
 import shutil
+import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -44,6 +46,13 @@ T = TypeVar("T")
 InThread = Callable[[Callable[[], T]], "Deferred[T]"]
 
 
+def _lower_thread_priority() -> None:
+    """Best effort. Only Linux accepts a thread ID here, and it refuses if the process is nicer already."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
+
+
 def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
     """Runs calls in threads of their own with low priority."""
 
@@ -52,7 +61,7 @@ def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
 
         def run() -> None:
             try:
-                os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
+                _lower_thread_priority()
                 result = call()
             except Exception as error:
                 reactor.callFromThread(done.errback, error)

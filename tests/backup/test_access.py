@@ -12,6 +12,7 @@ from rewinddb.backup.vaults.access import (
     access_to_url,
     enter,
     open_vault,
+    secret_in,
     staying,
     stored_access,
     vault_of,
@@ -141,3 +142,20 @@ def test_work_counts_only_if_the_vault_was_there_from_its_beginning_to_its_end(b
         vault.delete("vault.json")
         if befell == "another one":
             vault.claim(CLUSTER, 1)
+
+
+def test_a_stored_vault_with_a_nested_secret_still_opens():
+    stored = {"name": "v", "url": "abfs://c/v", "options": {"account_key": "x"}}
+    assert stored_access(stored).options == {"account_key": "x"}
+    assert secret_in(stored) == "options.account_key"
+
+
+def test_ordinary_options_are_not_taken_for_secrets():
+    options = {
+        "account_name": "a",
+        "client_keys": ["/a"],
+        "config_kwargs": {"signature_version": "s3v4"},
+        "client_kwargs": {"endpoint_url": "http://s3:9000/a@b"},
+        "s3_additional_kwargs": {"SSEKMSKeyId": "arn:aws:kms:x"},
+    }
+    assert secret_in({"url": "ssh://ann@host:22/v", "options": options}) == ""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from rewinddb.backup.progress import plural
 from rewinddb.backup.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
-from rewinddb.backup.vaults.access import access_from, access_to_url
+from rewinddb.backup.vaults.access import access_from, access_to_url, check_no_secrets
 from rewinddb.backup.vaults.timeline import format_time, in_reach, parse_moment
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
@@ -80,6 +80,7 @@ def _vault(given: Any, vaults: Collection[str]) -> str | Row | None:
     if isinstance(given, str) and "://" in given:
         return access_to_url(given).as_plain()
     if isinstance(given, dict):
+        check_no_secrets(given)
         return access_from({"name": "vault", **given}).as_plain()
     raise refuse(f"Vault `{given}` does not exist. {did_you_mean(str(given), vaults)}".rstrip())
 

@@ -77,7 +77,19 @@ def refusal(world, table, /, **row):
         ("vaults", {"id": "v", "url": "file:///v", "passphrase_file": ""}, "`passphrase_file` is empty"),
         ("vaults", {"id": "v", "url": "dance://x"}, "no kind of place"),
         ("vaults", {"id": "v", "url": "s3://me:secret@x"}, "must not hold a password"),
-        ("vaults", {"id": "v", "url": "file:///v", "options": {"secret": 1}}, "looks like a secret"),
+        *(
+            ("vaults", {"id": "v", "url": "file:///v", "options": options}, "looks like a secret")
+            for options in (
+                {"secret": 1},
+                {"account_key": "x"},
+                {"connection_string": "x"},
+                {"client_kwargs": {"aws_secret_access_key": "x"}},
+                {"s3_additional_kwargs": {"SSECustomerKey": "x"}},
+                {"config_kwargs": {"proxies": {"https": "http://me:word@proxy"}}},
+                {"hops": [{"password": "x"}]},
+            )
+        ),
+        ("vaults", {"id": "v", "url": "s3://b/v?sv=1&sig=x"}, "looks like a secret"),
         ("vaults", {"id": "v", "url": "file:///v", "level": 20}, "from 0 \\(no compression\\) to 19"),
         ("vaults", {"id": "v", "url": "file:///v", "retention": 1}, "`retention` is an object"),
         ("vaults", {"id": "v", "url": "file:///v", "retention": {"keep": 1}}, "no field `keep`"),

@@ -1,0 +1,52 @@
+"""Bounds requests to stores whose client libraries would wait for minutes.
+
+A large transfer may take long on a slow link, so a request has no fixed deadline. While it runs, a small probe checks
+that the store still answers, and the request is cancelled when it does not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+PROBE_AFTER_S: Final = 5.0
+ANSWER_S: Final = 15.0
+WRITE_S: Final = 40.0  # a small write has to end before another server may take the vault over (`fence.STILL_S`)
+SLOWEST_BYTES_PER_S: Final = 32 << 10
+
+
+def write_deadline_s(size_bytes: int) -> float:
+    """How long a write may take even while the store answers probes."""
+    return max(WRITE_S, size_bytes / SLOWEST_BYTES_PER_S)
+
+
+async def while_answering(
+    request: Awaitable[T], probe: Callable[[], Awaitable[object]], deadline_s: float | None = None
+) -> T:
+    """The result of the request. Raises TimeoutError if a probe gets no answer, or at the deadline."""
+    work, watch = asyncio.ensure_future(request), asyncio.ensure_future(_until_silent(probe))
+    try:
+        await asyncio.wait((work, watch), timeout=deadline_s, return_when=asyncio.FIRST_COMPLETED)
+        if work.done():
+            return work.result()
+        raise TimeoutError(f"no answer within {PROBE_AFTER_S + ANSWER_S if watch.done() else deadline_s:.0f} seconds")
+    finally:
+        work.cancel()
+        watch.cancel()
+
+
+async def _until_silent(probe: Callable[[], Awaitable[object]]) -> None:
+    async def ask() -> None:
+        with suppress(Exception):  # an error is an answer; the request reports its own
+            await probe()
+
+    while True:
+        await asyncio.sleep(PROBE_AFTER_S)
+        try:
+            await asyncio.wait_for(ask(), ANSWER_S)
+        except TimeoutError:
+            return

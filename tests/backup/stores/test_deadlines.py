@@ -1,0 +1,70 @@
+"""A store that stops answering is reported; a slow one that answers is waited for."""
+
+import asyncio
+
+import pytest
+from fsspec.asyn import AsyncFileSystem
+
+from rewinddb.backup.stores import deadlines
+from rewinddb.backup.vaults.vault import MAX_TIMEOUTS, Vault, VaultUnavailable
+
+
+class Cloud(AsyncFileSystem):
+    """Like the clients of Azure and Google Cloud, it waits as long as the service does."""
+
+    protocol = "abfs"
+    cachable = False
+
+    def __init__(self):
+        super().__init__()
+        self.is_frozen = False
+        self.requests = self.probes = 0
+        self.was_probed_often = asyncio.Event()
+
+    async def _info(self, path):
+        self.probes += 1
+        if self.is_frozen:
+            await asyncio.Event().wait()
+        if self.probes >= 3:
+            self.was_probed_often.set()
+        raise FileNotFoundError(path)
+
+    async def _cat_file(self, path):
+        self.requests += 1
+        await self.was_probed_often.wait()
+        return b"content"
+
+    async def _pipe_file(self, path, content):
+        self.requests += 1
+        await asyncio.Event().wait()
+
+
+@pytest.fixture
+def cloud(monkeypatch):
+    cloud = Cloud()
+    monkeypatch.setattr("fsspec.core.url_to_fs", lambda url, **options: (cloud, "container/vault"))
+    monkeypatch.setattr(deadlines, "PROBE_AFTER_S", 0.001)
+    return cloud
+
+
+def vault():
+    return Vault("abfs://container/vault", pauses_s=(0, 0, 0))
+
+
+def test_a_frozen_store_is_unavailable(cloud, monkeypatch):
+    monkeypatch.setattr(deadlines, "ANSWER_S", 0.01)
+    cloud.is_frozen = True
+    with pytest.raises(VaultUnavailable) as raised:
+        vault().get_stored("object")
+    assert isinstance(raised.value.__cause__, TimeoutError) and cloud.requests == MAX_TIMEOUTS
+
+
+def test_a_long_read_goes_on_while_probes_are_answered(cloud):
+    assert vault().get_stored("object") == b"content" and cloud.requests == 1
+
+
+def test_a_write_ends_at_its_deadline_although_probes_are_answered(cloud, monkeypatch):
+    monkeypatch.setattr(deadlines, "WRITE_S", 0.02)
+    with pytest.raises(VaultUnavailable):
+        vault().put_stored("object", b"x")
+    assert cloud.requests == MAX_TIMEOUTS
