@@ -11,9 +11,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 SCAN_ROWS: Final = 512  # rows per chunk of `scan`: enough to make up for the seek, few enough for the processor's cache
+
+
+class StoredFile(NamedTuple):
+    """A file of an engine, with the range of its keys, both inclusive."""
+
+    first_key: bytes
+    last_key: bytes
+    size_bytes: int
 
 
 class WriteSet:

@@ -48,7 +48,7 @@ from rocksdict import (
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError
 from rewinddb.storage.compactions import COMPACTIONS, yield_to_others
-from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, SLOWDOWN_FILES, RocksSettings, database_options
@@ -479,6 +479,9 @@ class RocksEngine(RocksReader):
 
     def whole(self) -> AbstractContextManager[object]:
         return self._lock
+
+    def files(self) -> list[StoredFile]:
+        return [StoredFile(file["start_key"], file["end_key"], file["size"]) for file in self._db.live_files()]
 
     def sizes(self) -> dict[str, int]:
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}

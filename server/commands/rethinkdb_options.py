@@ -166,7 +166,8 @@ def _peers(started: Started) -> list[str]:
 def _advertise(started: Started, name: str, values: list[str]) -> None:
     started.settings["cluster.advertise"] = values[0]
     if len(values) > 1:
-        started.notices.append(f"{name}: only {values[0]} is told to other servers.")
+        started.settings["cluster.aliases"] = values[1:]
+        started.notices.append(f"{name}: other servers connect to {values[0]} only.")
 
 
 def _attribute(name: str) -> Take:

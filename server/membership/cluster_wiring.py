@@ -389,6 +389,7 @@ def about(site: Site) -> dict[str, Any]:
         "cluster_port": site.cluster_port,
         "http_port": site.http_port,
         "addresses": list(site.addresses),
+        "advertised": [list(address) for address in site.advertised],
     }
 
 

@@ -44,7 +44,8 @@ def _site_of(member: Member) -> Site:
     nothing: dict[str, Any] = dict.fromkeys(_TOLD, 0) | {"hostname": "", "version": member.version, "argv": ()}
     told = {name: value for name, value in member.about.items() if name in _TOLD}
     host = member.address.rpartition(":")[0].strip("[]")
-    addresses = tuple(told.pop("addresses", ())) or (host,)
+    advertised = tuple(map(tuple, told.pop("advertised", ())))
+    addresses = tuple(told.pop("addresses", ())) or (() if advertised else (host,))
     argv = tuple(told.pop("argv", ()))
-    fields = {**nothing, **told, "argv": argv, "addresses": addresses}
+    fields = {**nothing, **told, "argv": argv, "addresses": addresses, "advertised": advertised}
     return Site(server_id=member.server_id, name=member.name, **fields)

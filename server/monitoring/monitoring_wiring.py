@@ -23,6 +23,9 @@ from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import LOGS, RecentLog, logs_table
 from rewinddb.server.monitoring.stats import STATS, Stats
 from rewinddb.server.system_tables import Row, SystemTables
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.table_sizes import TableSizes
 
 WRITE_ERROR: Final = "log_write_error"  # what members tell each other of
 OWN_ISSUES: Final = "issues"
@@ -36,17 +39,27 @@ def wire_monitoring(
     queries: tuple[Clients, *tuple[Queries, ...]],
     traffic: TrafficTotals,
     recent: RecentLog,
-    sizes: Callable[[], dict[str, int]],
+    machine: Machine,
     alarms: Callable[[], Iterable[Issue]],
     own_issues: Callable[[], Iterable[Issue]],
     processes: Callable[[], list[Row]],
     connected: Sequence[Connected],
 ) -> tuple[Jobs, Issues]:
-    """Adds the tables. queries: of its own drivers, of other servers, and of readers. sizes: of the storage engine.
+    """Adds the tables. queries: of its own drivers, of other servers, and of readers.
 
     connected: where its drivers are. alarms: issues that are the same on all members. own_issues: those of this server
     alone, sent to the others.
     """
+    table_sizes = TableSizes()
+
+    def sizes() -> dict[str, int]:
+        return machine.engine.sizes()
+
+    def shares() -> dict[int, float]:
+        engine = machine.engine
+        files = engine.files() if isinstance(engine, RocksEngine) else []
+        return table_sizes.shares(engine, files, machine.catalog, machine.store.count)
+
     inquiries = MemberQuestions(cluster)
     jobs = Jobs(system, queries, sizes, time.monotonic)
     issues = Issues()
@@ -57,7 +70,7 @@ def wire_monitoring(
     issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, own_issues))
     shared_status.publish(OWN_ISSUES, lambda: msgspec.to_builtins(list(own_issues())))
     shared_status.publish(WRITE_ERROR, lambda: recent.write_error)
-    stats = Stats(system, replica, traffic, queries[0], sizes, cluster.stalls, inquiries.ask)
+    stats = Stats(system, replica, traffic, queries[0], sizes, shares, cluster.stalls, inquiries.ask)
     inquiries.publish(STATS, stats.figures)
     inquiries.publish(LOGS, lambda about: list(recent.lines))
     inquiries.publish(PROCESSES, lambda about: processes())

@@ -1,7 +1,8 @@
 """`stats`: rows for the cluster, each server, each table, and each table on each server (stats/request.cc).
 
 One rule: rows and fields are RethinkDB's, so its tools can draw them. A row that RethinkDB does not have is found by
-its key only. What the engine counts for all tables together (bytes in cache and on disk) is shared out by their rows.
+its key only. What the engine counts for all tables together (bytes in cache and on disk) is divided by their
+estimated sizes (`storage.table_sizes`).
 
 A server has its own figures, each under its subject: SERVER, REACTOR or a table's UUID. It asks the others for
 theirs.
@@ -35,7 +36,10 @@ Told = Mapping[str, Mapping[str, Row]]
 
 
 class Stats:
-    """The table `stats` of one server. sizes: bytes of the storage engine by name (`RocksEngine.sizes`)."""
+    """The table `stats` of one server. sizes: bytes of the storage engine by name (`RocksEngine.sizes`).
+
+    shares: each table's part of those bytes, by table ID.
+    """
 
     def __init__(
         self,
@@ -44,6 +48,7 @@ class Stats:
         traffic: TrafficTotals,
         connections: Clients,
         sizes: Callable[[], dict[str, int]],
+        shares: Callable[[], Mapping[int, float]],
         stalls: LoopLag,
         ask: AskOthers = nobody,
     ) -> None:
@@ -52,6 +57,7 @@ class Stats:
         self._traffic = traffic
         self._connections = connections
         self._sizes = sizes
+        self._shares = shares
         self._stalls = stalls
         self._ask = ask
 
@@ -96,11 +102,11 @@ class Stats:
         rates = self._traffic.rates(table.table_id)
         return {
             "query_engine": {**_docs_per_sec([rates]), **_docs_total([rates])},
-            "storage_engine": storage.of(self._data.count(table.table_id), rates),
+            "storage_engine": storage.of(table.table_id, rates),
         }
 
     def _storage(self) -> _Storage:
-        return _Storage(self._sizes(), sum(map(self._data.count, self._data.catalog.tables)))
+        return _Storage(self._sizes(), self._shares())
 
     # -- rows
 
@@ -211,16 +217,16 @@ def _docs_total(tables: list[TableRates]) -> Row:
 class _Storage:
     """The storage engine's sizes, of which each table shows a share."""
 
-    def __init__(self, sizes: dict[str, int], rows: int) -> None:
-        self._rows = max(1, rows)
+    def __init__(self, sizes: dict[str, int], shares: Mapping[int, float]) -> None:
+        self._shares = shares
         self._cache = sizes.get("cache_bytes", 0)  # memtables are a part of it
         self._live = sizes.get("live_bytes", 0)
         self._garbage = max(0, sizes.get("file_bytes", 0) - self._live)
         self._metadata = sizes.get("table_reader_bytes", 0)
 
-    def of(self, rows: int, rates: TableRates) -> Row:
-        """`storage_engine` of a table with so many rows."""
-        share = rows / self._rows
+    def of(self, table_id: int, rates: TableRates) -> Row:
+        """`storage_engine` of a table."""
+        share = self._shares.get(table_id, 0.0)
         return {
             "cache": {"in_use_bytes": int(self._cache * share)},
             "disk": {

@@ -20,6 +20,7 @@ from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.host.tls import certificate
 from rewinddb.server.membership.join import server_name
 from rewinddb.server.membership.join_protocol import PREFIX as TOKEN_PREFIX
+from rewinddb.server.membership.members import split_address
 from rewinddb.server.readers.driver_service import SPOKEN_VERSION
 from rewinddb.server.system_tables import Site
 
@@ -28,7 +29,8 @@ if TYPE_CHECKING:
 
 
 def site_of(settings: Settings, folder: DataFolder, cache_bytes: int) -> Site:
-    hostname = socket.gethostname()
+    hostname, cluster = socket.gethostname(), settings.cluster
+    is_explicit = bool(cluster.advertise) and not cluster.peers  # with peers, the server finds its address itself
     return Site(
         server_id=folder.identity.server_id,
         name=folder.identity.name or server_name(settings),
@@ -38,7 +40,10 @@ def site_of(settings: Settings, folder: DataFolder, cache_bytes: int) -> Site:
         argv=tuple("..." if argument.startswith(TOKEN_PREFIX) else argument for argument in sys.argv),
         started=time.time_ns() // 1_000_000 / 1000,
         cache_mb=cache_bytes / (1 << 20),
-        addresses=reached_at(settings.driver.address),
+        addresses=() if is_explicit else reached_at(settings.driver.address),
+        advertised=tuple(
+            split_address(name) or (name.strip("[]"), 0) for name in (cluster.advertise, *cluster.aliases) if name
+        ),
     )
 
 

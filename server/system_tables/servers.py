@@ -13,7 +13,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.reql.env import Env
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.registry import Registry
-from rewinddb.server.system_tables.site import SERVERS, Row, Server
+from rewinddb.server.system_tables.site import SERVERS, Row, Server, Site
 from rewinddb.server.system_tables.table import Change, SystemTable
 
 log = logging.getLogger("rewinddb.server")
@@ -107,12 +107,16 @@ def server_status_table(registry: Registry) -> SystemTable:
     return SystemTable("server_status", rows, is_listed=True)
 
 
+def _canonical_addresses(site: Site) -> list[Row]:
+    advertised = ((host, port or site.cluster_port) for host, port in site.advertised)
+    found = dict.fromkeys([*advertised, *((host, site.cluster_port) for host in site.addresses)])
+    return [{"host": host, "port": port} for host, port in found or [(site.hostname, site.cluster_port)]]
+
+
 def _server_status_row(server: Server, servers: list[Server], form: str) -> Row:
     site = server.site
     network = {
-        "canonical_addresses": [
-            {"host": host, "port": site.cluster_port} for host in site.addresses or (site.hostname,)
-        ],
+        "canonical_addresses": _canonical_addresses(site),
         "cluster_port": site.cluster_port,
         "connected_to": {
             other.named(form): other.server_id in server.reaches for other in servers if other is not server

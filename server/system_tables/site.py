@@ -34,6 +34,7 @@ class Site:
     cluster_port: int = 0
     http_port: int = 0
     addresses: tuple[str, ...] = ()  # where this server can be reached; none: at its host name
+    advertised: tuple[tuple[str, int], ...] = ()  # (host, port or 0), from `cluster.advertise` and `cluster.aliases`
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,7 +54,9 @@ class Watched(SmallWorld):
             self.system.site, driver_port=28015, cluster_port=29015, addresses=("small.example", "127.0.0.1")
         )
         self.system.add(
-            Stats(self.system, self.data, traffic, connections, lambda: sizes, LoopLag(Clock())).declared(),
+            Stats(
+                self.system, self.data, traffic, connections, lambda: sizes, self.shares, LoopLag(Clock())
+            ).declared(),
             Jobs(self.system, [Queries()], lambda: sizes, lambda: self.clock_s).declared(),
             issues.declared(),
             logs_table(self.system, RecentLog()),
@@ -68,6 +70,9 @@ class Watched(SmallWorld):
         self.clock_s = 2.0
         connections.query_count = 50
         traffic.tick(connections.query_count, self.machine.catalog.tables)
+
+    def shares(self):
+        return dict(zip(self.machine.catalog.tables, (0.75, 0.25), strict=True))
 
 
 @pytest.fixture(scope="module")

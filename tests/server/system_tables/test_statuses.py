@@ -100,6 +100,9 @@ def test_a_server_shows_where_it_is_and_how_it_was_started(cluster: Cluster) -> 
     network = cluster.run(SYSTEM.table("server_status").get(IDS[0])["network"])
     assert [address["host"] for address in network["canonical_addresses"]] == ["10.0.0.1", "alpha.example"]
     assert network["http_admin_port"] == 8080
+    cluster.system.site = replace(cluster.system.site, addresses=(), advertised=(("db", 1), ("alias", 0)))
+    listed = cluster.run(SYSTEM.table("server_status").get(IDS[0])["network"]["canonical_addresses"])
+    assert [(one["host"], one["port"]) for one in listed] == [("db", 1), ("alias", 29015)]
 
 
 def test_every_table_is_on_every_server(cluster: Cluster) -> None:
@@ -225,7 +228,7 @@ def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
     traffic = TrafficTotals(lambda: 0.0, lambda: (0, 0))
 
     def stats_of(ask: Any) -> Stats:
-        return Stats(cluster.system, cluster.data, traffic, Driven(), dict, LoopLag(Clock()), ask)
+        return Stats(cluster.system, cluster.data, traffic, Driven(), dict, dict, LoopLag(Clock()), ask)
 
     gamma = stats_of(None)
 
