@@ -46,7 +46,7 @@ def with_memory(server: ServerProcess, work: Callable[[], Any]) -> tuple[Any, in
 
     def watch() -> None:
         while not over.wait(LOOK_S):
-            for child in psutil.Process(server.pid).children():
+            for child in psutil.Process(server.pid).children(recursive=True):
                 try:
                     peak[0] = max(peak[0], child.memory_info().rss)
                 except psutil.NoSuchProcess:

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 from rethinkdb import r
 
@@ -235,14 +236,13 @@ def test_a_vault_that_fails_fails_the_backup_with_its_reason_and_no_other(filled
 def children_of(server, word):
     """The processes that a server started, by what is open or written in them."""
     found = []
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in psutil.Process(server.pid).children(recursive=True):
         try:
-            parent = int((process / "stat").read_text().rpartition(")")[2].split()[1])
-            files = [str(file.readlink()) for file in (process / "fd").iterdir()]
+            files = [str(file.readlink()) for file in Path(f"/proc/{process.pid}/fd").iterdir()]
         except OSError:
             continue
-        if parent == server.pid and any(word in file for file in files):
-            found.append(int(process.name))
+        if any(word in file for file in files):
+            found.append(process.pid)
     return found
 
 

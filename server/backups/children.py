@@ -11,16 +11,20 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.backup.child_forks import FORKED_JOBS
 from rewinddb.model.errors import RewindError
-from rewinddb.server.host.subprocesses import spawn
+from rewinddb.server.host.forking import ForkClient
+from rewinddb.server.host.subprocesses import attach, spawn
 
 log = logging.getLogger("rewinddb.backup")
 
 COMMAND: Final = (sys.executable, "-m", "rewinddb.backup.child")
+FORK_COMMAND: Final = (sys.executable, "-m", "rewinddb.backup.child_forks")
 MAX_LINE_BYTES: Final = 64 << 20
 KEPT_ERROR_BYTES: Final = 4096
 END_S: Final = 10.0  # how long a killed process may take to end before nobody waits for it
@@ -158,10 +162,12 @@ class Children:
         loop: asyncio.AbstractEventLoop,
         seconds: Callable[[], float],
         command: Sequence[str] = COMMAND,
+        fork_command: Sequence[str] = FORK_COMMAND,
     ) -> None:
         self.seconds = seconds
         self._loop = loop
         self._command = command
+        self._forks = ForkClient(loop, fork_command)
         self._running: set[Child] = set()
         self._starting: set[asyncio.Task[None]] = set()
         self._is_stopped = False
@@ -173,15 +179,18 @@ class Children:
             child.fail(RewindError("the server is being stopped"))
             return child
         self._running.add(child)
-        task = self._loop.create_task(self._spawn(child))
+        task = self._loop.create_task(self._spawn(child, job.get("job")))
         self._starting.add(task)
         task.add_done_callback(self._starting.discard)
         return child
 
-    async def _spawn(self, child: Child) -> None:
+    async def _spawn(self, child: Child, kind: str | None) -> None:
         try:
             environment = {**MEMORY, **os.environ, "PYTHONUNBUFFERED": "1"}
-            await spawn(self._loop, child, self._command, environment)
+            if kind in FORKED_JOBS and not self._is_stopped:
+                await attach(self._loop, child, partial(self._forks.fork, FORKED_JOBS.index(kind), environment))
+            else:
+                await spawn(self._loop, child, self._command, environment)
         except OSError as error:
             child.fail(error)
 
@@ -196,6 +205,7 @@ class Children:
         self._is_stopped = True
         for child in list(self._running):
             child.kill("The server was stopped.")
+        self._forks.stop()
 
 
 def _line(fields: Mapping[str, Any]) -> bytes:

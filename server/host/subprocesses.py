@@ -12,23 +12,34 @@ from __future__ import annotations
 import asyncio
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
+
+
+class Process(Protocol):
+    """A child process, however it was started."""
+
+    @property
+    def returncode(self) -> int | None: ...
+    def kill(self) -> None: ...
+    def exited(self) -> asyncio.Future[Any]: ...
+
+
+class _Executed(subprocess.Popen[bytes]):
+    def exited(self) -> asyncio.Future[Any]:
+        return asyncio.get_running_loop().run_in_executor(None, self.wait)
 
 
 class Program(asyncio.SubprocessTransport):
     """A running program, with the parts of asyncio's transports that are needed here."""
 
-    def __init__(self, process: subprocess.Popen[bytes], protocol: asyncio.SubprocessProtocol) -> None:
+    def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
         super().__init__()
         self._process = process
         self._protocol = protocol
         self._pipes: dict[int, Any] = {}
         self._open = {1, 2}
-
-    def get_pid(self) -> int:
-        return self._process.pid
 
     def get_returncode(self) -> int | None:
         return self._process.returncode
@@ -39,6 +50,8 @@ class Program(asyncio.SubprocessTransport):
     def kill(self) -> None:
         """Kills it, if it has not ended."""
         self._process.kill()
+        if self._process.returncode is not None and 0 in self._pipes:
+            self._pipes[0].close()  # a child that outlived its fork server exits at the end of its input
 
     # -- inside
 
@@ -47,18 +60,17 @@ class Program(asyncio.SubprocessTransport):
         self._pipes[0] = (await loop.create_unix_connection(asyncio.Protocol, sock=ours[0]))[0]
         self._protocol.connection_made(self)
         for fd in (1, 2):
-            output = partial(_Output, self, fd, loop)
+            output = partial(_Output, self, fd)
             self._pipes[fd] = (await loop.create_unix_connection(output, sock=ours[fd]))[0]
 
     def on_output(self, fd: int, data: bytes) -> None:
         self._protocol.pipe_data_received(fd, data)
 
-    def closed(self, fd: int, loop: asyncio.AbstractEventLoop) -> None:
+    def closed(self, fd: int) -> None:
         """One of its outputs has ended. When both have, waits for its exit code, which may take a moment."""
         self._open.discard(fd)
         if not self._open:
-            waiting = loop.run_in_executor(None, self._process.wait)
-            waiting.add_done_callback(lambda _: self._ended())
+            self._process.exited().add_done_callback(lambda _: self._ended())
 
     def _ended(self) -> None:
         self._pipes[0].close()
@@ -67,16 +79,15 @@ class Program(asyncio.SubprocessTransport):
 
 
 class _Output(asyncio.Protocol):
-    def __init__(self, program: Program, fd: int, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, program: Program, fd: int) -> None:
         self._program = program
         self._fd = fd
-        self._loop = loop
 
     def data_received(self, data: bytes) -> None:
         self._program.on_output(self._fd, data)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._program.closed(self._fd, self._loop)
+        self._program.closed(self._fd)
 
 
 async def spawn(
@@ -86,10 +97,18 @@ async def spawn(
     environment: Mapping[str, str],
 ) -> Program:
     """Starts a program and connects the protocol. Raises OSError where it cannot be started."""
+    return await attach(
+        loop, protocol, lambda fds: _Executed(command, stdin=fds[0], stdout=fds[1], stderr=fds[2], env=environment)
+    )
+
+
+async def attach(
+    loop: asyncio.AbstractEventLoop, protocol: asyncio.SubprocessProtocol, start: Callable[[list[int]], Process]
+) -> Program:
+    """Calls `start` with new descriptors for stdin, stdout and stderr, and connects the protocol to the other ends."""
     pairs = [socket.socketpair() for _ in range(3)]
     try:
-        fds = [theirs.fileno() for _, theirs in pairs]
-        process = subprocess.Popen(command, stdin=fds[0], stdout=fds[1], stderr=fds[2], env=environment)
+        process = start([theirs.fileno() for _, theirs in pairs])
     except OSError:
         for ours, _ in pairs:
             ours.close()

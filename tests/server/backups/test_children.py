@@ -3,6 +3,8 @@
 import asyncio
 import gc
 import json
+import os
+import signal
 import subprocess
 import sys
 import time
@@ -10,15 +12,19 @@ import weakref
 from importlib import import_module
 from types import SimpleNamespace
 
+import psutil
 import pytest
 import pytest_twisted
+from twisted.internet.defer import Deferred
 
 from rewinddb.backup.child import JOBS
+from rewinddb.backup.child_forks import FORKED_JOBS
 from rewinddb.backup.server_pipe import ABANDONED
 from rewinddb.backup.vaults.access import access_to_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.backups import children as children_module
 from rewinddb.server.backups.children import COMMAND, Child, ChildFailed, Children
+from rewinddb.server.host import forking as forking_module
 from rewinddb.server.host.subprocesses import Program
 
 ECHO = "import sys,json; job=json.loads(sys.stdin.readline()); print(json.dumps({'event':'progress','job':job})); "
@@ -164,6 +170,67 @@ async def test_the_real_child_does_its_job(tmp_path):
     (tmp_path / "vault" / "vault.json").unlink()
     error = await outcome(children.start(job, lambda event: None))
     assert error.kind == "PlaceLost"
+    children.stop()
+
+
+FORK_SERVER = """
+import json, os, socket, sys
+from rewinddb.backup.fork_server import ForkServer
+
+def run():
+    job = json.loads(sys.stdin.readline())
+    print(json.dumps({"event": "started", "parent": os.getppid()}), flush=True)
+    if job.get("wait"):
+        sys.stdin.readline()
+    print(json.dumps({"event": "done", "result": {"parent": os.getppid()}}))
+    return job.get("code", 0)
+
+ForkServer(socket.socket(fileno=int(sys.argv[-1])), lambda selector: 1 / selector, run).serve()
+"""
+
+
+@pytest.fixture
+def forking():
+    """Children whose fork server runs a small script, and fails to preload the first job kind."""
+    children = Children(asyncio.get_event_loop(), time.monotonic, fork_command=(sys.executable, "-c", FORK_SERVER))
+    yield children
+    children.stop()
+
+
+def ignore(event):
+    pass
+
+
+@pytest_twisted.ensureDeferred
+async def test_forked_children_share_a_fork_server_and_fail_independently(forking):
+    waiting = forking.start({"job": "look", "wait": True}, ignore)
+    killed = forking.start({"job": "look", "wait": True}, lambda event: killed.kill("enough"))
+    assert str(await outcome(killed)) == "enough"
+    assert "code 5" in str(await outcome(forking.start({"job": "look", "code": 5}, ignore)))
+    assert "code 1" in str(await outcome(forking.start({"job": FORKED_JOBS[0]}, ignore)))
+    result = await forking.start({"job": "look"}, ignore).done
+    waiting.send({})
+    assert await waiting.done == result != {"parent": os.getpid()}
+
+
+@pytest_twisted.ensureDeferred
+async def test_fork_server_is_restarted_after_it_was_killed(forking):
+    def kill_fork_server(event):
+        os.kill(event["parent"], signal.SIGKILL)
+        orphan.send({})
+
+    orphan = forking.start({"job": "look", "wait": True}, kill_fork_server)
+    assert isinstance(await outcome(orphan), ChildFailed)
+    assert await forking.start({"job": "look"}, ignore).done
+
+
+@pytest_twisted.ensureDeferred
+async def test_idle_fork_server_exits(forking, monkeypatch):
+    monkeypatch.setattr(forking_module, "IDLE_S", 0)
+    parents = []
+    first = await forking.start({"job": "look"}, lambda event: parents.append(psutil.Process(event["parent"]))).done
+    await Deferred.fromFuture(asyncio.get_event_loop().run_in_executor(None, parents[0].wait))
+    assert await forking.start({"job": "look"}, ignore).done != first
 
 
 @pytest.mark.parametrize("kind", JOBS)
