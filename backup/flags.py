@@ -6,7 +6,6 @@ One rule: a flag's value is checked here, so that no command starts with a wrong
 from __future__ import annotations
 
 import csv
-import os
 import re
 from collections.abc import Callable
 from functools import partial
@@ -16,6 +15,7 @@ import click
 
 from rewinddb.backup.command_form import GENERAL, SERVER, FileName, Flag
 from rewinddb.backup.selection import TableName, parse_name
+from rewinddb.control_groups import core_count
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 
@@ -176,7 +176,7 @@ def archive_flags(command: Command) -> Command:
             "--compress", type=click.Choice(["gz", "zst", "none"]), help="Codec. [by the file's name, else gz]"
         ),
         click.option("--level", type=click.IntRange(0, 22), help="Compression level of the codec."),
-        click.option("--threads", type=click.IntRange(1), default=os.cpu_count() or 1, help="Threads that compress."),
+        click.option("--threads", type=click.IntRange(1), default=core_count(), help="Threads that compress."),
     ]
     for flag in reversed(flags):
         command = flag(command)

@@ -23,12 +23,14 @@ import socket
 from collections import Counter
 from collections.abc import Iterable
 from functools import partial
+from http import HTTPStatus
 from io import BytesIO
 from typing import Any, Final
 
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from twisted.internet import defer, endpoints, ssl, threads
 from twisted.protocols import policies
+from twisted.python.failure import Failure
 from twisted.web import resource, server
 
 from rewinddb.open_files import PLACES
@@ -41,58 +43,95 @@ from rewinddb.proxy.pages import Page, Pages, files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
 from rewinddb.proxy.server_state import State
 from rewinddb.proxy.web_login import Refused, WebLogin, WebRequest
-from rewinddb.proxy.web_place import header
+from rewinddb.proxy.web_place import Place, header
 
 log = logging.getLogger("rewinddb.proxy")
 
 _REQUEST_TIMEOUT_S: Final = 60  # time for a request to be received
 _MAX_SOCKETS: Final = 2000
-_STRANGERS_BODY_BYTES: Final = 65536  # largest body of a request without the credentials that it needs
+_ANONYMOUS_BODY_BYTES: Final = 65536  # largest body that is buffered before the credentials are checked
 
 
 class _Request(server.Request):
-    """A request whose body has a limit from the start."""
+    """A request that may send more than a small body only after its user has been authenticated."""
 
     is_cut = False
     is_gone = False
-    received_bytes = 0
     content: Any
     channel: Any
 
     def __init__(self, root: Root, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)  # type: ignore[no-untyped-call]
         self._root = root
+        self._buffered_bytes = 0  # this request's part of `Root.buffered_bytes`
+        self._is_large = self._is_received = False
 
     def gotLength(self, length: int | None) -> None:
         self.content = BytesIO()
-        if length is not None and length > self._max_bytes():
-            self._cut()
+        self._check_size(length or 0)
 
     def handleContentChunk(self, data: bytes) -> None:
-        self.received_bytes += len(data)
-        if self.received_bytes > self._max_bytes():
-            self._cut()
-        elif not self.is_cut:
+        self._check_size(self._buffered_bytes + len(data))
+        if self._is_large and self._root.buffered_bytes + len(data) > self._root.max_buffered_bytes:
+            self._cut(503)
+        if not self.is_cut:
             self.content.write(data)
+            self._buffered_bytes += len(data)
+            self._root.buffered_bytes += len(data)
+
+    def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:
+        self._is_received = True
+        self._release()
+        if not self.is_cut:
+            super().requestReceived(command, path, version)  # type: ignore[no-untyped-call]
 
     def connectionLost(self, reason: Any) -> None:
         self.is_gone = True
+        self._release()
         super().connectionLost(reason)  # type: ignore[no-untyped-call]
 
-    def _max_bytes(self) -> int:
-        gate = self._root.gate
-        is_known = self.requestHeaders.hasHeader(b"authorization") or gate.sessions.find(session_key(self)) is not None
-        try:
-            is_stranger = not is_known and gate.needs_login(gate.place(self))
-        except Refused:
-            is_stranger = True
-        return _STRANGERS_BODY_BYTES if is_stranger else self._root.max_body_bytes
+    def _check_size(self, size: int) -> None:
+        if size > self._root.max_body_bytes:
+            self._cut(413)
+        elif size > _ANONYMOUS_BODY_BYTES and not self._is_large:
+            self._is_large = True
+            self._authenticate()
 
-    def _cut(self) -> None:
+    def _authenticate(self) -> None:
+        """Checks the credentials. Nothing more is read from the socket until the result is known."""
+        gate, transport = self._root.gate, self.channel.transport
+
+        def decided(outcome: Any) -> None:
+            if self.is_gone or self.is_cut:
+                return
+            transport.resumeProducing()
+            if isinstance(outcome, Failure) and not self._is_received:  # a complete request is checked by `Root`
+                has_login = self.requestHeaders.hasHeader(b"authorization")
+                self._cut(_refusal_for(outcome).status if has_login else 413)
+
+        transport.pauseProducing()
+        defer.maybeDeferred(lambda: gate.user(_web_request(self, gate.place(self), may_change=True))).addBoth(decided)
+
+    def _cut(self, status: int) -> None:
+        """Refuses the request before its body is complete, and closes the connection."""
         if not self.is_cut:
             self.is_cut = True
-            self.channel.transport.write(b"HTTP/1.1 413 Content Too Large\r\nConnection: close\r\n\r\n")
+            self._release()
+            self.content = BytesIO()
+            lines = [f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", "Content-Length: 0", "Connection: close"]
+            if status == 401:
+                lines.append('WWW-Authenticate: Basic realm="RewindDB"')
+            self.channel.transport.write("\r\n".join([*lines, "", ""]).encode())
             self.channel.loseConnection()
+
+    def _release(self) -> None:
+        self._root.buffered_bytes -= self._buffered_bytes
+        self._buffered_bytes = 0
+
+
+def _web_request(request: Any, place: Place, may_change: bool) -> WebRequest:
+    authorization, token = header(request, "authorization"), header(request, TOKEN_HEADER)
+    return WebRequest(place, authorization, session_key(request), token, may_change)
 
 
 class Root(resource.Resource):
@@ -105,6 +144,8 @@ class Root(resource.Resource):
         super().__init__()  # type: ignore[no-untyped-call]
         self.gate = gate
         self.max_body_bytes = clients.limits.max_query_bytes + 8
+        self.max_buffered_bytes = max(clients.limits.max_receiving_bytes, self.max_body_bytes)
+        self.buffered_bytes = 0  # of all bodies that have been received in part
         self._clients = clients
         self._pages = pages
         self._files = files()
@@ -135,14 +176,7 @@ class Root(resource.Resource):
                 return _send(page, request)
             if request.path == SESSION_PATH:
                 return self._sessions.render(request, place)
-            asking = WebRequest(
-                place,
-                header(request, "authorization"),
-                session_key(request),
-                header(request, TOKEN_HEADER),
-                may_change=request.method not in (b"GET", b"HEAD"),
-            )
-            user = self.gate.user(asking)
+            user = self.gate.user(_web_request(request, place, request.method not in (b"GET", b"HEAD")))
         except Refused as refused:
             return refuse(request, refused)
         if not isinstance(user, defer.Deferred):
@@ -229,11 +263,14 @@ def _send(page: Page, request: Any) -> Any:
 
 
 def _fail_later(failure: Any, request: Any) -> None:
-    refused = failure.value
-    if not isinstance(refused, Refused):
-        log.error("a password could not be checked: %s", failure)
-        refused = Refused(500, "The password could not be checked.")
-    finish(request, refuse(request, refused))
+    finish(request, refuse(request, _refusal_for(failure)))
+
+
+def _refusal_for(failure: Any) -> Refused:
+    if isinstance(failure.value, Refused):
+        return failure.value
+    log.error("a password could not be checked: %s", failure)
+    return Refused(500, "The password could not be checked.")
 
 
 class _Site(server.Site):

@@ -7,7 +7,6 @@ compare it (`backup/past/verify`).
 
 from __future__ import annotations
 
-import os
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
@@ -21,6 +20,7 @@ from rewinddb.backup.images.blocks import check_count, read_ahead, read_block
 from rewinddb.backup.images.packing import begin_worker, end_at_once, interrupts_held, worker_vault
 from rewinddb.backup.vaults.manifest import Block, TableImage
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.control_groups import core_count
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.bulk import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
@@ -34,7 +34,7 @@ Progress = Callable[[str, int, int], None]
 
 def all_workers() -> int:
     """How many processes may help where nothing else is to be served: one for each core."""
-    cores = os.cpu_count() or 1
+    cores = core_count()
     return min(cores, MAX_WORKERS) if cores > 1 else 0
 
 

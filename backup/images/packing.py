@@ -21,6 +21,7 @@ import msgspec
 from rewinddb.backup.vaults.manifest import Block
 from rewinddb.backup.vaults.sealing import content_hash, seal
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.control_groups import core_count
 
 UPLOADS: Final = 4  # blocks on their way to the vault at the same time, of each process
 MAX_WORKERS: Final = 4
@@ -36,7 +37,7 @@ class Stored(NamedTuple):
 
 def spare_workers() -> int:
     """How many processes may help: half of the cores, the other half stays with the server. 0: too few cores."""
-    return min((os.cpu_count() or 1) // 2, MAX_WORKERS)
+    return min(core_count() // 2, MAX_WORKERS)
 
 
 @contextmanager

@@ -6,7 +6,7 @@
     gone-.../                         one that is being deleted
 
 One rule: a name says all that is needed to choose one, and a folder has it only when it is complete. Who reads a
-checkpoint holds a lock on its folder, and it is not deleted before that is released.
+checkpoint holds a lock on its folder, and it is not deleted before that is released, unless the disk is full.
 """
 
 from __future__ import annotations
@@ -77,8 +77,10 @@ def _gone(folder: Path) -> CheckpointGone:
     return CheckpointGone(f"The checkpoint {folder.name} was deleted before it could be read.", "Try again.")
 
 
-def take_away(folder: Path, name: str) -> Path | None:
-    """Gives a checkpoint's folder another name, so that it can be deleted; None if somebody reads it."""
+def take_away(folder: Path, name: str, force: bool = False) -> Path | None:
+    """Renames a checkpoint's folder so that it can be deleted; None if it is being read, unless `force` is set."""
+    if force:
+        return folder.rename(folder.with_name(name))
     handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)

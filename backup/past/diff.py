@@ -3,14 +3,16 @@
 One rule: the two states are compared. A row that was changed and changed back is not counted.
 
 The log between the moments has the keys. Their earlier rows come from the image and the log up to the first moment,
-where only those keys are looked for.
+where only those keys are looked for. Only digests of rows are kept, so memory does not depend on the size of rows. The
+rows of a page are read in a second pass.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from hashlib import blake2b
 from typing import Any, Final
 
 from rewinddb.backup.past.entries import sound_effects
@@ -30,7 +32,8 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.scratch import scratch_databases
 
-MAX_KEYS: Final = 5_000_000  # touched between the moments; they are kept in memory
+MAX_KEYS: Final = 5_000_000  # touched between the moments; a key and two digests are kept in memory for each
+DIGEST_BYTES: Final = 16
 
 INSERTED: Final = "inserted"
 DELETED: Final = "deleted"
@@ -136,7 +139,11 @@ def _moment(reached: Reached) -> dict[str, Any]:
     return {"log_index": reached.log_index, "time": format_time(reached.time_ms) if reached.time_ms else None}
 
 
-Touched = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> the row that the last effect left
+Touched = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> digest of the row that the last effect left
+
+
+def _digest(row: bytes) -> bytes:
+    return blake2b(row, digest_size=DIGEST_BYTES).digest()
 
 
 def compare(
@@ -164,8 +171,10 @@ def compare(
         diff = TableDiff(
             None if old is None else before.named(old), None if new is None else Survey(after, {}).named(new)
         )
-        _count_changes(diff, source, before, old, new, touched, page)
+        _count_changes(diff, source, before, old, new, touched)
         diffs.append(diff)
+    if page.rows:
+        _add_rows(zip(diffs, pairs, strict=True), source, before, Walk(late, read(late)), page)
     found = sorted((diff for diff in diffs if diff.is_any), key=lambda diff: str(diff.after or diff.before))
     look_on(after.copy_gaps, early.image, contents.slices, after.log_index, after.time_ms, read)
     named = {new.table_id: str(Survey(after, {}).named(new)) for _, new in pairs if new is not None}
@@ -197,7 +206,7 @@ def _changes(walk: Walk, first: Reached) -> tuple[Reached, Touched, int]:
                 if effect[0] in (PUT_ROW, DELETE_ROW) and (not is_before or effect[1] in restoring):
                     rows = touched.setdefault(effect[1], {})
                     total += effect[2] not in rows
-                    rows[effect[2]] = effect[3] if effect[0] == PUT_ROW else None
+                    rows[effect[2]] = _digest(effect[3]) if effect[0] == PUT_ROW else None
             if total > MAX_KEYS:
                 raise TooManyChanges(
                     f"More than {MAX_KEYS} rows were touched between the moments.", "Choose moments closer together."
@@ -235,24 +244,42 @@ def _count_changes(
     old: Table | None,
     new: Table | None,
     touched: Touched,
-    page: Page,
 ) -> None:
     if new is None:
         assert old is not None
         diff.deleted = _count(source, before, old)
         return
-    rows = touched.get(new.table_id, {})
+    rows = touched.pop(new.table_id, {})
     was: Mapping[bytes, bytes | None] = dict.fromkeys(rows)
     if old is not None and rows:
-        was = documents_at(source, before, old, set(rows))
-    for key, row in sorted(rows.items()):
-        if row != was[key]:
+        was = documents_at(source, before, old, rows, _digest)
+    for key in sorted(rows):
+        if (row := rows[key]) != was[key]:
             change = INSERTED if was[key] is None else DELETED if row is None else CHANGED
             diff.keys.append((key, change))
-    if page.rows:
-        diff.rows = {key: (was[key], rows[key]) for key, _ in diff.keys[page.part]}
     counts = Counter(change for _, change in diff.keys)
     diff.inserted, diff.deleted, diff.changed = counts[INSERTED], counts[DELETED], counts[CHANGED]
+
+
+def _add_rows(
+    diffs: Iterable[tuple[TableDiff, tuple[Table | None, Table | None]]],
+    source: Source,
+    before: Survey,
+    walk: Walk,
+    page: Page,
+) -> None:
+    """Fills in the old and the new row for the keys of a page."""
+    listed: dict[int, dict[bytes, tuple[bytes | None, bytes | None]]] = {}
+    for diff, (old, new) in diffs:
+        keys = {key for key, _ in diff.keys[page.part]}
+        if new is not None and keys:
+            was = dict.fromkeys(keys) if old is None else documents_at(source, before, old, keys)
+            diff.rows = listed[new.table_id] = {key: (was[key], None) for key in keys}
+    with sound_effects():
+        for step in walk if listed else ():
+            for effect in step.effects:
+                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[2] in (rows := listed.get(effect[1], {})):
+                    rows[effect[2]] = (rows[effect[2]][0], effect[3] if effect[0] == PUT_ROW else None)
 
 
 def _count(source: Source, before: Survey, table: Table) -> int:
@@ -266,5 +293,5 @@ def _count(source: Source, before: Survey, table: Table) -> int:
                     last[effect[2]] = effect[0] == PUT_ROW
     count = sum(last.values())
     for image in images:
-        count += image.rows - len(source.rows.find(image, set(last)))
+        count += image.rows - len(source.rows.find(image, last, lambda row: b""))
     return count

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from rewinddb.backup.past.entries import LogEntry, sound_effects
+from rewinddb.backup.past.image_rows import Keep
 from rewinddb.backup.past.joined_log import check_same
 from rewinddb.backup.past.sources import KnownPast, Source
 from rewinddb.backup.past.survey import NotThen, Survey, narrowed
@@ -65,17 +66,19 @@ class Version:
         }
 
 
-def documents_at(source: Source, survey: Survey, table: Table, keys: Collection[bytes]) -> dict[bytes, bytes | None]:
-    """The rows of a table under these keys at the surveyed moment; None where there was none."""
+def documents_at(
+    source: Source, survey: Survey, table: Table, keys: Collection[bytes], keep: Keep = bytes
+) -> dict[bytes, bytes | None]:
+    """The rows of a table under these keys at the surveyed moment, through `keep`; None where there was none."""
     rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
     for image in source.plan.image.tables:
         if image.table_id == table.table_id and image.uuid == table.uuid:
-            rows.update(source.rows.find(image, keys))
+            rows.update(source.rows.find(image, keys, keep))
     with sound_effects():
         for _, _, _, payload in source.read(narrowed(source, survey, [table.table_id])):
             for effect in decode_of(payload, (table.table_id,)).effects if payload else ():
                 if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table.table_id and effect[2] in rows:
-                    rows[effect[2]] = effect[3] if effect[0] == PUT_ROW else None
+                    rows[effect[2]] = keep(effect[3]) if effect[0] == PUT_ROW else None
     return rows
 
 

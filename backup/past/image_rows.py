@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, Protocol
 from weakref import finalize
@@ -16,7 +17,7 @@ from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block, 
 from rewinddb.backup.images.image_loading import Loading, Progress
 from rewinddb.backup.images.packing import spare_workers
 from rewinddb.backup.past.checkpoints import lock
-from rewinddb.backup.vaults.manifest import Block, ImageManifest, TableImage
+from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.storage.bulk import BulkLoad
@@ -25,8 +26,12 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 SCRATCH: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
+KEYS_PER_READ: Final = 256
 SEARCHED_SHARE: Final = 8  # beyond one key per so many blocks, all blocks are read rather than searched
 NOT_LINKED: Final = ("LOCK", "LOG")  # what a checkpoint's folder has of its own
+
+Keep = Callable[[bytes], bytes]
+"""Reduces a row to what the caller needs, such as a digest, so that the rows are not all in memory at once."""
 
 
 class ImageRows(Protocol):
@@ -41,8 +46,8 @@ class ImageRows(Protocol):
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         """The rows of a table as they are packed; None if they are not."""
 
-    def find(self, table: TableImage, keys: Collection[bytes]) -> dict[bytes, bytes]:
-        """The rows under these keys."""
+    def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
+        """Returns the rows under these keys, or what `keep` makes of each."""
 
 
 def image_catalog(image: ImageManifest) -> Catalog:
@@ -78,38 +83,38 @@ class VaultRows:
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return read_ahead(read_content, self._vault, table.blocks)
 
-    def find(self, table: TableImage, keys: Collection[bytes]) -> dict[bytes, bytes]:
+    def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
         """Reads a few blocks if there are few keys."""
         found: dict[bytes, bytes] = {}
         blocks = table.blocks
         if len(keys) * SEARCHED_SHARE > len(blocks):
             for block in blocks:
-                found.update(_among(read_block(self._vault, block), keys))
+                found.update(_among(read_block(self._vault, block), keys, keep))
             return found
-        seen: dict[str, tuple[list[bytes], list[bytes]]] = {}
 
-        def read(block: Block) -> tuple[list[bytes], list[bytes]]:
-            if block.name not in seen:
-                seen[block.name] = read_block(self._vault, block)
-            return seen[block.name]
+        @lru_cache(maxsize=len(blocks).bit_length() + 1)  # the path of one search; the next key's begins alike
+        def read(position: int) -> tuple[list[bytes], list[bytes]]:
+            return read_block(self._vault, blocks[position])
 
-        for key in keys:
+        for key in sorted(keys):
             low, high = 0, len(blocks)
             while low < high:
                 middle = (low + high) // 2
-                part = read(blocks[middle])
+                part = read(middle)
                 if part[0] and key < part[0][0]:
                     high = middle
                 elif part[0] and key > part[0][-1]:
                     low = middle + 1
                 else:
-                    found.update(_among(part, (key,)))
+                    found.update(_among(part, (key,), keep))
                     break
         return found
 
 
-def _among(part: tuple[Sequence[bytes], Sequence[bytes]], keys: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    return ((key, row) for key, row in zip(*part, strict=True) if key in keys)
+def _among(
+    part: tuple[Sequence[bytes], Sequence[bytes]], keys: Collection[bytes], keep: Keep
+) -> Iterator[tuple[bytes, bytes]]:
+    return ((key, keep(row)) for key, row in zip(*part, strict=True) if key in keys)
 
 
 class CheckpointRows:
@@ -133,11 +138,15 @@ class CheckpointRows:
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None
 
-    def find(self, table: TableImage, keys: Collection[bytes]) -> dict[bytes, bytes]:
+    def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
         reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH)
         ordered, prefix = sorted(keys), table_prefix(table.table_id)
-        rows = reader.get_many([prefix + key for key in ordered])
-        return {key: row for key, row in zip(ordered, rows, strict=True) if row is not None}
+        found: dict[bytes, bytes] = {}
+        for start in range(0, len(ordered), KEYS_PER_READ):
+            chunk = ordered[start : start + KEYS_PER_READ]
+            rows = reader.get_many([prefix + key for key in chunk])
+            found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
+        return found
 
 
 def link_or_copy(path: Path, to: Path) -> None:
@@ -160,5 +169,5 @@ class NoRows:
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None
 
-    def find(self, table: TableImage, keys: Collection[bytes]) -> dict[bytes, bytes]:
+    def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
         return {}

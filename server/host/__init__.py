@@ -2,7 +2,7 @@
 
     event_loop  loop_timers  periodic_tasks  loop_lag           the loop, its timers, and how late it is
     log_time                                                    the log's time, from the clocks of machine and members
-    memory  heap  control_groups                                how much there is, and giving it back
+    memory  heap                                                how much there is, and giving it back
     cpu_slice  cpu_wait  cpu_alarm  work_threads  subprocesses  processors, and who gets them when
     data_folder  log_output                                     its files
     ports  addresses  tls                                       its place in the network

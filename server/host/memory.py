@@ -17,7 +17,7 @@ from typing import Final
 
 import psutil
 
-from rewinddb.server.host.control_groups import groups_with
+from rewinddb.control_groups import groups_with
 
 log = logging.getLogger("rewinddb.server")
 

@@ -11,9 +11,8 @@ from typing import Any
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.answers import Answer, Evaluator, Promised, QueryContext
+from rewinddb.proxy.read_mode import accepts_outdated
 from rewinddb.server.data.replica import Replica
-
-MAY_BE_OUTDATED = b"outdated"  # stands in the text of every query that may be answered by anybody
 
 
 class ClusterEvaluator:
@@ -27,7 +26,7 @@ class ClusterEvaluator:
         self._fibers = fibers
 
     def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
-        if not self._leads.can_serve and MAY_BE_OUTDATED not in body:
+        if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
             raise NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")
         fiber = self._fibers.current
         self._writers.discard(fiber)  # the server's own work leaves it there

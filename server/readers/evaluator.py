@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
 from rewinddb.proxy.answers import Answer, Promised, QueryContext
+from rewinddb.proxy.read_mode import accepts_outdated
 from rewinddb.proxy.reql.compiler import Compiler
 from rewinddb.proxy.reql.env import Env, World
 from rewinddb.proxy.reql.evaluator import Shape
@@ -22,7 +23,6 @@ from rewinddb.server.readers.scans import ScanningEvaluator
 from rewinddb.server.readers.split import Partner
 
 POINT_GET: Final = b"[1,[%d," % Term.GET
-MAY_BE_OUTDATED: Final = b"outdated"  # stands in the text of every query that may be answered by anybody
 
 
 class ReaderEvaluator(ScanningEvaluator):
@@ -59,7 +59,8 @@ class ReaderEvaluator(ScanningEvaluator):
             return super().run_part(part, fibers)
 
     def prepare_part(self, body: bytes) -> None:
-        self._data.prepare_read("outdated" if MAY_BE_OUTDATED in body else "single")
+        if not self._data.can_read():
+            self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | Promised | None:
         """See `proxy.answers.Evaluator`."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 
 from rewinddb.conf.settings import Settings
+from rewinddb.control_groups import core_count
 from rewinddb.server.host.memory import ProcessMemory, available_bytes, cache_size
 from rewinddb.server.readers.page import Page
 from rewinddb.server.readers.shared_memory import SharedMemory
-from rewinddb.server.readers.shares import core_count, count_now, reader_count
+from rewinddb.server.readers.shares import count_now, reader_count
 
 log = logging.getLogger("rewinddb.readers")
 

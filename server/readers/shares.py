@@ -14,34 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from rewinddb.server.host.control_groups import groups_with
-
 MOST: Final = 7  # for "auto": each one applies all writes, too
 MIN_CACHE_BYTES: Final = 100 << 20
 OWN_BYTES: Final = 256 << 20  # what a reader takes beside its cache, with some queries
 OWN_FILES_BYTES: Final = 256 << 20  # with less than that beside the server's files, a reader keeps its checkpoint
 OWN_FILES_SHARE: Final = 4  # or with less than one byte in so many, of its files or of what is free
 LEAST_OWN_FILES_BYTES: Final = 16 << 20  # on a full disk
-
-
-def core_count(root: Path = Path("/")) -> int:
-    """The processors that this process may use: those it is bound to, or what the quotas of its container or service
-    allow. root: where Linux' folders are."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    quotas = [_quota(folder, is_v1) for folder, is_v1 in groups_with("cpu", root)]
-    return max(1, min([cores, *(quota for quota in quotas if quota is not None)]))
-
-
-def _quota(folder: Path, is_v1: bool) -> int | None:
-    """How many whole processors a control group may use; None without a limit."""
-    try:
-        if is_v1:
-            allowed, period = ((folder / name).read_text() for name in ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
-        else:
-            allowed, period = (folder / "cpu.max").read_text().split()
-    except OSError:
-        return None
-    return int(allowed) // int(period) if allowed.strip().isdigit() else None  # "max" or -1: no limit
 
 
 def own_and_all_bytes(entries: Iterable[os.DirEntry[str]]) -> tuple[int, int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -166,6 +167,27 @@ def test_more_rows_than_fit_into_memory_are_not_compared(tmp_path: Path, monkeyp
     with pytest.raises(TooManyChanges, match=r"^More than 3 rows"):
         difference(vault, 1, 7)
     history.close()
+
+
+def test_memory_does_not_grow_with_the_size_of_the_changed_rows(tmp_path: Path) -> None:
+    past, count, size = SmallPast(tmp_path), 100, 100_000
+    past.image(1)
+
+    def write_all(letter: bytes) -> int:
+        for key in range(count):
+            last = past.write((PUT_ROW, 1, primary_key_bytes(key), b'{"id":%d,"x":"%b"}' % (key, letter * size)))
+            past.ship((last, last))
+        return last
+
+    first, second = write_all(b"a"), write_all(b"b")
+    tracemalloc.start()
+    try:
+        [table] = compared(past, first, second)["tables"]
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert table["changed"] == count
+    assert peak < count * size / 2
 
 
 def compared(past: SmallPast, first: int, last: int, *names: str, **fields: object) -> dict:

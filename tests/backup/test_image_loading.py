@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import threading
 from concurrent.futures import Future
@@ -134,8 +133,8 @@ def test_a_process_that_ends_is_told_of() -> None:
 
 
 def test_each_core_helps_where_nothing_else_is_served(monkeypatch: pytest.MonkeyPatch) -> None:
-    for cores, workers in ((None, 0), (1, 0), (2, 2), (8, 8), (64, 8)):
-        monkeypatch.setattr(os, "cpu_count", lambda cores=cores: cores)
+    for cores, workers in ((1, 0), (2, 2), (8, 8), (64, 8)):
+        monkeypatch.setattr(image_loading, "core_count", lambda cores=cores: cores)
         assert all_workers() == workers
 
 

@@ -146,10 +146,8 @@ def test_a_block_that_is_not_read_back_as_it_was_written_fails(tmp_path):
 
 
 def test_half_of_the_cores_stay_with_the_server(monkeypatch):
-    import os
-
-    for cores, workers in ((None, 0), (1, 0), (2, 1), (4, 2), (64, 4)):
-        monkeypatch.setattr(os, "cpu_count", lambda cores=cores: cores)
+    for cores, workers in ((1, 0), (2, 1), (4, 2), (64, 4)):
+        monkeypatch.setattr("rewinddb.backup.images.packing.core_count", lambda cores=cores: cores)
         assert spare_workers() == workers
 
 

@@ -3,7 +3,8 @@
 One rule: what a checkpoint shares with the server's rows costs nothing. Only files that the rows have no more are
 counted, each once, however many checkpoints have it.
 
-`take` is called on the thread that writes the log, everything else on one other thread at a time.
+`take` is called on the thread that writes the log, everything else on one other thread at a time; only
+`begin` and `add` may overlap with a deletion.
 """
 
 from __future__ import annotations
@@ -112,9 +113,9 @@ class CheckpointFolder:
         sync_path(self.path)
         self._files[checkpoint] = _files_in(folder)
 
-    def remove(self, checkpoint: Checkpoint) -> bool:
-        """Deletes a checkpoint; False if somebody reads it."""
-        gone = take_away(self.path / checkpoint.name, f"{GONE}{secrets.token_hex(4)}")
+    def remove(self, checkpoint: Checkpoint, force: bool = False) -> bool:
+        """Deletes a checkpoint; False if it is being read, unless `force` is set. Its reader then fails."""
+        gone = take_away(self.path / checkpoint.name, f"{GONE}{secrets.token_hex(4)}", force)
         if gone is None:
             return False
         del self._files[checkpoint]
@@ -176,15 +177,17 @@ class CheckpointFolder:
         with self._lock:
             return tuple(self._log)
 
-    def release_log(self, log_index: int | None) -> None:
-        """Deletes files that nobody needs who has all up to the entry `log_index`; all of them for None."""
-        needed = () if log_index is None else self._needed(log_index)
-        with self._lock:
-            files = [file for file in self._log if file not in needed]
+    def release_log(self, log_index: int | None) -> bool:
+        """Deletes the files that hold nothing after the entry `log_index`, or all for None. False if there are none."""
+        files = self.log_files()
+        if log_index is not None:
+            needed = self._needed(log_index)  # may include a file that was taken over just now
+            files = tuple(file for file in files if file not in needed)
         for file in files:
             file.path.unlink()
             with self._lock:
                 self._log.remove(file)
+        return bool(files)
 
     def _needed(self, log_index: int) -> tuple[LogFile, ...]:
         """The files with entries behind that one. Where the last one ends is known to the log alone."""

@@ -7,19 +7,21 @@ of another history, as after a snapshot came from another server, or the log beh
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.python.failure import Failure
 
 from rewinddb.backup.past.checkpoints import BEGINNING, Checkpoint
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.errors import Overloaded
 from rewinddb.server.backups.checkpoints.folder import CheckpointFolder
 from rewinddb.server.backups.checkpoints.policy import MOST_APART_S, Held, Kept, Position, is_due, remaining
+from rewinddb.server.data.disk_space import reserved_bytes
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.backup")
@@ -28,7 +30,9 @@ DAY_MS: Final = 86_400_000
 LOOK_S: Final = 30.0  # how often what they take is measured
 RETRY_S: Final = 300.0  # after a failure
 FREE_SHARE: Final = 20  # one byte in so many of the disk is left free for others,
-MOST_FREE_BYTES: Final = 4 << 30  # but not more than that
+MOST_FREE_BYTES: Final = 4 << 30  # but not more than that,
+RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
+RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engine may need this long to write again
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +77,9 @@ class Checkpoints:
         self._limits = limits
         self._disk = disk
         self._in_thread = in_thread
-        self._is_busy = self._is_stopped = False
+        self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
+        self._row_bytes = 0  # of files that only checkpoints have, as last measured
+        self._freed_s = float("-inf")
         self._replaced = 0  # how often another server's snapshot took the place of the rows
         self._since = 1  # entries before it are of another history, though files of the log still have them
         if store.segments and store.first_index() > store.segments[0].first_index:
@@ -136,6 +142,19 @@ class Checkpoints:
         self._looked_s -= LOOK_S
         self._taken_s -= MOST_APART_S
 
+    def reclaim(self) -> bool:
+        """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
+        self._folder.wants_log = False
+        if not self._is_deleting and not self._has_delete_failed and self._has_files():
+            self._begin_deleting(everything=True)
+            return True
+        return self._is_deleting
+
+    @property
+    def has_just_freed_space(self) -> bool:
+        """Whether history was deleted within `RECOVERY_S`."""
+        return self._clocks.seconds() - self._freed_s < RECOVERY_S
+
     def stop(self) -> None:
         """The server stops: what is under way may fail."""
         self._is_stopped = True
@@ -143,26 +162,48 @@ class Checkpoints:
     # -- now and then
 
     def tick(self) -> None:
-        if self._is_busy:
-            return
         now_s = self._clocks.seconds()
-        if self._is_due(now_s):
-            self._taken_s = now_s
-            self._begin(self._take())
-        elif now_s - self._looked_s >= LOOK_S or (self.kept and self._spare_bytes() < 0):
-            self._looked_s = now_s
-            self._begin(self._let_go())
+        if self._is_deleting:
+            return
+        if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
+            self._begin_deleting()
+        elif self._is_taking:
+            return
+        elif self._is_due(now_s):
+            self._taken_s, self._is_taking = now_s, True
+            ensureDeferred(self._take()).addBoth(self._taken)
+        elif now_s - self._looked_s >= LOOK_S:
+            self._begin_deleting()
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
-        self._is_busy = True
+    def _is_over_limit(self) -> bool:
+        """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
+        if self._spare_bytes() < 0:
+            return self._has_files() or self._folder.wants_log
+        log_bytes = sum(file.size for file in self._folder.log_files())
+        return self._has_files() and self._row_bytes + log_bytes > self._most_bytes()
 
-        def ended(outcome: Any) -> None:
-            self._is_busy = False
-            if outcome is not None and not self._is_stopped:
-                self._failed_s = self._clocks.seconds()
-                log.error("checkpoints cannot be kept: %s", outcome.value)
+    def _has_files(self) -> bool:
+        return bool(self._folder.checkpoints() or self._folder.log_files())
 
-        ensureDeferred(work).addBoth(ended)
+    def _most_bytes(self) -> int:
+        return self._disk()[1] * self._limits.disk_percent // 100
+
+    def _begin_deleting(self, everything: bool = False) -> None:
+        self._looked_s, self._is_deleting = self._clocks.seconds(), True
+        ensureDeferred(self._let_go(everything)).addBoth(self._deleted)
+
+    def _taken(self, failure: Failure | None) -> None:
+        self._is_taking = False
+        self._log_failure(failure)
+
+    def _deleted(self, failure: Failure | None) -> None:
+        self._is_deleting, self._has_delete_failed = False, failure is not None
+        self._log_failure(failure)
+
+    def _log_failure(self, failure: Failure | None) -> None:
+        if failure is not None and not self._is_stopped:
+            self._failed_s = self._clocks.seconds()
+            log.error("checkpoints cannot be kept: %s", failure.value)
 
     def _is_due(self, now_s: float) -> bool:
         if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
@@ -189,25 +230,32 @@ class Checkpoints:
             await self._in_thread(self._folder.add, made)
             self._see()
 
-    async def _let_go(self) -> None:
-        """Deletes what is too old, too much, or of another history."""
+    async def _let_go(self, everything: bool) -> None:
+        """Deletes what is too old, too much, or of another history; or everything, even what is being read."""
+        existing = self._folder.checkpoints()  # not one that is completed meanwhile
         self._see()
-        placed = [self._placed(checkpoint) for checkpoint in self.kept]
+        placed = [] if everything else [self._placed(checkpoint) for checkpoint in self.kept]
         now_ms, keep_ms, spare_bytes = self._clocks.aged_ms(), self._limits.keep_ms, self._spare_bytes()
-        most_bytes = self._disk()[1] * self._limits.disk_percent // 100
+        most_bytes = self._most_bytes()
 
         def measure(some: Sequence[Kept]) -> Held:
             return self._folder.measure([one.checkpoint for one in some])
 
-        def let_go() -> None:
+        def let_go() -> bool:
+            """Returns whether anything was deleted."""
             room = min(most_bytes, measure(placed).size + spare_bytes)
             stay = {one.checkpoint for one in remaining(placed, now_ms, keep_ms, room, measure)}
-            for checkpoint in self._folder.checkpoints():
-                if checkpoint not in stay and not self._folder.remove(checkpoint):
+            for checkpoint in existing:
+                if checkpoint not in stay and not self._folder.remove(checkpoint, force=everything):
                     stay.add(checkpoint)  # somebody reads it
-            self._folder.release_log(min(stay).log_index if stay else None)
+            has_released = self._folder.release_log(min(stay).log_index if stay else None)
+            self._row_bytes = self._folder.measure(stay).row_bytes
+            return has_released or not stay.issuperset(existing)
 
-        await self._in_thread(let_go)
+        if await self._in_thread(let_go):
+            self._freed_s = self._clocks.seconds()
+            if everything:
+                log.warning("all checkpoints were deleted, because the disk is full")
         self._see()
 
     # -- what there is
@@ -271,4 +319,4 @@ class Checkpoints:
     def _spare_bytes(self) -> int:
         """How much more they may take; negative if others need space."""
         free, disk_bytes = self._disk()
-        return free - min(disk_bytes // FREE_SHARE, MOST_FREE_BYTES)
+        return free - max(min(disk_bytes // FREE_SHARE, MOST_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import socket
 import sys
@@ -34,6 +33,7 @@ from rewinddb.backup.flags import (
     target_of,
 )
 from rewinddb.backup.progress import Bar, plural
+from rewinddb.control_groups import core_count
 from rewinddb.model.errors import BadSetting
 
 
@@ -157,7 +157,7 @@ def test_delimiters_and_tables() -> None:
 def test_an_archive_and_how_it_is_packed() -> None:
     command = shows(archive_flags, clients_flag(3, "Tables read at the same time."))
     usual = {"file": None, "wanted": (), "overwrite_file": False, "compress": None, "level": None}
-    usual |= {"threads": os.cpu_count() or 1, "clients": 3}
+    usual |= {"threads": core_count(), "clients": 3}
     assert literal_eval(CliRunner().invoke(command, []).output) == usual
     flags = [
         "-f",

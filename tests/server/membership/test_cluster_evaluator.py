@@ -32,6 +32,9 @@ class Here:
     def __init__(self):
         self.writers = set()
 
+    def maybe_yield(self):
+        pass
+
 
 @pytest.fixture
 def gate():
@@ -47,6 +50,8 @@ def test_a_server_that_does_not_lead_looks_at_nothing_unless_it_may_be_outdated(
     here.can_serve = False
     with pytest.raises(NotLeader):
         gate.start(b'[1,[15,["t"]],{}]', CONTEXT)
+    with pytest.raises(NotLeader):
+        gate.start(b'[1,[16,[[15,["t"]],"outdated"]],{}]', CONTEXT)
     assert evaluator.runs == 0
     assert gate.start(b'[1,[15,["t"],{"read_mode":"outdated"}],{}]', CONTEXT)
     assert evaluator.runs == 1

@@ -47,6 +47,8 @@ class KeptServer:
         """As after a restart."""
         data = SimpleNamespace(path=self.path, rows=self.rows)
         self.machine = Machine(RocksEngine(data.rows, SMALL))
+        # A compaction in the background would change what the checkpoints hold between two measurements.
+        self.machine.engine._db.set_options({"disable_auto_compactions": "true"})
         self.folder = CheckpointFolder(data)
         self.store = LogStore(self.path / "log", self.machine.applied_index, segment_bytes=1 << 16, older=self.folder)
         if not self.store.initial_state()[1].voters:

@@ -215,6 +215,33 @@ def test_one_that_is_read_stays_until_it_was_read(server):
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
 
 
+def test_reclaim_deletes_even_a_checkpoint_that_is_being_read(server):
+    next_file(server)
+    an_hour(server)
+    next_file(server)
+    server.release_log()
+    [checkpoint] = server.folder.checkpoints()
+    reading = lock(server.folder.path / checkpoint.name)
+    assert server.checkpoints.reclaim()
+    os.close(reading)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
+    assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim()
+
+
+def test_log_over_the_share_is_deleted_within_a_second_even_while_a_checkpoint_is_being_taken(server):
+    server.disk_bytes = 1 << 20
+    server.put(1)
+    server.in_thread = lambda call, *arguments: Deferred()
+    an_hour(server)
+    server.in_thread = maybeDeferred
+    for _ in range(4):
+        server.put(*range(100))
+    server.release_log()
+    assert sum(file.size for file in server.folder.log_files()) > server.disk_bytes // 5
+    server.pass_time(1, every_s=1)
+    assert sum(file.size for file in server.folder.log_files()) <= server.disk_bytes // 5
+
+
 def test_after_a_snapshot_of_another_server_those_before_go(server):
     server.put(1)
     server.pass_time(3700)

@@ -5,6 +5,7 @@ One rule: a group is bound by those that it is a part of, too. So all of them ar
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -31,3 +32,23 @@ def groups_with(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path,
             if folder == top or top not in folder.parents:
                 break
             folder = folder.parent
+
+
+def core_count(root: Path = Path("/")) -> int:
+    """The processors that this process may use: those it is bound to, or what the quotas of its container or service
+    allow. root: where Linux' folders are."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    quotas = [_quota(folder, is_v1) for folder, is_v1 in groups_with("cpu", root)]
+    return max(1, min([cores, *(quota for quota in quotas if quota is not None)]))
+
+
+def _quota(folder: Path, is_v1: bool) -> int | None:
+    """How many whole processors a control group may use; None without a limit."""
+    try:
+        if is_v1:
+            allowed, period = ((folder / name).read_text() for name in ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
+        else:
+            allowed, period = (folder / "cpu.max").read_text().split()
+    except OSError:
+        return None
+    return int(allowed) // int(period) if allowed.strip().isdigit() else None  # "max" or -1: no limit
