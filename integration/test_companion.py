@@ -398,9 +398,9 @@ def test_import_of_one_file_with_its_flags(server, conn, tmp_path):
     _, errors = command(server, "import", "-f", "b.json", "--table", "db.b", cwd=tmp_path, expect=1)
     assert "Table 'db.b' already exists" in errors
     (tmp_path / "C.CSV").write_text("id;n\n1;2\n")
-    _, errors = command(server, "import", "-f", "C.CSV", "--table", "db.c", cwd=tmp_path, expect=1)
-    assert "add --delimiter ';'" in errors
-    command(server, "import", "-f", "C.CSV", "--table", "db.c", "--delimiter", ";", cwd=tmp_path)  # it is not there yet
+    _, errors = command(server, "import", "-f", "C.CSV", "--table", "db.c", "--delimiter", ",", cwd=tmp_path, expect=1)
+    assert "--delimiter ';'" in errors
+    command(server, "import", "-f", "C.CSV", "--table", "db.c", cwd=tmp_path)  # it is not there yet
     assert r.db("db").table("c").get("1").run(conn) == {"id": "1", "n": "2"}
     flags = ["--table", "db.d", "--format", "csv"]
     command(server, "import", "-f", "/dev/stdin", *flags, cwd=tmp_path, data=b"id,n\n1,2\n")  # can be read once

@@ -257,10 +257,11 @@ def export(
 @click.option("--table", metavar="DB.TABLE", help="Where --file goes.")
 @imported_flag
 @click.option("--format", "form", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Of --file. [by its name]")
-@click.option("--encoding", metavar="NAME", help="Such as windows-1252, latin-1 or utf-16. [utf-8, or the file's mark]")
+@click.option("--encoding", metavar="NAME", help="Such as windows-1252, latin-1 or utf-16. [detected]")
 @click.option("--fields", metavar="FIELD,...", help="Only these fields of --file.")
 @click.option("--pkey", metavar="PRIMARY_KEY", help="Primary key of the created table.")
-@click.option("--delimiter", metavar="CHARACTER", help="Between csv fields; '\\t' is a tab. [,]")
+@click.option("--delimiter", metavar="CHARACTER", help="Between csv fields; '\\t' is a tab. [detected]")
+@click.option("--skip-lines", metavar="COUNT", type=click.IntRange(0), help="Above the csv's field names. [detected]")
 @click.option("--no-header", is_flag=True, help="The csv has no line with field names.")
 @click.option("--custom-header", metavar="FIELD,...", help="Field names to use for the csv.")
 @loading_flags
@@ -275,6 +276,7 @@ def import_(
     fields: str | None,
     pkey: str | None,
     delimiter: str | None,
+    skip_lines: int | None,
     no_header: bool,
     custom_header: str | None,
     **flags: Any,
@@ -289,6 +291,7 @@ def import_(
         "--format": form,
         "--fields": fields,
         "--pkey": pkey,
+        "--skip-lines": skip_lines,
         "--no-header": no_header,
         "--custom-header": custom_header,
     }
@@ -308,6 +311,7 @@ def import_(
             encoding=encoding_named(encoding) if encoding else None,
             delimiter=delimiter_of(delimiter) if delimiter else None,
             header=tuple(map(str.strip, names_of(custom_header) or ())) or None,
+            skip_lines=skip_lines,
             has_header=not no_header,
             show_bar=not output.quiet,
             **loading,

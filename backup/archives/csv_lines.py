@@ -12,12 +12,14 @@ import io
 import re
 from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import chain
+from itertools import chain, islice
 
 from rewinddb.model.errors import UnfitArchive
 
 LINE_CHARACTERS_MAX = 128 << 20
 _READ_BYTES = 1 << 20
+_SAMPLE_LINES = 80
+_SAMPLE_CHARACTERS = 1 << 20
 _LINE_END = re.compile(r"[\r\n]")
 _FOR_EXCEL = re.compile(r'"?sep=(.)\1*"?[\r\n]*', re.IGNORECASE)
 _QUOTED = r'"[^"]*+(?:""[^"]*+)*+"'
@@ -65,14 +67,31 @@ class CsvText:
         """
         first = next(self._lines, "")
         if first.startswith("#TYPE "):
-            self._passed = 1
+            self._passed += 1
             return None
         found = _FOR_EXCEL.fullmatch(first)
         if found is None:
             self._lines = chain([first], self._lines) if first else self._lines
             return None
-        self._passed = 1
+        self._passed += 1
         return found[1]
+
+    def peek(self) -> tuple[list[str], bool]:
+        """Returns the next lines without consuming them, and whether they are all that is left."""
+        csv.field_size_limit(LINE_CHARACTERS_MAX)
+        lines, length, is_complete = [], 0, True
+        for line in self._lines:
+            lines.append(line)
+            length += len(line)
+            if len(lines) >= _SAMPLE_LINES or length >= _SAMPLE_CHARACTERS:
+                is_complete = False
+                break
+        self._lines = chain(lines, self._lines)
+        return (lines if length <= 2 * _SAMPLE_CHARACTERS else lines[:-1]), is_complete
+
+    def skip(self, count: int) -> None:
+        """Skips lines before the first record."""
+        self._passed += sum(1 for _ in islice(self._lines, count))
 
     def look_for_spaces(self, delimiter: str) -> None:
         """Takes spaces behind delimiters for part of them if the first line, with the names, has one behind each."""
@@ -83,7 +102,7 @@ class CsvText:
     def records(self, delimiter: str) -> Iterator[list[str]]:
         """The fields of each record; [] for an empty line. UnfitArchive where the quotes cannot be meant."""
         csv.field_size_limit(LINE_CHARACTERS_MAX)
-        reader = csv.reader(self._lines, delimiter=delimiter, skipinitialspace=self._skips_spaces, strict=True)
+        reader = csv.reader(self._remembered(), delimiter=delimiter, skipinitialspace=self._skips_spaces, strict=True)
         while True:
             try:
                 for fields in reader:
@@ -94,6 +113,12 @@ class CsvText:
                 fields = self._loosely(delimiter, self._last + 1, reader.line_num, str(error))
                 self._last = reader.line_num
                 yield fields
+
+    def _remembered(self) -> Iterator[str]:
+        """Yields the lines, and keeps the last one for errors."""
+        for line in self._lines:
+            self._current = line
+            yield line
 
     def _loosely(self, delimiter: str, first: int, last: int, reason: str) -> list[str]:
         """A record whose quotes are not CSV's: `"Big" Joe` is `Big Joe`, as everywhere, if it ends with its line."""
@@ -112,10 +137,10 @@ class CsvText:
 
     def _unfit(self, line: int, what: str) -> UnfitArchive:
         line += self._passed
-        return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Mend the quotes (") in line {line}.')
+        return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.')
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
-        """The lines, each with its end; the one that was given last is kept, for errors."""
+        """The lines, each with its end."""
         decoder = codecs.getincrementaldecoder("utf-8")()
         begun: list[str] = []  # of a line whose end is still to come
         length = 0
@@ -135,8 +160,6 @@ class CsvText:
             if chunk and not lines[-1].endswith("\n"):  # a carriage return may be half of a line's end
                 begun = [lines.pop()]
             length = sum(map(len, begun))
-            for line in lines:
-                self._current = line
-                yield line
+            yield from lines
             if not chunk:
                 return

@@ -10,12 +10,13 @@ import csv
 import io
 import re
 import shlex
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
 from rewinddb.model.errors import UnfitArchive
 
-_DELIMITERS: Final = ";\t|,^~\x01\x1f"
+DELIMITERS: Final = ";\t|,^~\x01\x1f"
 _SHOWN_CHARACTERS: Final = 200
 _SPACED: Final = re.compile(r'\S {2,}\S|^[^"]* "[^"]*"')  # aligned columns, or `"name" "age"` without the first quotes
 _IF_SPACES: Final = (
@@ -24,7 +25,7 @@ _IF_SPACES: Final = (
 _NUMBER: Final = r"[-+]?\d+([.,]\d+)*"
 _VALUES: Final = (  # what a column holds and is seldom called
     re.compile(r"\d{4}-\d\d?-\d\d?([T ].*)?|\d\d?[./]\d\d?[./]\d{2,4}"),
-    re.compile(r"[^@\s]+@[^@\s]+\.\w+"),
+    re.compile(r"[^@\s]{1,64}@[^@\s]{1,255}\.\w{1,63}"),
     re.compile(r"https?://\S+"),
     re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE),
 )
@@ -38,21 +39,17 @@ def check_names(names: list[str], first: list[str] | None, name: str, *, is_sure
     """
     if names[0].startswith(("[{", '{"')) or names in (["["], ["{"]):
         raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
-    if first is not None and _is_row(names, first):
+    if first is not None and is_row(names, first):
         letters = ",".join(f"NAME{at}" for at in range(1, len(names) + 1))
         raise UnfitArchive(
             f"The first line of {name} holds values, not names of columns: {listed(names)}.",
             f"Name the columns: --no-header --custom-header {letters}. If the line does hold names, repeat them after "
             "--custom-header, without --no-header.",
         )
-    twice = next((field for at, field in enumerate(names) if field and field in names[:at]), None)
-    if twice is not None:
-        raise UnfitArchive(
-            f"The first line of {name} names two columns '{twice}'.", f"Name all columns: {_custom_header(names)}."
-        )
+    check_distinct(names, name)
     if len(names) > 1 or is_sure:
         return
-    other = next((mark for mark in _DELIMITERS if mark in names[0]), None)
+    other = next((mark for mark in DELIMITERS if mark in names[0]), None)
     if other is None and _SPACED.search(names[0]):
         raise UnfitArchive(
             f"The first line of {name} has no comma: {names[0][:_SHOWN_CHARACTERS]!r}. {_IF_SPACES}"
@@ -71,6 +68,15 @@ def check_names(names: list[str], first: list[str] | None, name: str, *, is_sure
         )
 
 
+def check_distinct(names: list[str], name: str) -> None:
+    """Raises UnfitArchive if two columns have the same name."""
+    twice = next((field for field, count in Counter(names).items() if field and count > 1), None)
+    if twice is not None:
+        raise UnfitArchive(
+            f"The first line of {name} names two columns '{twice}'.", f"Name all columns: {_custom_header(names)}."
+        )
+
+
 def check_delimiter(names: list[str], first: list[str], name: str, delimiter: str) -> None:
     """UnfitArchive if the names and the first record show that something else separates their fields.
 
@@ -81,7 +87,7 @@ def check_delimiter(names: list[str], first: list[str], name: str, delimiter: st
             f"The first lines of {name} are {names[0][:_SHOWN_CHARACTERS]!r} and {first[0][:_SHOWN_CHARACTERS]!r}. "
             f"{_IF_SPACES}If they are one column, name it with --custom-header."
         )
-    for mark in _DELIMITERS:
+    for mark in DELIMITERS:
         if mark == delimiter or mark not in names[0] or mark not in first[0]:
             continue
         count = sum(field.count(mark) for field in names)
@@ -132,7 +138,7 @@ def shown(delimiter: str | None) -> str:
     return "'\\t'" if delimiter == "\t" else f"$'\\x{ord(delimiter):02x}'"
 
 
-def _is_row(names: Sequence[str], first: Sequence[str]) -> bool:
+def is_row(names: Sequence[str], first: Sequence[str]) -> bool:
     """Whether the line with the names is a row like the one below it.
 
     Years are usual names above numbers, but not for the first column.
@@ -146,12 +152,17 @@ def _is_row(names: Sequence[str], first: Sequence[str]) -> bool:
     )
 
 
+def is_value(field: str) -> bool:
+    """Whether a field is a number, a date, an address or a UUID, and so hardly the name of a column."""
+    return re.fullmatch(_NUMBER, field) is not None or any(kind.fullmatch(field) for kind in _VALUES)
+
+
 def _could_be_names(fields: list[str]) -> bool:
     return len(set(fields)) == len(fields) > 1 and all(re.match(r"[^\W\d]", field) for field in fields)
 
 
 def _title(line: int) -> str:
-    return f"Remove what comes before the line with the names; if that is line {line}, all lines above it."
+    return f"If the names of the columns are in line {line}, add --skip-lines {line - 1}."
 
 
 def _custom_header(columns: list[str]) -> str:

@@ -10,8 +10,16 @@ from itertools import chain
 
 import orjson
 
+from rewinddb.backup.archives.csv_layout import detect_layout
 from rewinddb.backup.archives.csv_lines import CsvText
-from rewinddb.backup.archives.csv_names import check_delimiter, check_names, inconsistent, shown, without_name
+from rewinddb.backup.archives.csv_names import (
+    check_delimiter,
+    check_distinct,
+    check_names,
+    inconsistent,
+    shown,
+    without_name,
+)
 from rewinddb.model.errors import UnfitArchive
 
 _BATCH_ROWS = 500
@@ -25,21 +33,41 @@ def csv_rows(
     delimiter: str | None = ",",
     header: Sequence[str] | None = None,
     has_header: bool = True,
+    skip_lines: int | None = None,
+    is_exported: bool = False,
+    note: Callable[[str], None] = lambda text: None,
 ) -> Iterator[list[bytes]]:
     """The rows of a file as JSON texts, in batches. UnfitArchive where it is malformed.
 
-    read: gives at most so many bytes of UTF-8, b"" at the end. name: for errors. delimiter: None is what the file says
-    for Excel, else a comma, unless the first line speaks against it. header: names of the columns instead of those in
-    the first line. has_header: whether there is such a line.
+    read: gives at most so many bytes of UTF-8, b"" at the end. name: for errors. delimiter: None to detect it. header:
+    names of the columns instead of those in the first line. has_header: whether there is such a line. skip_lines: how
+    many lines stand above it; None to detect a title. is_exported: `export` wrote the file, so its first line holds
+    the names, whatever they look like. note: receives what was detected.
     """
     text = CsvText(read, name)
+    text.skip(skip_lines or 0)
     said = text.take_separator()
     if delimiter is not None and said not in (None, delimiter):
         raise UnfitArchive(
             f"The first line of {name} says that {shown(said)} separates the fields, not {shown(delimiter)}.",
             f"Use --delimiter {shown(said)}.",
         )
-    used = delimiter or said or ","
+    lines, is_complete = text.peek()
+    layout = detect_layout(
+        lines,
+        name,
+        is_complete=is_complete,
+        delimiter=delimiter or said,
+        columns=None if header is None else len(header),
+        may_have_title=skip_lines is None and header is None and not is_exported,
+        first_line=text.line + 1,
+    )
+    used = layout.delimiter
+    text.skip(layout.title_lines)
+    if used != (delimiter or said or ","):
+        note(f"{name} is read with {shown(used)} between its fields.")
+    if layout.title_lines:
+        note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
     if has_header and used != " ":
         text.look_for_spaces(used)
     records = text.records(used)
@@ -56,9 +84,13 @@ def csv_rows(
             first = _first_filled(records)
             if first is not None and _underlines(first, names):
                 first = _first_filled(records)
-            check_names(columns, first, name, is_sure=(delimiter or said) is not None, is_quoted=is_quoted)
+            if is_exported:
+                check_distinct(columns, name)
+            else:
+                check_names(columns, first, name, is_sure=(delimiter or said) is not None, is_quoted=is_quoted)
             if first is not None:
-                check_delimiter(columns, first, name, used)
+                if not is_exported and used == (delimiter or said or ","):
+                    check_delimiter(columns, first, name, used)
                 records = chain([first], records)
     if len(names) > 1:
         records = (fields for fields in records if fields[-1:] != names[-1:] or not _are(names, fields))

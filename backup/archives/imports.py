@@ -10,14 +10,18 @@ import shlex
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import cache
+from itertools import chain
 from pathlib import Path
 from typing import IO, Any, cast
+
+import msgspec
 
 from rewinddb.backup.archives.chosen_fields import ChosenFields, document_of
 from rewinddb.backup.archives.codec import Counted, opened
 from rewinddb.backup.archives.csv_rows import csv_rows
 from rewinddb.backup.archives.layout import TableInfo
-from rewinddb.backup.archives.loading import LoadedTable, Loader, LoadingOptions
+from rewinddb.backup.archives.loading import BATCH_ROWS, DuplicateKey, LoadedTable, Loader, LoadingOptions
 from rewinddb.backup.archives.pandas_json import refuse_pandas_table
 from rewinddb.backup.archives.restore_archive import RestoreSummary
 from rewinddb.backup.archives.row_text import json_rows
@@ -25,7 +29,7 @@ from rewinddb.backup.archives.schema import Planned, check_counts, prepare, rest
 from rewinddb.backup.archives.table_files import TableFile, files_of_folder, one_file
 from rewinddb.backup.archives.text_input import TextInput
 from rewinddb.backup.archives.undoing import Made, undone_on_failure
-from rewinddb.backup.archives.wrapped_rows import refuse_wrapped_rows
+from rewinddb.backup.archives.wrapped_rows import unwrap_rows
 from rewinddb.backup.driver_link import Session, server_version
 from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import TableName
@@ -38,8 +42,8 @@ _OF_MONGODB = ("$oid", "$date", "$numberLong")  # in what mongoexport writes
 class ImportOptions(LoadingOptions):
     """Either `folder`, or `file` and `table`. form: json, ndjson, csv or tsv, for `file`; None: by its name.
 
-    encoding: as `encoding_named` gives it; None: UTF-8, or what a file's mark says. delimiter: of csv; None: a comma,
-    unless the file speaks against it. header: names of csv columns; has_header: whether the first line holds them.
+    encoding: as `encoding_named` gives it; delimiter, skip_lines: of csv. None for any of these three: detect it.
+    header: names of csv columns; has_header: whether the first line holds them.
     """
 
     folder: Path | None = None
@@ -51,6 +55,7 @@ class ImportOptions(LoadingOptions):
     delimiter: str | None = None
     header: tuple[str, ...] | None = None
     has_header: bool = True
+    skip_lines: int | None = None
 
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], say: Callable[[str], None]) -> RestoreSummary:
@@ -60,7 +65,8 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], say: Calla
     try:
         _, version = server_version(session)
         files = _files(options, warn)
-        plans = [_planned(options, file) for file in files]
+        note = cache(lambda text: say(f"NOTE: {text}"))  # once, though the start of a file is read twice
+        plans = [_planned(options, file, note) for file in files]
         if options.with_indexes:
             for plan in plans:
                 plan.info.check(plan.source)
@@ -71,7 +77,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], say: Calla
             undone_on_failure(options.target, made, options.keep_partial, warn),
         ):
             tables = prepare(session, plans, version, made, force=options.force, create=options.create)
-            _load(options, files, tables, bar, say)
+            _load(options, files, tables, bar, note)
             check_counts(session, list(tables.values()))
             made.is_whole = True
             summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
@@ -91,6 +97,8 @@ def _files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFil
         file = one_file(options.file, options.table, options.form)
         if file.form in ("json", "ndjson") and (options.delimiter or options.header or not options.has_header):
             raise BadSetting("--delimiter, --no-header and --custom-header are only valid for CSV file formats")
+        if file.form in ("json", "ndjson") and options.skip_lines is not None:
+            raise BadSetting("--skip-lines is only valid for CSV file formats")
         return [file]
     assert options.folder is not None
     found, others = files_of_folder(options.folder, options.selection)
@@ -116,26 +124,26 @@ def _files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFil
     return files
 
 
-def _planned(options: ImportOptions, file: TableFile) -> Planned:
+def _planned(options: ImportOptions, file: TableFile, note: Callable[[str], None]) -> Planned:
     """What a file is to become. UnfitArchive if its first rows show that it would be something else than is meant."""
     info = file.info or TableInfo()
     rows = []
     if file.path.is_file():  # a pipe can be read only once
-        batches = (batch for batch in _rows(options, file, _chosen(options), lambda size: None) if batch)
+        batches = (batch for batch in _rows(options, file, _chosen(options), lambda size: None, note) if batch)
         rows = next(batches, [])
         if len(rows) == 1:  # the only one, or the first line
             rows = rows + next(batches, [])
-    if file.form in ("json", "ndjson"):
-        refuse_pandas_table(rows, file.path.name)
-    key = info.primary_key or options.create.get("primary_key", "id")
+    key = _key_of(options, file)
     documents = list(map(document_of, rows))
-    if file.form in ("json", "ndjson") and len(documents) == 1:
-        refuse_wrapped_rows(documents[0], key, file.path.name)
     likely = _likely_key(documents, key)
     if likely is not None and "primary_key" in options.create:
         said = f"No row of {file.path.name} has the field {key!r}."
         raise UnfitArchive(said, f"Use --pkey {shlex.quote(likely)}.")
     return Planned(file.table, file.table, info, all(key in document for document in documents))
+
+
+def _key_of(options: ImportOptions, file: TableFile) -> str:
+    return (file.info and file.info.primary_key) or str(options.create.get("primary_key", "id"))
 
 
 def _likely_key(documents: list[dict[str, Any]], key: str) -> str | None:
@@ -176,22 +184,27 @@ def _load(
     files: list[TableFile],
     tables: dict[TableName, LoadedTable],
     bar: Bar,
-    say: Callable[[str], None],
+    note: Callable[[str], None],
 ) -> None:
     loader = Loader(options, bar)
     try:
         for file in files:
             fields, table = _chosen(options), tables[file.table]
-            for batch in _rows(options, file, fields, lambda size: bar.add(parts=size)):
+            for batch in _rows(options, file, fields, lambda size: bar.add(parts=size), note):
                 if not table.rows_read:
-                    for note in _notes(list(map(document_of, batch)), table.primary_key):
-                        say(f"NOTE: {file.path.name} has {note}")
+                    for text in _notes(list(map(document_of, batch)), table.primary_key):
+                        note(f"{file.path.name} has {text}")
                 loader.put(table, batch)
             if fields is not None and fields.missing and table.rows_read:
-                say(f"NOTE: no row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.")
+                note(f"no row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.")
         loader.finish()
     except BaseException as error:
         loader.stop(keep=options.keep_partial and isinstance(error, UnfitArchive))
+        if isinstance(error, DuplicateKey) and options.file is not None:
+            error.hint = (
+                "If another field identifies the rows, import into a new table with --pkey FIELD. If none does, "
+                "name a field that the rows lack: each then gets a generated key."
+            )
         raise
 
 
@@ -200,13 +213,17 @@ def _chosen(options: ImportOptions) -> ChosenFields | None:
 
 
 def _rows(
-    options: ImportOptions, file: TableFile, fields: ChosenFields | None, has_read: Callable[[int], None]
+    options: ImportOptions,
+    file: TableFile,
+    fields: ChosenFields | None,
+    has_read: Callable[[int], None],
+    note: Callable[[str], None],
 ) -> Iterator[list[bytes]]:
     name = str(file.path) if options.file is None else file.path.name
     try:
         with file.path.open("rb") as raw:
             unpacked = opened(cast(IO[bytes], Counted(raw, has_read)), name, is_archive=False)
-            text = TextInput(unpacked.read, name, options.encoding)
+            text = TextInput(unpacked.read, name, options.encoding, note=note)
             if file.form in ("csv", "tsv"):
                 batches = csv_rows(
                     text.read,
@@ -214,11 +231,32 @@ def _rows(
                     delimiter=options.delimiter or ("\t" if file.form == "tsv" else None),
                     header=options.header,
                     has_header=options.has_header,
+                    skip_lines=options.skip_lines,
+                    is_exported=file.info is not None,
+                    note=note,
                 )
             else:
                 is_empty_table = file.form == "ndjson" and file.info is not None  # which `export` writes as nothing
                 batches = json_rows(text.read, name, options.row_bytes_max, may_be_empty=is_empty_table)
+                if file.info is None:  # what `export` wrote are rows, whatever they look like
+                    batches = _unwrapped(batches, _key_of(options, file), name, note)
             for batch in batches:
                 yield batch if fields is None else list(map(fields.only, batch))
     except OSError as error:
         raise ToolFailed(f"Cannot read {file.path}: {error.strerror or error}.") from error
+
+
+def _unwrapped(
+    batches: Iterator[list[bytes]], key: str, name: str, note: Callable[[str], None]
+) -> Iterator[list[bytes]]:
+    """Yields the batches; or, if they hold a single object that is a container of rows, those rows."""
+    first: list[bytes] = []
+    while len(first) < 2 and (batch := next(batches, None)) is not None:
+        first += batch
+    refuse_pandas_table(first, name)
+    rows = unwrap_rows(document_of(first[0]), key, name, note) if len(first) == 1 else None
+    if rows is None:
+        yield from chain([first], batches)
+    else:
+        for start in range(0, len(rows), BATCH_ROWS):
+            yield list(map(msgspec.json.encode, rows[start : start + BATCH_ROWS]))

@@ -24,6 +24,10 @@ from rewinddb.model.errors import RewindError, ToolFailed
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
 
 
+class DuplicateKey(ToolFailed):
+    """Two rows have the same primary key."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class LoadingOptions:
     """What `restore` and `import` have in common. create: settings of new tables, such as `shards`.
@@ -152,7 +156,9 @@ class Loader:
             except ReqlError as error:
                 raise ToolFailed(f"Error when importing into table '{table.name}': {error.message}") from error
         if answer["errors"]:
-            raise ToolFailed(f"Error when importing into table '{table.name}': {answer.get('first_error')}")
+            first_error = str(answer.get("first_error"))
+            kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
+            raise kind(f"Error when importing into table '{table.name}': {first_error}")
         done = answer["inserted"] + answer["replaced"] + answer["unchanged"]
         if done != len(rows):
             raise ToolFailed(f"The server took {done} of {len(rows)} rows for table '{table.name}'.")

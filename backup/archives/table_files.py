@@ -5,7 +5,6 @@ One rule: the end of the name decides, in upper or lower case: `orders.csv.gz` i
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from rewinddb.model.errors import ToolFailed, UnfitArchive
 
 _FORMS = {
     ".json": "json",
+    ".geojson": "json",
     ".ndjson": "ndjson",
     ".jsonl": "ndjson",
     ".csv": "csv",
@@ -44,11 +44,6 @@ def one_file(path: Path, table: TableName, form: str | None) -> TableFile:
         if path.is_file():
             with path.open("rb") as raw:
                 opened(raw, path.name, is_archive=False)  # which says so if it is a workbook, a zip archive or the like
-        if path.suffix.lower() == ".geojson":
-            raise ToolFailed(
-                f"{path.name} holds all its features in one object.",
-                f"Write each as a row: jq -c '.features[]' {shlex.quote(path.name)} > features.ndjson",
-            )
         raise ToolFailed(
             f"Unrecognized file format: {path.suffix.lstrip('.') or path.name}.", "Say what it is with --format."
         )

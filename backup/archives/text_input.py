@@ -1,20 +1,25 @@
 """Decodes users' files for import and restore.
 
-A byte-order mark says what a file is in; without one it is UTF-8, unless the user names another encoding. One rule:
-nothing is guessed. Bytes that do not fit the encoding are refused with their line and what helps.
+A byte-order mark determines the encoding. Without one it is what the user names, or UTF-8. An import continues in
+another encoding if the first bytes that are not ASCII clearly identify one (`encodings`). Any other bytes that do not
+fit are refused with their line.
 """
 
 from __future__ import annotations
 
 import codecs
+import re
 from collections.abc import Callable
 
-from rewinddb.backup.archives.readings import ways_to_read
+from rewinddb.backup.archives.encodings import ENCODINGS, SAMPLE_BYTES, Candidate, detect_encoding
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.model.text_files import MARK_BYTES_MAX, marked_encoding
 
 # In these every file of bytes makes sense, UTF-8 too: it would be read without an error, and wrongly.
 _WESTERN = {"cp1252", "iso8859-1", "iso8859-15", "cp850", "mac-roman"}
+_UTF_16 = re.compile(rb"[^\0]\0[^\0]\0|\0[^\0]\0[^\0]")  # two characters of ASCII
+_CONTEXT_BYTES = 100
+_EXAMPLE_CHARACTERS = 40
 _NO_TEXTS = {"idna", "punycode", "undefined", "unicode_escape", "raw_unicode_escape"}
 
 
@@ -33,16 +38,24 @@ class TextInput:
     """The text that `read` gives, as UTF-8 without a mark. Use: `read`, which gives b"" at the end.
 
     name: of the file, for errors. encoding: as `encoding_named` gives it; a mark in the file is believed first.
-    can_say: whether the user can name an encoding.
+    can_say: whether the user can name an encoding. note: receives a detected encoding; without it none is detected.
     """
 
     def __init__(
-        self, read: Callable[[int], bytes], name: str, encoding: str | None = None, *, can_say: bool = True
+        self,
+        read: Callable[[int], bytes],
+        name: str,
+        encoding: str | None = None,
+        *,
+        can_say: bool = True,
+        note: Callable[[str], None] | None = None,
     ) -> None:
         self._read = read
         self._name = name
         self._encoding = None if encoding in ("utf-8", "utf-8-sig") else encoding
         self._can_say = can_say
+        self._note = note if encoding is None else None  # None, too, once the text is known to be UTF-8
+        self._equivalent: list[str] = []  # detected encodings that agree on all text so far
         self._decoder: codecs.IncrementalDecoder | None = None
         self._began = False
         self._is_at_start = True
@@ -71,7 +84,12 @@ class TextInput:
         marked, mark = marked_encoding(start)
         if marked is None and self._encoding is None and b"\0" in start[:MARK_BYTES_MAX]:
             likely = "utf-16-be" if start[:1] == b"\0" else "utf-16-le"
-            raise self._unfit(1, "is not UTF-8, but probably UTF-16 without a mark", f"Try --encoding {likely}.")
+            if self._note is None or not _UTF_16.match(start):
+                raise self._unfit(1, "is not UTF-8, but probably UTF-16 without a mark", f"Try --encoding {likely}.")
+            self._note(f"{self._name} is read as {likely}.")
+            self._encoding = likely
+        if marked is not None:
+            self._note = None
         encoding = marked or self._encoding
         if encoding not in (None, "utf-8"):
             self._decoder = codecs.getincrementaldecoder(encoding)()
@@ -86,22 +104,67 @@ class TextInput:
         try:
             _, end = codecs.utf_8_decode(text, "strict", not chunk)
         except UnicodeDecodeError as error:
-            line = self._lines + _line_ends(text[: error.start]) + 1
-            word = max(text.rfind(mark, 0, error.start) for mark in (b"\n", b"\r", b" ")) + 1
-            raise self._unfit(line, "is not UTF-8", ways_to_read(text[word:])) from error
+            return self._detect(text, error.start)
         self._rest = text[end:]
+        if not text[:end].isascii():
+            self._note = None
         return text[:end]
+
+    def _detect(self, text: bytes, invalid_at: int) -> bytes:
+        """Continues in another encoding from the start of `text`, or raises UnfitArchive."""
+        line = self._lines + _line_ends(text[:invalid_at]) + 1
+        start = max(text.rfind(mark, 0, invalid_at) for mark in (b"\n", b"\r", b" ")) + 1
+        start = max(start, invalid_at - _CONTEXT_BYTES)
+        chunks, size = [text], len(text) - start
+        while size < SAMPLE_BYTES and (chunk := self._read(SAMPLE_BYTES)):
+            chunks.append(chunk)
+            size += len(chunk)
+        text = b"".join(chunks)
+        if _is_mostly_utf8(text[: start + SAMPLE_BYTES]):
+            raise self._unfit(line, "is UTF-8 in part, and damaged or in another encoding elsewhere", "Fix that line.")
+        detection = detect_encoding(text[start : start + SAMPLE_BYTES])
+        if self._note is None or not detection.is_clear:
+            raise self._unfit(line, "is not UTF-8", detection.hint())
+        return self._recoded(self._use(detection.candidates[0]), text)
+
+    def _use(self, candidate: Candidate) -> codecs.IncrementalDecoder:
+        """Switches to the first of several detected encodings, which agree on all text so far."""
+        assert self._note is not None
+        self._equivalent = encodings = candidate.encodings
+        if self._decoder is None or self._encoding != encodings[0]:
+            pending = (b"", 0) if self._decoder is None else self._decoder.getstate()
+            self._encoding = encodings[0]
+            self._decoder = codecs.getincrementaldecoder(self._encoding)()
+            self._decoder.setstate(pending)
+            self._note(
+                f"{self._name} is not UTF-8, and is read as {self._encoding} ({ENCODINGS[self._encoding]}), which "
+                f"gives {candidate.words[0][:_EXAMPLE_CHARACTERS]!r}. If that is wrong, use --encoding."
+            )
+        return self._decoder
+
+    def _narrow(self, decoder: codecs.IncrementalDecoder, chunk: bytes) -> codecs.IncrementalDecoder:
+        """Decides again if the encodings that have agreed so far read this chunk differently."""
+        text = decoder.getstate()[0] + chunk
+        texts = {codecs.getincrementaldecoder(name)("replace").decode(text) for name in self._equivalent}
+        if len(texts) == 1:
+            return decoder
+        detection = detect_encoding(text, self._equivalent)
+        if not detection.is_clear:
+            raise self._unfit(self._lines + 1, "is not UTF-8", detection.hint())
+        return self._use(detection.candidates[0])
 
     def _recoded(self, decoder: codecs.IncrementalDecoder, chunk: bytes) -> bytes:
         if self._is_doubtful and not chunk.isascii():
             self._refuse_utf8(chunk)
+        if len(self._equivalent) > 1 and not chunk.isascii():
+            decoder = self._narrow(decoder, chunk)
         try:
             return decoder.decode(chunk, final=not chunk).encode("utf-8")
         except UnicodeError as error:
             line = self._lines + 1
             if isinstance(error, UnicodeDecodeError):
                 line += error.object[: error.start].decode(error.encoding, "replace").count("\n")
-            hint = ways_to_read(chunk, self._encoding) if self._encoding else ""
+            hint = detect_encoding(chunk).hint() if self._encoding else ""
             raise self._unfit(line, f"is not {self._encoding or 'what its mark says'} ({error})", hint) from error
 
     def _refuse_utf8(self, chunk: bytes) -> None:
@@ -119,6 +182,13 @@ class TextInput:
 
     def _unfit(self, line: int, what: str, hint: str) -> UnfitArchive:
         return UnfitArchive(f"The file {self._name} {what}: see line {line}.", hint if self._can_say else "")
+
+
+def _is_mostly_utf8(sample: bytes) -> bool:
+    """Whether well-formed multi-byte characters clearly outnumber the bytes that are not UTF-8."""
+    text = sample.decode("utf-8", "replace")
+    invalid = text.count("\ufffd")
+    return len(text) - len(text.encode("ascii", "ignore")) - invalid >= 2 * invalid
 
 
 def _line_ends(text: bytes) -> int:

@@ -117,10 +117,6 @@ def test_what_spreadsheets_save() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"a;b\n1;2\n", "has no comma: 'a;b'. If its names are separated by ';', add --delimiter ';'"),
-        (b"a\tb\n1\t2\n", r"separated by '\\t', add --delimiter '\\t'"),
-        (b"Orders,,\nid,name,age\n1,x,5\n", "line 2 holds the names: ['id', 'name', 'age']. Remove"),
-        (b"Orders 2024,all\nid,name,age\n1,x,5\n", "if that is line 2, all lines above it."),
         (
             b"id,name,\n1,Ann,5\n",
             "no name for column 3, which holds '5' in line 2. Name all columns: --custom-header id,",
@@ -135,12 +131,9 @@ def test_what_spreadsheets_save() -> None:
         (b'{"id":1,"a":2}\n{"id":2,"a":2}\n', "is JSON, not CSV. Use --format json."),
         (b'[\n{"id":1}\n]\n', "is JSON, not CSV. Use --format json."),
         (b'{\n  "id":1\n}\n', "is JSON, not CSV. Use --format json."),
-        (b"id^name\n1^Ann\n", "add --delimiter '^'"),
-        (b"id\x01name\n1\x01Ann\n", r"add --delimiter $'\\x01'"),
         (b'"id" "name"\n"1" 1 "Ann"\n', "write.csv(data, file, row.names = FALSE)"),
         (b"id name\n1 1 Ann\n", "write.csv(data, file, row.names = FALSE)"),
         (b"id    name\n1     Ann\n", "separated by spaces"),
-        (b'"id";"name"\n"1";"Ann"\n', "If its names are separated by ';', add --delimiter ';'"),
         (b'"id,name"\n"1,Ann"\n', "is in quotes as a whole: 'id,name'. If all lines are, remove the quotes"),
         (b'"id;""name"""\n"1;""Ann"""\n', "is in quotes as a whole"),
     ],
@@ -223,7 +216,6 @@ def test_what_people_save(data: bytes, delimiter: str | None, expected: list[Any
         (b'a,b\n"Big" Joe,"x\n2,y\n', None, "line 2: a (quote is opened|text in quotes)"),
         (b"a,b\n1,2\n ,3,4\n", None, "line 3 has an inconsistent number"),
         (b" \n1\n", None, "has no name for column 1"),
-        (b"a;b  c\n1;2\n", None, "add --delimiter ';'"),
         (b"a,b\n \t,\n--\n", None, "line 3 has an inconsistent number"),
     ],
 )
@@ -245,7 +237,7 @@ def test_quotes_without_end_do_not_take_long() -> None:
 
 
 LOOK = "Look for a quote or a separator that is missing or too much."
-TITLE = "Remove what comes before the line with the names; if that is line {}, all lines above it."
+TITLE = "If the names of the columns are in line {}, add --skip-lines {}."
 NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
 
 
@@ -255,8 +247,8 @@ NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name a
         (b"a,b\n1,x,y\n", "3 for 2 names: ['1', 'x', 'y'].", NUMBERED),
         (b"a,b\nx,x,y\n", "3 for 2 names", NUMBERED),
         (b"a,b\n1,2\nx,y,z\n", "3 for 2 names", NUMBERED),
-        (b"a,b\nx,y,z\n", "3 for 2 names", TITLE.format(2)),
-        (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3)),
+        (b"a,b\nx,y,z\n", "3 for 2 names", TITLE.format(2, 1)),
+        (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3, 2)),
         (b"a,b,c\nx,y\n", "2 for 3 names", LOOK),
         (b"a,b\n" + b"1," * 100 + b"1\n", "....", LOOK),
         (b"a,,b,\n1,,2,3\n", "column 4, which holds '3'", "Name all columns: --custom-header a,NAME2,b,NAME4."),
@@ -266,7 +258,7 @@ NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name a
 )
 def test_the_hint_fits_the_fault(data: bytes, why: str, hint: str) -> None:
     with pytest.raises(UnfitArchive) as refused:
-        rows_of(data, delimiter=None)
+        rows_of(data, delimiter=None, skip_lines=0)
     assert why in refused.value.message
     assert refused.value.hint.startswith(hint) if hint.endswith("If") else refused.value.hint == hint
 

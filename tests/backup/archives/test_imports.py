@@ -51,12 +51,11 @@ def test_name_and_flags_say_how_a_file_is_read(load, name, content, flags):
     ("name", "content", "flags", "why"),
     [
         ("t.json", '{"id": {"0": 1, "1": 2}}', [], "t.json holds columns, not rows, as pandas writes them."),
-        ("t.ndjson", '{"data": [{"id": 1}]}\n', [], "the rows are in its field 'data'"),
-        ("t.json", '{"id": 1, "data": [{"n": 1}]}', ["--pkey", "n"], "give it a field 'n'"),
+        ("t.json", '{"a": [{"n": 1}], "b": [{"n": 1}]}', ["--pkey", "n"], "give it a field 'n'"),
         ("t.json", '[{"id": 1e400}]', [], "A row has a value that no server takes"),
         ("t.ndjson", "", [], "The file t.ndjson is empty."),
-        ("t.csv", "id;a\n1;2\n", [], "add --delimiter ';'"),
-        ("t.csv", b"id\nCaf\xe9\n", [], "is not UTF-8: see line 2. Choose what reads right: --encoding windows-1252"),
+        ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
+        ("t.csv", b"id\nGen\xe8ve\n", [], "--encoding windows-1252"),
         ("t.json", '[{" ID": 1}]', ["--pkey", "id"], "No row of t.json has the field 'id'. Use --pkey ' ID'."),
         ("t.json", '[{"id": "too long"}]', ["--max-document-size", 10], "has a row of"),
     ],
@@ -91,6 +90,38 @@ def test_who_is_advised_to_force_hears_of_rows_that_it_would_double(load, conten
     server = SmallServer()
     server.make_table("t", [])
     assert ("would be there twice" in load(server, "t.json", content, code=1)) == is_doubled
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "notes"),
+    [
+        ("t.csv", "Sales, 2024\r\n\r\nid;a\r\n1;é\r\n2;x\r\n".encode("utf-16-le"), 3),
+        ("t.json", json.dumps({"people": {row["id"]: {"a": row["a"]} for row in ROWS}}), 1),
+        ("t.geojson", json.dumps({"type": "FeatureCollection", "name": "x", "features": ROWS}), 1),
+    ],
+    ids=["csv", "firebase", "geojson"],
+)
+def test_what_is_detected_is_used_and_reported_once(load, name, content, notes):
+    server = SmallServer()
+    assert len(load(server, name, content).splitlines()) == notes
+    assert server.run(r.table("t").order_by("id")) == ROWS
+
+
+def test_duplicate_key_suggests_another_primary_key(load):
+    server = SmallServer()
+    assert "--pkey" in load(server, "t.csv", "id,n\n1,a\n1,b\n", code=1)
+    assert server.is_untouched()
+
+
+@pytest.mark.parametrize("delimiter", [",", ";"])
+@pytest.mark.parametrize("row", [{"2024": "10", "id": "a"}, {"2024-01-01": "2024-02-02", "id": "a"}])
+def test_own_csv_export_is_imported_whatever_its_fields_are_named(tmp_path, row, delimiter):
+    old, new = SmallServer(), SmallServer()
+    old.make_table("t", [row])
+    flags = ("-e", "test.t", "--format", "csv", "--fields", ",".join(row), "--delimiter", delimiter)
+    old.command(commands.export, "-d", tmp_path / "files", *flags)
+    new.command(commands.import_, "-d", tmp_path / "files")
+    assert new.run(r.table("t").get("a")) == row
 
 
 def test_the_description_beside_a_file_names_its_key(load, tmp_path):

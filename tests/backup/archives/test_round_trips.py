@@ -270,14 +270,14 @@ def test_a_table_that_lacks_rows_once_all_are_written_is_told_of(server, tmp_pat
 
 
 @in_thread
-def test_an_object_around_all_rows_is_refused_and_several_objects_are_rows(server, tmp_path):
+def test_an_object_around_all_rows_is_unwrapped_and_several_objects_are_rows(server, tmp_path):
     fill(server)
     wrapped = '{"data": [{"id": 1}, {"id": 2}]}\n'
     into = ("-f", tmp_path / "rows.json", "--table", "shop.wrapped")
     (tmp_path / "rows.json").write_text(wrapped)
-    assert "the rows are in its field 'data'" in command(server, commands.import_, *into, code=1)
-    (tmp_path / "rows.json").write_text(wrapped * 2)
     assert "2 rows imported" in command(server, commands.import_, *into)
+    (tmp_path / "rows.json").write_text(wrapped * 3)
+    assert "3 rows imported" in command(server, commands.import_, *into[:3], "shop.several")
 
 
 @in_thread

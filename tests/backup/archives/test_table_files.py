@@ -89,7 +89,6 @@ def test_a_file_whose_name_no_table_has(tmp_path: Path, name: str) -> None:
     [
         ("all.tgz", "rewinddb restore all.tgz"),
         ("all.tar", "rewinddb restore all.tar"),
-        ("my map.GeoJSON", "jq -c '.features[]' 'my map.GeoJSON'"),
         ("rows.txt", "Unrecognized file format: txt."),
         ("rows", "Unrecognized file format: rows."),
     ],

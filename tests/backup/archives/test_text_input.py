@@ -65,6 +65,7 @@ def test_an_encoding_that_is_none(name: str) -> None:
     ("data", "encoding", "reason"),
     [
         (b"a\n1\nCaf\xe9\n", None, "not UTF-8: see line 3.*--encoding windows-1252"),
+        ("Köln,Zürich\n".encode() + b"\xff\n", None, "see line 2"),
         (b"a\nCaf\xc3", None, "see line 2"),
         ("a,b\n1,é".encode("utf-16-le"), None, "probably UTF-16 .*--encoding utf-16-le"),
         ("a,b\n1,é".encode("utf-16-be"), None, "--encoding utf-16-be"),

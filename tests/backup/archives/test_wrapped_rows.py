@@ -1,50 +1,66 @@
-"""An object around the rows is no row."""
-
-from __future__ import annotations
-
-from typing import Any
+"""The only object of a JSON file: a container of rows, a row, or ambiguous."""
 
 import pytest
 
-from rewinddb.backup.archives.wrapped_rows import refuse_wrapped_rows
+from rewinddb.backup.archives.wrapped_rows import unwrap_rows
 from rewinddb.model.errors import UnfitArchive
 
 ROWS = [{"id": 1}, {"id": 2}]
+PUSHED = {"-NxA0kq3Zt0bWc8yHd0e": {"name": "Ann"}, "-NxA1kq3Zt0bWc8yHd1e": {"name": "Tom"}}
+WITH_IDS = [{"id": key, **row} for key, row in PUSHED.items()]
+
+
+def unwrap(document):
+    notes = []
+    return unwrap_rows(document, "id", "t.json", notes.append), notes
+
+
+@pytest.mark.parametrize(
+    ("document", "rows"),
+    [
+        ({"data": ROWS}, ROWS),
+        ({"value": ROWS, "Count": 2}, ROWS),  # PowerShell's ConvertTo-Json
+        ({"next": None, "count": 2, "results": ROWS}, ROWS),
+        ({"response": {"docs": [None, *ROWS]}}, ROWS),
+        ({"type": "FeatureCollection", "crs": {}, "features": ROWS}, ROWS),
+        ({"type": "FeatureCollection", "features": []}, []),
+        (PUSHED, WITH_IDS),
+        ({"app": {"people": PUSHED}}, WITH_IDS),
+    ],
+)
+def test_container_is_unwrapped_with_a_note(document, rows):
+    found, notes = unwrap(document)
+    assert (found, len(notes)) == (rows, 1)
 
 
 @pytest.mark.parametrize(
     ("document", "command"),
     [
-        ({"data": ROWS}, "jq -c '.data[]' t.json"),
-        ({"all people": ROWS}, """jq -c '.["all people"][]' t.json"""),
-        ({"städte": ROWS}, r"""jq -c '.["st\u00e4dte"][]' t.json"""),
-        ({"value": ROWS, "Count": 2}, "jq -c '.value[]' t.json"),  # PowerShell's ConvertTo-Json
-        ({"next": None, "count": 2, "results": ROWS}, "jq -c '.results[]' t.json"),
-        ({"type": "FeatureCollection", "features": [{"type": "Feature"}]}, "jq -c '.features[]' t.json"),
-        ({"posts": ROWS, "authors": ROWS[:1]}, "jq -c '.posts[]' t.json"),
+        ({"all posts": ROWS, "authors": ROWS[:1]}, """jq -c '.["all posts"][]' t.json"""),
+        ({"people": PUSHED, "posts": PUSHED}, """jq -c '.people | to_entries[] | {"id": .key} + .value' t.json"""),
+        ({key: {"id": 5} for key in PUSHED}, "--pkey"),
     ],
 )
-def test_an_object_around_rows_is_refused_with_the_command_that_writes_them(
-    document: dict[str, Any], command: str
-) -> None:
+def test_ambiguous_container_is_refused(document, command):
     with pytest.raises(UnfitArchive) as refused:
-        refuse_wrapped_rows(document, "id", "t.json")
+        unwrap(document)
     assert command in refused.value.hint
 
 
 @pytest.mark.parametrize(
-    "document",
+    ("document", "has_note"),
     [
-        {},
-        {"id": 1, "data": ROWS},
-        {"customer": "Ann", "items": ROWS},
-        {"is_paid": True, "items": ROWS[:1]},
-        {"tags": ["a", "b"], "count": 2},
-        {"data": []},
-        {"data": [{"id": 1}, 2]},
-        {"id": 2, "data": ROWS},
-        {"posts": ROWS, "authors": ROWS, "count": 2},
+        ({}, False),
+        ({"id": 1, "data": ROWS}, False),
+        ({"is_paid": True, "items": ROWS[:1]}, False),
+        ({"tags": ["a", "b"], "count": 2}, False),
+        ({"data": []}, False),
+        ({"data": [{"id": 1}, 2]}, False),
+        ({"customer": "Ann", "items": ROWS}, True),
+        ({"billing": {"city": "Bonn"}, "shipping": {"city": "Rome"}}, True),
+        ({"users": {"ann": {"age": 1}, "tom": {"age": 2}}}, True),
     ],
 )
-def test_rows_with_lists_are_not(document: dict[str, Any]) -> None:
-    refuse_wrapped_rows(document, "id", "t.json")
+def test_other_object_stays_one_row_with_a_note_if_it_may_hold_rows(document, has_note):
+    found, notes = unwrap(document)
+    assert (found, bool(notes)) == (None, has_note)

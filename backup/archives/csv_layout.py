@@ -1,0 +1,166 @@
+"""Determines the delimiter and the header line of a CSV file together, from its first lines.
+
+Each depends on the other: a title above the header has no delimiter, and under the wrong delimiter no line looks like a
+header. So every combination is scored by the share of the following records that have as many fields as its header.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from rewinddb.backup.archives.csv_names import DELIMITERS, is_row, is_value, shown
+from rewinddb.model.errors import UnfitArchive
+
+TITLE_RECORDS_MAX: Final = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """title_lines: the lines above the header."""
+
+    delimiter: str
+    title_lines: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Record:
+    """lines_before: in the sample. follows_gap: there is an empty record above it. is_prose: a space follows each
+    delimiter, as in `price, EUR`."""
+
+    fields: list[str]
+    lines_before: int
+    follows_gap: bool
+    is_prose: bool
+
+    @property
+    def width(self) -> int:
+        """The number of fields up to the last one that is not empty."""
+        return max(at for at, field in enumerate(self.fields, 1) if field.strip())
+
+
+@dataclass(frozen=True, slots=True)
+class _Candidate:
+    """share: of the records below the header that fit it. is_certain: a title is evidently not the header."""
+
+    layout: Layout
+    header: _Record
+    share: float
+    is_certain: bool = True
+
+
+def detect_layout(
+    lines: Sequence[str],
+    name: str,
+    *,
+    is_complete: bool,
+    delimiter: str | None,
+    columns: int | None = None,
+    may_have_title: bool = True,
+    first_line: int = 1,
+) -> Layout:
+    """Returns the layout that fits best, or the default (commas, no title) if none fits.
+
+    Raises UnfitArchive if the given delimiter is evidently wrong, or if the layout is ambiguous. is_complete: the lines
+    are the whole file. columns: how many there are, if the user has named them. first_line: the number of `lines[0]`.
+    """
+    default = delimiter or ","
+    marks = [mark for mark in dict.fromkeys(default + DELIMITERS) if any(mark in line for line in lines)]
+    found = {}
+    for mark in marks if columns != 1 else ():
+        candidates = _candidates(_records(lines, mark, is_complete), mark, columns, may_have_title)
+        if (best := max(candidates, key=lambda one: one.share, default=None)) is not None:
+            found[mark] = best
+    usual = found.pop(default, None)
+    rivals = [one for one in found.values() if usual is None or _beats(one, usual)]
+    if not rivals:
+        return Layout(default) if usual is None else _accepted(usual, name, first_line)
+    top = max(one.share for one in rivals)
+    best, *tied = (one for one in rivals if one.share == top)
+    tied = [one for one in tied if not _beats(best, one)]
+    if tied:
+        flags = " or ".join(f"--delimiter {shown(one.layout.delimiter)}" for one in (best, *tied))
+        raise UnfitArchive(f"The fields of {name} can be separated in more than one way.", f"Add {flags}.")
+    if delimiter is not None:
+        right = shown(best.layout.delimiter)
+        raise UnfitArchive(
+            f"The fields of {name} are separated by {right}, not by {shown(delimiter)}.", f"Use --delimiter {right}."
+        )
+    return _accepted(best, name, first_line)
+
+
+def _accepted(candidate: _Candidate, name: str, first_line: int) -> Layout:
+    if not candidate.is_certain:
+        count = first_line - 1 + candidate.layout.title_lines
+        raise UnfitArchive(
+            f"The first line of {name} does not fit the rows: the names of the columns may be in line {count + 1}.",
+            f"If they are, add --skip-lines {count}. If names are missing, give all of them with --custom-header.",
+        )
+    return candidate.layout
+
+
+def _beats(one: _Candidate, other: _Candidate) -> bool:
+    """Whether a delimiter is evidently better than another one that also fits."""
+    if one.share != other.share:
+        return one.share > other.share
+    if one.is_certain != other.is_certain:
+        return one.is_certain
+    if one.header.is_prose != other.header.is_prose:
+        return other.header.is_prose
+    return one.layout.title_lines < other.layout.title_lines
+
+
+def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_Record]:
+    """Returns the records that are not empty. The last one of an incomplete sample may be cut, and is left out."""
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ")
+    records, lines_before, follows_gap = [], 0, False
+    try:
+        for fields in reader:
+            is_empty = not any(field.strip() for field in fields)
+            if not is_empty:
+                line = lines[lines_before]
+                is_prose = line.count(delimiter) == line.count(delimiter + " ")
+                records.append(_Record(fields, lines_before, follows_gap, is_prose))
+            lines_before, follows_gap = reader.line_num, is_empty
+    except csv.Error:  # the reader of the rows reports it, with its line
+        return records
+    return records if is_complete else records[:-1]
+
+
+def _candidates(
+    records: list[_Record], delimiter: str, columns: int | None, may_have_title: bool
+) -> Iterator[_Candidate]:
+    for position, header in enumerate(records[: TITLE_RECORDS_MAX + 1 if may_have_title else 1]):
+        title, rows, width = records[:position], records[position + 1 :], columns or header.width
+        fitting = [row for row in rows if len(row.fields) >= width >= row.width]
+        share = len(fitting) / len(rows) if rows else 1.0
+        if not title:
+            if len(header.fields) >= width >= 2 and share >= 0.5:
+                yield _Candidate(Layout(delimiter), header, share)
+            continue
+        names = [field.strip() for field in header.fields[:width]]
+        is_header = width >= 2 and all(names[1:]) and len(set(names)) == width and not is_value(names[0])
+        if not is_header or share <= 0.5 or not fitting or is_row(names, fitting[0].fields):
+            continue
+        if any(record.width == width and not _is_comment(record) for record in title):
+            return  # that line is the header, and this one a row
+        if title[0].width > width and not (header.follows_gap or _is_comment(title[0])):
+            return  # rows that lack a field
+        is_certain = (
+            header.follows_gap
+            or all(_is_comment(record) or record.width == 1 < len(record.fields) for record in title)
+            or any(_is_name_above_values(name, at, fitting) for at, name in enumerate(names))
+        )
+        yield _Candidate(Layout(delimiter, header.lines_before), header, share, is_certain)
+
+
+def _is_comment(record: _Record) -> bool:
+    """Whether a line begins with `# `. A column may be named `#`."""
+    return record.fields[0].startswith("# ") or record.fields == ["#"]
+
+
+def _is_name_above_values(name: str, column: int, rows: list[_Record]) -> bool:
+    cells = [cell for row in rows if (cell := row.fields[column].strip())]
+    return bool(cells) and not is_value(name) and all(map(is_value, cells))
