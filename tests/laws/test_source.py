@@ -25,11 +25,7 @@ FILE_LINES = 500
 FUNCTION_LINES = 80
 LONGER = {"proxy/reql/compiler.py": 600}  # files that may be longer, each with its own limit; it only goes down
 VAGUE = {"utils", "util", "common", "helpers", "helper", "manager", "managers", "misc", "stuff"}
-
-
-@cache
-def tree(path):
-    return ast.parse(path.read_text(encoding="utf-8"))
+TREES = {path: ast.parse(path.read_text(encoding="utf-8")) for path in SOURCES + TESTS}
 
 
 def place(path, line=None):
@@ -45,10 +41,9 @@ def pure_modules():
                 yield from sorted(path.rglob("*.py")) if path.is_dir() else [path.with_suffix(".py")]
 
 
+@cache
 def calls(module):
-    for node in ast.walk(module):
-        if isinstance(node, ast.Call):
-            yield node.lineno, ast.unparse(node.func)
+    return [(node.lineno, ast.unparse(node.func)) for node in ast.walk(module) if isinstance(node, ast.Call)]
 
 
 def none(found):
@@ -61,7 +56,7 @@ def test_there_is_something_to_look_at():
 
 
 def test_every_module_says_why_it_exists():
-    none([place(path) for path in SOURCES + TESTS if tree(path).body and not ast.get_docstring(tree(path))])
+    none([place(path) for path in SOURCES + TESTS if TREES[path].body and not ast.get_docstring(TREES[path])])
 
 
 def test_no_file_outgrows_one_reason_to_change():
@@ -86,7 +81,7 @@ def test_no_function_outgrows_a_screen():
         [
             f"{place(path, node.lineno)} {node.name} has {node.end_lineno - node.lineno + 1} lines"
             for path in SOURCES
-            for node in ast.walk(tree(path))
+            for node in ast.walk(TREES[path])
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
             and node.end_lineno - node.lineno + 1 > FUNCTION_LINES
         ]
@@ -99,7 +94,7 @@ def test_no_name_that_says_nothing():
 
 def test_the_unit_tests_never_sleep():
     units = [path for path in TESTS if path.is_relative_to(ROOT / "tests")]
-    none([place(path, line) for path in units for line, name in calls(tree(path)) if name.split(".")[-1] == "sleep"])
+    none([place(path, line) for path in units for line, name in calls(TREES[path]) if name.split(".")[-1] == "sleep"])
 
 
 def test_no_failure_is_expected():
@@ -112,7 +107,7 @@ def test_a_pure_module_asks_the_outside_nothing(ending):
     """What the import rule cannot see."""
     found = []
     for path in pure_modules():
-        for line, name in calls(tree(path)):
+        for line, name in calls(TREES[path]):
             if name == ending or ("." in ending and name.endswith(f".{ending}")):
                 found.append(place(path, line))
     none(found)
@@ -124,7 +119,7 @@ def test_what_is_known_of_a_term_stands_in_its_declaration():
     for path in SOURCES:
         if path.is_relative_to(ROOT / "proxy/reql/terms"):
             continue
-        for node in ast.walk(tree(path)):
+        for node in ast.walk(TREES[path]):
             parts = node.keys if isinstance(node, ast.Dict) else getattr(node, "elts", [])
             named = [part for part in parts if part is not None and re.match(r"(int\()?Term\.[A-Z]", ast.unparse(part))]
             if len(named) > 3:
@@ -135,7 +130,7 @@ def test_what_is_known_of_a_term_stands_in_its_declaration():
 def test_no_error_is_caught_and_dropped():
     found = []
     for path in SOURCES:
-        for node in ast.walk(tree(path)):
+        for node in ast.walk(TREES[path]):
             if isinstance(node, ast.ExceptHandler):
                 kind = ast.unparse(node.type) if node.type else ""
                 is_broad = kind in ("", "Exception", "BaseException")
@@ -214,7 +209,7 @@ def test_what_is_imported_is_declared(files, extras):
     for path in files:
         if path.is_relative_to(programs):
             continue
-        for module in set(imported(tree(path))) - own - sys.stdlib_module_names:
+        for module in set(imported(TREES[path])) - own - sys.stdlib_module_names:
             names = {name.lower().replace("_", "-") for name in homes.get(module, [module])}
             if not names & declared:
                 found.add(f"{place(path)} imports {module}: declare {' or '.join(sorted(names))} in pyproject.toml")

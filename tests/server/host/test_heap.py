@@ -72,7 +72,8 @@ class Process:
 
 
 @pytest.fixture
-def process():
+def process(monkeypatch):
+    monkeypatch.setattr("gc.collect", lambda: 0)  # it would traverse the heap of the test run each simulated second
     return Process()
 
 
