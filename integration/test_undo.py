@@ -155,7 +155,7 @@ def test_what_ends_in_the_middle_goes_on(tmp_path):
             assert 0 < rows_done(conn) < WRONG
         running.send_signal(signal.SIGINT)
         _, why = running.communicate(timeout=DEADLINE_S)
-        assert running.returncode == 1 and "The same command takes back the rest" in why
+        assert running.returncode == 1 and "The same command reverts the rest" in why
         running = begin(port, "undo", name)
         with shop.connect() as conn:
             assert 0 < rows_done(conn) < WRONG

@@ -24,6 +24,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind
@@ -33,11 +34,16 @@ CHAPTER_ENTRIES: Final = 4096
 CHAPTER_BYTES: Final = 8 << 20
 ENTRY_BYTES: Final = CHAPTER_BYTES // CHAPTER_ENTRIES  # what an entry counts beside its size
 ORIGINS: Final = "origins"
+KEY_DIGEST_BYTES: Final = 6
 
 _DELETE_SYSTEM: Final = int(Kind.DELETE_SYSTEM)
 _UNMARKED_ITEMS: Final = {PUT_ROW: 4, DELETE_ROW: 3}
 _MARK_ITEMS: Final = 5
-_NAME: Final = re.compile(r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18}))?", re.ASCII)
+_NAME: Final = re.compile(
+    r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18}))?"
+    r"(?::t(\d{1,18}(?:\+\d{1,18})*))?(?::k([0-9a-f]{12}))?(?::e(\d{1,18})-(\d{1,18}))?",
+    re.ASCII,
+)
 
 Mark = tuple[Any, ...] | int
 
@@ -55,39 +61,68 @@ UNKNOWN_MARK: Final = 0
 
 
 class QueryName(NamedTuple):
-    """A query by its first write: the log index, and the place of the effect in that entry. So a name means the same on
-    every server, in every vault and after any restart.
+    """A query ID: the log index of a query's first write, and the position of that effect in the entry. It means the
+    same on every server, in every vault and after any restart.
 
-    last: of a range, which is all queries that began from there up to the entry `last` and have the first one's origin.
+    last: makes it a range, of all queries with the first one's origin that began up to the entry `last`.
+    tables, key, entries: limit it to the writes to these table IDs, to the row with this `key_digest`, and in the
+    entries from one log index to another.
     """
 
     entry: int
     place: int = 0
     last: int = 0
+    tables: tuple[int, ...] = ()
+    key: str = ""
+    entries: tuple[int, ...] = ()
 
     @classmethod
     def parse(cls, text: str) -> QueryName:
-        """From 48210, 48210.3 or 48210..51733. Raises BadSetting."""
+        """Parses 48210, 48210.3 or 48210..51733, optionally followed by :t4+7, :kHEX and :e48300-48400.
+
+        Raises BadSetting.
+        """
         found = _NAME.fullmatch(text.strip())
         if found is None:
             raise BadSetting(
-                f"{text!r} is not the name of a query: they look like 48210, 48210.3 or 48210..51733.",
+                f"{text!r} is not a query ID: they look like 48210, 48210.3, 48210..51733 or 48210..51733:t4.",
                 "`rewinddb writes` lists them.",
             )
-        entry, place, last = (int(number or 0) for number in found.groups())
-        if found[3] is not None and last < entry:
+        entry, place, last = (int(number or 0) for number in found.groups()[:3])
+        tables = tuple(map(int, found[4].split("+"))) if found[4] else ()
+        entries = (int(found[6]), int(found[7])) if found[6] else ()
+        if (found[3] is not None and last < entry) or (entries and entries[1] < entries[0]):
             raise BadSetting(f"{text!r} ends before it begins.")
-        return cls(entry, place, last)
+        return cls(entry, place, last, tables, found[5] or "", entries)
 
     def __str__(self) -> str:
-        place = f".{self.place}" if self.place else ""
-        return f"{self.entry}{place}..{self.last}" if self.last else f"{self.entry}{place}"
+        parts = (
+            f".{self.place}" if self.place else "",
+            f"..{self.last}" if self.last else "",
+            f":t{'+'.join(map(str, self.tables))}" if self.tables else "",
+            f":k{self.key}" if self.key else "",
+            f":e{self.entries[0]}-{self.entries[1]}" if self.entries else "",
+        )
+        return f"{self.entry}{''.join(parts)}"
 
-    def covers(self, part: QueryEffects, origin: Origin) -> bool:
-        """Whether the effects are meant. origin: the first query's, which matters for a range only."""
+    def covers(self, query: QueryName) -> bool:
+        """Whether a query of the same origin is among those of this ID."""
         if not self.last:
-            return self == part.query
-        return self[:2] <= part.query[:2] and part.query.entry <= self.last and part.origin == origin
+            return self[:2] == query[:2]
+        return self[:2] <= query[:2] and query.entry <= self.last
+
+    def includes(self, log_index: int, table_id: int, key: bytes) -> bool:
+        """Whether a write of one of its queries is within its limits."""
+        return (
+            (not self.tables or table_id in self.tables)
+            and (not self.key or key_digest(key) == self.key)
+            and (not self.entries or self.entries[0] <= log_index <= self.entries[1])
+        )
+
+
+def key_digest(key: bytes) -> str:
+    """Identifies a primary key in a query ID, which must be short and must not reveal data."""
+    return blake2b(key, digest_size=KEY_DIGEST_BYTES).hexdigest()
 
 
 class QueryEffects(NamedTuple):

@@ -19,8 +19,8 @@ ITEM_BYTES: Final = 250  # what an item takes in Python, beside its key and row
 FRAME_ITEMS: Final = 500
 LENGTH_BYTES: Final = 4
 
-Item = tuple[int, bytes, int, bytes | None, bool]
-"""(table_id, key, number, row or None, is_meant); numbers grow"""
+Item = tuple[int, bytes, int, bytes | None, int, bool]
+"""(table, key, position, row or None, table_id, is_target); the first three are unique, and give the order"""
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(list[Item])
@@ -34,19 +34,16 @@ class KeySorter:
         self._memory_bytes = memory_bytes
         self._items: list[Item] = []
         self._bytes = 0
-        self._count = 0
         self._files: list[Path] = []
 
-    def add(self, table_id: int, key: bytes, row: bytes | None, is_meant: bool) -> None:
-        """The next version of a row."""
-        self._items.append((table_id, key, self._count, row, is_meant))
-        self._count += 1
-        self._bytes += ITEM_BYTES + len(key) + len(row or b"")
+    def add(self, item: Item) -> None:
+        self._items.append(item)
+        self._bytes += ITEM_BYTES + len(item[1]) + len(item[3] or b"")
         if self._bytes > self._memory_bytes:
             self._write()
 
     def rows(self) -> Iterator[tuple[int, bytes, Iterator[Item]]]:
-        """(table_id, key, its items in the order in which they came), by table and key."""
+        """(table, key, its items by position), by table and key."""
         self._items.sort()
         for (table_id, key), items in groupby(merge(*map(_read, self._files), self._items), itemgetter(0, 1)):
             yield table_id, key, items

@@ -1,24 +1,26 @@
-"""Finds in the log what the queries wrote that are to be taken back: by name, or all of a user or an address.
+"""Finds in the log the writes that an undo targets: by query ID, or all of a user or an address.
 
-One rule: a query is known by what the log tells of it (model/origin). What nobody is known for is never meant.
+A query is known by its origin mark (model/origin). Writes without one are found only by their ID.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.past.entries import sound_effects
 from rewinddb.backup.past.history import KnownSpan
+from rewinddb.backup.past.table_lineage import TableLineage
+from rewinddb.backup.selection import TableName, parse_name
 from rewinddb.backup.vaults.timeline import Step, Walk, format_time
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import Wrong, right_ms
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
-from rewinddb.model.errors import RewindError
-from rewinddb.model.origin import CHAPTER_ENTRIES, Origin, OriginReader, QueryEffects, QueryName
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.origin import CHAPTER_ENTRIES, UNKNOWN, Origin, OriginReader, QueryEffects, QueryName
 
 ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 MARKS: Final = 1 << 24  # places in the table of marks; a million rows take 6 % of them
@@ -35,20 +37,37 @@ class NotInLog(RewindError):
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
-    """Queries by name, or all of a user, an address or both between two times."""
+class UndoFilter:
+    """Queries by ID, or all of a user, an address or both between two times.
+
+    tables, keys: only their writes to these tables or databases, and to these rows. table_uuids: the tables that have
+    such a name now, and those that they replaced. owner: the IDs must be this user's.
+    """
 
     names: tuple[QueryName, ...] = ()
     user: str | None = None
     address: str | None = None
     from_ms: int = 0
     to_ms: int = 0
+    tables: Collection[TableName] = ()
+    table_uuids: Collection[str] = ()
+    keys: Collection[bytes] = ()
+    owner: str | None = None
 
     @classmethod
-    def parse(cls, job: Mapping[str, Any]) -> Wanted:
+    def parse(cls, job: Mapping[str, Any]) -> UndoFilter:
         """The fields of a child's job. Raises BadSetting."""
-        names = tuple(QueryName.parse(name) for name in job["queries"])
-        return cls(names, job["user"], job["address"], job["from_ms"], job["to_ms"])
+        return cls(
+            tuple(QueryName.parse(name) for name in job["queries"]),
+            job["user"],
+            job["address"],
+            job["from_ms"],
+            job["to_ms"],
+            frozenset(map(parse_name, job.get("tables", ()))),
+            frozenset(job.get("table_uuids", ())),
+            frozenset(map(bytes.fromhex, job.get("keys", ()))),
+            job.get("owner"),
+        )
 
     @property
     def first_index(self) -> int:
@@ -77,6 +96,7 @@ class Told:
     query: str
     origin: Origin
     first_ms: int
+    newest: QueryName
     last_ms: int = 0
     queries: int = 0
     rows: int = 0
@@ -96,101 +116,140 @@ class Told:
 
 
 class MeantQueries:
-    """What the wanted queries wrote. places: of their effects, as `place_of` numbers them, in the order of the log."""
+    """The targeted writes. places: their positions, as `place_of` numbers them, in log order."""
 
-    def __init__(self, wanted: Wanted, wrong: Sequence[Wrong]) -> None:
+    def __init__(self, wanted: UndoFilter, wrong: Sequence[Wrong]) -> None:
         self.places = array("Q")
         self.touched = Touched()
         self.tables: dict[int, dict[str, Any]] = {}  # as they were when they were written
+        self.lineage = TableLineage()
         self._told: dict[Hashable, Told] = {}
-        self._more_queries = 0  # of which nothing else is known
-        self.users: set[str] = set()
+        self._more_queries = 0  # that are only counted
         self._wanted = wanted
         self._wrong = wrong
-        self._singles = {name for name in wanted.names if not name.last}
+        self._singles: dict[QueryName, list[QueryName]] = {}  # query -> the IDs that name it
+        for name in wanted.names:
+            if not name.last:
+                self._singles.setdefault(QueryName(name.entry, name.place), []).append(name)
         self._ranges = [name for name in wanted.names if name.last]
         self._origins: dict[QueryName, Origin] = {}  # of the first query of each range
-        self._changed_tables = False  # whether they did something else than to write rows
+        self._seen: set[Hashable] = set()  # IDs whose queries are in the log
+        self._with_rows: set[Hashable] = set()  # those that wrote rows, whether or not the filter has them
+        self._packed: set[Hashable] = set()  # those that wrote packed rows
+        self._selected: dict[int, bool] = {}  # whether the filter has a table
 
     def read(self, spans: Iterable[KnownSpan], last_index: int, progress: Progress) -> None:
-        """Reads the log. Raises NotInLog unless there are rows of each query that has a name."""
+        """Reads the log. Raises NotInLog unless each query ID stands for writes to rows."""
         origins, first = OriginReader(), max(self._wanted.first_index - CHAPTER_ENTRIES, 0)
         for span in spans:
             walk = Walk(span.plan, span.read(span.plan), unpacks=False)
+            self.lineage.note_tables(walk.catalog)
             with sound_effects():
                 for step in walk:
+                    if step.catalog_effects:
+                        self.lineage.note_entry(step, walk.catalog)
+                        self._selected.clear()
                     if step.log_index >= first:
                         self._look(step, origins.read(step.log_index, step.effects), walk.catalog)
                     if step.log_index % TOLD_EVERY == 0:
                         progress("log", step.log_index - first, last_index - first)
         for name in self._wanted.names:
-            if name not in self._told:
+            if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
 
     def as_plain(self) -> dict[str, Any]:
-        """What the server and people are told."""
+        """The summary for the server."""
         known = list(self._told.values())
         return {
             "queries": [told.as_plain() for told in known[:MOST_TOLD]],
             "more_queries": self._more_queries + sum(told.queries for told in known[MOST_TOLD:]),
-            "users": sorted(self.users),
             "tables": self.tables,
             "changes": len(self.places),
+            "unattributed": [told.query for told in known if told.origin == UNKNOWN][:MOST_TOLD],
         }
 
     def _look(self, step: Step, parts: Sequence[QueryEffects], catalog: Catalog) -> None:
         time_ms = right_ms(self._wrong, step.log_index, step.time_ms) if self._wrong else step.time_ms
-        meant = [self._name_of(part, time_ms) for part in parts]
+        meant = [self._names_of(part, time_ms) for part in parts]
         if not any(meant):
             return
-        number = 0
-        for part, name in zip(parts, meant, strict=True):
-            rows = [effect for effect in part.effects if effect[0] in ROW_KINDS]
-            if name is not None and rows:
-                self._tell(name, part, time_ms, len(rows), step.log_index)
-                self.places.extend(
-                    range(place_of(step.log_index, number), place_of(step.log_index, number + len(rows)))
-                )
-                self._touch(rows, catalog, str(part.query))
-            elif name is not None:
-                self._changed_tables = True
-            number += len(rows)
+        position = place_of(step.log_index, 0)
+        for part, names in zip(parts, meant, strict=True):
+            rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
+            position += len(rows)
+            if names and self._wanted.owner not in (None, part.origin.user):
+                raise BadSetting("Only `admin` may undo queries of others.")
+            if self._wanted.names:
+                self._seen.update(names)
+                if part.effects and part.effects[0][0] == PUT_ROWS:
+                    self._packed.update(names)
+            targeted: dict[int, Effect] = {}
+            for name in names:
+                found = self._rows_of(name, rows, step.log_index, catalog)
+                if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
+                    self._tell(name, part, time_ms, len(new), step.log_index)
+                    targeted.update(new)
+            self.places.extend(sorted(targeted))
+            self._touch(targeted.values(), catalog, part.query)
 
-    def _name_of(self, part: QueryEffects, time_ms: int) -> Hashable:
-        """By what a query is meant; None if it is not."""
+    def _names_of(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
+        """The IDs that cover a query; its origin if the filter is by user or address and has it."""
         wanted = self._wanted
         if wanted.names:
-            if part.query in self._singles:
-                return part.query
+            names = self._singles.get(part.query, [])
             for name in self._ranges:
                 if part.query[:2] == name[:2]:
                     self._origins[name] = part.origin
-                if name in self._origins and name.covers(part, self._origins[name]):
-                    return name
-            return None
+                if self._origins.get(name) == part.origin and name.covers(part.query):
+                    names = [*names, name]
+            return names
         origin = part.origin
         is_meant = (
             wanted.from_ms <= time_ms <= wanted.to_ms
             and wanted.user in (None, origin.user)
             and wanted.address in (None, origin.address)
         )
-        return origin if is_meant and origin.user else None
+        return (origin,) if is_meant and origin.user else ()
+
+    def _rows_of(
+        self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog
+    ) -> list[tuple[int, Effect]]:
+        """Those of a query's (position, effect) that are within the limits of its ID and of the filter."""
+        wanted = self._wanted
+        if isinstance(name, QueryName):
+            if name.tables or name.key or name.entries:
+                rows = [row for row in rows if name.includes(log_index, row[1][1], row[1][2])]
+            if rows:
+                self._with_rows.add(name)
+        if wanted.keys:
+            rows = [row for row in rows if row[1][2] in wanted.keys]
+        return [row for row in rows if self._has_table(row[1][1], catalog)] if wanted.tables else rows
+
+    def _has_table(self, table_id: int, catalog: Catalog) -> bool:
+        if table_id not in self._selected:
+            table = catalog.tables.get(table_id)
+            self._selected[table_id] = (
+                table is None  # it may be the one; `_touch` reports that its rows are not known
+                or table.uuid in self._wanted.table_uuids
+                or any(name in self._wanted.tables for name in _names_of_table(catalog, table))
+            )
+        return self._selected[table_id]
 
     def _tell(self, name: Hashable, part: QueryEffects, time_ms: int, rows: int, log_index: int) -> None:
-        self.users.add(part.origin.user)
         told = self._told.get(name)
-        is_new = told is None or part.query.entry == log_index
+        is_new = told is None or part.query.entry == log_index or part.query > told.newest
         if told is None:
             if len(self._told) >= MOST_KNOWN and not self._wanted.names:
                 self._more_queries += 1
                 return
             query = str(name if isinstance(name, QueryName) else part.query)
-            told = self._told[name] = Told(query, part.origin, time_ms)
+            told = self._told[name] = Told(query, part.origin, time_ms, part.query)
         told.last_ms = time_ms
+        told.newest = max(told.newest, part.query)
         told.queries += is_new
         told.rows += rows
 
-    def _touch(self, rows: Sequence[Effect], catalog: Catalog, query: str) -> None:
+    def _touch(self, rows: Iterable[Effect], catalog: Catalog, query: QueryName) -> None:
         for effect in rows:
             self.touched.add(effect[2])
             known = self.tables.get(effect[1])
@@ -201,22 +260,25 @@ class MeantQueries:
                 self.tables[effect[1]] = known = {
                     "uuid": table.uuid,
                     "database": table.database,
-                    "name": f"{catalog.databases_by_uuid[table.database].name}.{table.name}",
+                    "name": str(_names_of_table(catalog, table)[0]),
                     "primary_key": table.primary_key,
                     "rows": 0,
                 }
             known["rows"] += 1
 
     def _not_found(self, name: QueryName) -> NotInLog:
-        if self._changed_tables:
+        if name in self._seen:
             return NotInLog(
-                f"Query {name} did not write rows.",
-                "`rewinddb undrop` brings dropped tables and databases back, `rewinddb restore` whole moments.",
+                f"Query {name} did not write rows that an undo can revert.",
+                "`rewinddb undrop` restores dropped tables and databases, `rewinddb restore` any earlier state.",
             )
-        return NotInLog(
-            f"The log knows of no query {name}.",
-            "`rewinddb writes` lists those that can be taken back.",
-        )
+        return NotInLog(f"The log knows of no query {name}.", "`rewinddb writes` lists those that can be undone.")
+
+
+def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:
+    """The names that select a table: its own, and that of its database."""
+    database = catalog.databases_by_uuid[table.database].name
+    return TableName(database, table.name), TableName(database)
 
 
 def place_of(log_index: int, number: int) -> int:

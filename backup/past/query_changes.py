@@ -1,19 +1,20 @@
-"""Reads out of the log what queries changed, row by row, so that the server can take it back.
+"""Reads from the log the history of each row that an undo targets.
 
-    meant_queries   which effects are theirs, and which rows these touch
-    key_sorter      all that was written to these rows, by key
-    here            the rows as they were before, and so the changes, in the order of the keys
+    meant_queries   which writes are targeted, and which rows they touch
+    table_lineage   which tables replaced theirs in restores
+    key_sorter      all writes to these rows, by key
+    here            the rows before these writes, and the histories, in key order
 
-One rule: memory is limited, whatever the queries wrote. What is known of single rows is on disk, but for those in hand.
+Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -22,67 +23,90 @@ from rewinddb.backup.past.entries import sound_effects
 from rewinddb.backup.past.handover import hand_over
 from rewinddb.backup.past.history import KnownSpan, all_spans
 from rewinddb.backup.past.joined_log import mended
-from rewinddb.backup.past.key_sorter import Item, KeySorter
-from rewinddb.backup.past.meant_queries import ROW_KINDS, TOLD_EVERY, MeantQueries, NotInLog, Wanted, place_of
+from rewinddb.backup.past.key_sorter import ITEM_BYTES, Item, KeySorter
+from rewinddb.backup.past.meant_queries import ROW_KINDS, TOLD_EVERY, MeantQueries, NotInLog, UndoFilter, place_of
 from rewinddb.backup.past.own_log import LogPlace, own_past
 from rewinddb.backup.past.restore_plan import naming_damaged_images
 from rewinddb.backup.past.row_chunks import RowChunk
 from rewinddb.backup.past.sources import vault_past
+from rewinddb.backup.past.table_lineage import Family
 from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.backup.vaults.plan import Stop
 from rewinddb.backup.vaults.timeline import format_time
+from rewinddb.model import datum as d
 from rewinddb.model.clock_steps import wrong_times
-from rewinddb.model.effect import PUT_ROW, decode_of
+from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_of
 from rewinddb.model.origin import CHAPTER_ENTRIES
 from rewinddb.model.packed_rows import plain_rows
-from rewinddb.model.taking_back import Change, changes_in
+from rewinddb.model.taking_back import HistoryBuilder, Reverted, RowHistory
 
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
 TOGETHER_ROWS: Final = 20_000  # whose state before is looked for at once
 TOGETHER_BYTES: Final = 16 << 20
+UNDOS: Final = "undos"
+REVERTED: Final = "reverted"
 
-RowVersions = tuple[int, bytes, list[tuple[bytes | None, bool]]]
-"""(table_id, key, versions as for `changes_in`)"""
+
+class _RowWrites(NamedTuple):
+    """The writes to a row. head: the first of them. rest: the others, unless `head` has all."""
+
+    key: bytes
+    head: list[Item]
+    rest: Iterable[Item]
 
 
 def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Hands over what queries changed, by table and key: rows that `changes_of` reads.
+    """Hands over the histories of the targeted rows, by table and key, for `history_of`.
 
-    Fields: queries (names), or user, address, from_ms, to_ms; done: (table_id, key in hexadecimal) of the last row that
-    is not needed any more, or None; scratch, vault or None, log. Tells {"event": "surveyed", "queries", "more_queries",
-    "users", "tables", "changes"} before the first row.
+    Fields: those of `UndoFilter`; successors: UUID of a present or replaced table -> ID of the present one; done:
+    (table, key in hexadecimal) of the last row that is not needed any more, or None; scratch, vault or None, log.
+    Sends {"event": "surveyed", "log_index", ...} with `MeantQueries.as_plain` before the first row. Tables that
+    replaced each other are handed over as one, under the lowest ID that the queries wrote to.
     """
-    wanted = Wanted.parse(job)
+    wanted = UndoFilter.parse(job)
     spans = _known_past(job, wanted)
     last_index = spans[-1].plan.last_index
     meant = MeantQueries(wanted, wrong_times(LogPlace.parse(job["log"]).clock_steps))
     meant.read(spans, last_index, line.step)
-    line.send_event("surveyed", **meant.as_plain())
+    line.send_event("surveyed", log_index=last_index, **meant.as_plain())
     if not meant.places:
         return {"log_index": last_index}
     scratch = Path(job["scratch"])
     scratch.mkdir(parents=True, exist_ok=True)
     spans = _with_rows_before(spans, meant)
+    families = meant.lineage.families(meant.tables, job.get("successors", {}))
     sorter = KeySorter(scratch)
-    _sort(spans, meant, sorter, line.step)
+    _sort(spans, meant, families, sorter, line.step)
     done = None if job["done"] is None else (job["done"][0], bytes.fromhex(job["done"][1]))
-    rows = ((*row[:2], _versions(row[2])) for row in sorter.rows() if done is None or row[:2] > done)
+    rows = (row for row in sorter.rows() if done is None or row[:2] > done)
     with sound_effects(), naming_damaged_images():
-        hand_over(line, scratch, _chunks(_changed(rows, spans[0])))
+        hand_over(line, scratch, _chunks(_histories(rows, families, spans[0])))
     return {"log_index": last_index}
 
 
-def changes_of(row: bytes) -> list[Change]:
-    """The changes in a row that was handed over."""
+def history_of(row: bytes) -> RowHistory:
+    """Decodes a row that was handed over."""
     return _DECODER.decode(row)
 
 
+def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
+    """The field REVERTED of the undo's document in a log entry: what each of the entry's row effects reverted."""
+    return d.dumps([[[first, last - first, *path] for first, last, path in row] for row in by_row]).decode()
+
+
+def _reverted_in(effects: Sequence[Effect]) -> list[list[list[Any]]]:
+    """What `encode_reverted` stored in an entry; nothing unless an undo wrote it."""
+    last = effects[-1]
+    is_undo = last[0] == Kind.PUT_SYSTEM and last[1] == UNDOS and REVERTED in last[3]
+    return list(d.loads(last[3][REVERTED])) if is_undo else []
+
+
 _ENCODER: Final = msgspec.msgpack.Encoder()
-_DECODER: Final = msgspec.msgpack.Decoder(list[Change])
+_DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
 
 
-def _known_past(job: Mapping[str, Any], wanted: Wanted) -> list[KnownSpan]:
+def _known_past(job: Mapping[str, Any], wanted: UndoFilter) -> list[KnownSpan]:
     """The log since a chapter before the queries, so that it tells whose they are.
 
     Raises NotInLog if it does not have all since the time from which on everything is meant.
@@ -94,8 +118,8 @@ def _known_past(job: Mapping[str, Any], wanted: Wanted) -> list[KnownSpan]:
         begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_joined)][-1].plan.image.time_ms
         if begin_ms > wanted.from_ms:
             raise NotInLog(
-                f"Not all that was written before {format_time(begin_ms)} is known, so it cannot be taken back.",
-                "Take back what was written since then, or single queries by their names.",
+                f"Not all that was written before {format_time(begin_ms)} is known, so it cannot be undone.",
+                "Undo what was written since then, or single queries by their IDs.",
             )
     return _spans(job, Stop(index=max(first - CHAPTER_ENTRIES, 0)))
 
@@ -119,79 +143,119 @@ def _with_rows_before(spans: list[KnownSpan], meant: MeantQueries) -> list[Known
     return needed
 
 
-def _sort(spans: Sequence[KnownSpan], meant: MeantQueries, sorter: KeySorter, progress: Progress) -> None:
-    """Sorts all that was written to the rows that the queries touched."""
+def _sort(
+    spans: Sequence[KnownSpan],
+    meant: MeantQueries,
+    families: Mapping[int, Family],
+    sorter: KeySorter,
+    progress: Progress,
+) -> None:
+    """Sorts all writes to the touched rows. What an undo reverted goes before them, under the negated position."""
     first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
+    family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
     places = iter(meant.places)
     following = next(places)
     for span in spans:
         with sound_effects():
             for log_index, _, _, payload in span.read(span.plan):
-                effects = decode_of(payload, meant.tables).effects if payload else ()
-                number = place_of(log_index, 0)
-                for effect in effects:
-                    if effect[0] not in ROW_KINDS:
-                        continue
-                    is_meant = number == following
-                    if is_meant:
+                effects = decode_of(payload, family_of).effects if payload else ()
+                reverted = _reverted_in(effects) if effects else ()
+                rows = (effect for effect in effects if effect[0] in ROW_KINDS)
+                begin = place_of(log_index, 0)
+                for position, effect in enumerate(rows, begin):
+                    is_target = position == following
+                    if is_target:
                         following = next(places, 0)
-                    number += 1
-                    if effect[1] in meant.tables and meant.touched.may_have(effect[2]):
+                    table_id, key = effect[1], effect[2]
+                    if table_id in family_of and meant.touched.may_have(key):
                         row = effect[3] if effect[0] == PUT_ROW else None
-                        sorter.add(effect[1], effect[2], row, is_meant)
+                        sorter.add((family_of[table_id], key, position, row, table_id, is_target))
+                        if reverted:
+                            record = d.dumps(reverted[position - begin])
+                            sorter.add((family_of[table_id], key, -position, record, table_id, False))
                 if log_index % TOLD_EVERY == 0:
                     progress("rows", log_index - first, last - first)
 
 
-def _versions(items: Iterable[Item]) -> list[tuple[bytes | None, bool]]:
-    """A row's versions without those between that make no difference, as of a counter that goes on for long."""
-    versions: list[tuple[bytes | None, bool]] = []
-    for _, _, _, row, is_meant in items:
-        if versions and versions[-1][1] == is_meant and (is_meant or versions[-1][0] is not None):
-            versions.pop()
-        if is_meant or row is not None or not versions or versions[-1] != (None, False):
-            versions.append((row, is_meant))
-    return versions
+def _histories(
+    rows: Iterator[tuple[int, bytes, Iterator[Item]]], families: Mapping[int, Family], span: KnownSpan
+) -> Iterator[tuple[int, bytes, RowHistory]]:
+    """The history of each row that the targeted writes changed."""
+    for number, of_family in groupby(rows, itemgetter(0)):
+        family = families[number]
+        images = [image for image in span.plan.image.tables if image.table_id in family.table_ids]
+        for batch in _batches(of_family):
+            keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
+            stood = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
+            for key, head, rest in batch:
+                history = _history(chain(head, rest), {table: found.get(key) for table, found in stood.items()}, family)
+                if history is not None and any(run.before != run.after for run in history.runs):
+                    yield number, key, history
 
 
-def _changed(rows: Iterator[RowVersions], span: KnownSpan) -> Iterator[tuple[int, bytes, list[Change]]]:
-    """What the queries changed in each row that they changed."""
-    images = {image.table_id: image for image in span.plan.image.tables}
-    for table_id, together in _together(rows):
-        unknown = {key for _, key, versions in together if versions[0][1]}  # what was before the first version
-        image = images.get(table_id)
-        stood = span.source.rows.find(image, unknown) if image is not None and unknown else {}
-        for _, key, versions in together:
-            first = next(at for at, (_, is_meant) in enumerate(versions) if is_meant)
-            changes = changes_in(versions[first - 1][0] if first else stood.get(key), versions[first:])
-            if any(change.before != change.after for change in changes):
-                yield table_id, key, changes
+def _batches(rows: Iterator[tuple[int, bytes, Iterator[Item]]]) -> Iterator[list[_RowWrites]]:
+    """The touched rows, many at once. A row with more writes than fit ends its batch, and the rest is streamed."""
+    batch: list[_RowWrites] = []
+    size = 0
+    for _, key, items in rows:
+        head: list[Item] = []
+        for item in items:
+            head.append(item)
+            size += ITEM_BYTES + len(item[3] or b"")
+            if size >= TOGETHER_BYTES:
+                break
+        if size >= TOGETHER_BYTES or any(item[5] for item in head):
+            batch.append(_RowWrites(key, head, items if size >= TOGETHER_BYTES else ()))
+        if len(batch) >= TOGETHER_ROWS or size >= TOGETHER_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
 
 
-def _together(rows: Iterator[RowVersions]) -> Iterator[tuple[int, list[RowVersions]]]:
-    """The rows that the queries touched, many of a table at once."""
-    for table_id, of_table in groupby(rows, itemgetter(0)):
-        together: list[RowVersions] = []
-        size = 0
-        for row in of_table:
-            if any(is_meant for _, is_meant in row[2]):
-                together.append(row)
-                size += sum(len(version or b"") for version, _ in row[2])
-            if len(together) >= TOGETHER_ROWS or size >= TOGETHER_BYTES:
-                yield table_id, together
-                together, size = [], 0
-        if together:
-            yield table_id, together
+def _needs_image(row: _RowWrites) -> bool:
+    """Whether the log may lack the version before the first targeted write."""
+    return next((item[5] for item in row.head if item[2] > 0), True)
 
 
-def _chunks(changed: Iterator[tuple[int, bytes, list[Change]]]) -> Iterator[RowChunk]:
-    """The changes, as many as the server should look at in one go."""
+def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Family) -> RowHistory | None:
+    """A row's history from its first targeted write on; None if it has none. rows: the row in the image, by table."""
+    reverts: dict[int, list[Reverted]] = {}
+    builder, current = None, 0
+    restores = [(place_of(log_index, 0), table_id) for log_index, table_id in reversed(family.restores)]
+    for _, _, position, row, table_id, is_target in items:
+        if position < 0:
+            reverts[-position] = [
+                Reverted(first, first + more, tuple(path)) for first, more, *path in d.loads(row or b"")
+            ]
+            continue
+        while restores and restores[-1][0] < position:
+            restored_at, current = restores.pop()
+            if builder is not None:
+                builder.history.replace(rows.get(current), restored_at)
+        if is_target:
+            if builder is None:
+                builder = HistoryBuilder(rows.get(table_id), list(chain(*reverts.values())) if reverts else ())
+            builder.history.replace(rows.get(table_id), position - 1)
+            current = table_id
+        if builder is not None and table_id == current:
+            builder.add(row, position, is_target, reverts.get(position, ()))
+        rows[table_id] = row
+    if builder is None:
+        return None
+    for restored_at, table_id in reversed(restores):
+        builder.history.replace(rows.get(table_id), restored_at)
+    return builder.history
+
+
+def _chunks(changed: Iterator[tuple[int, bytes, RowHistory]]) -> Iterator[RowChunk]:
+    """The histories, as many as the server should look at in one go."""
     for table_id, of_table in groupby(changed, itemgetter(0)):
         keys: list[bytes] = []
         rows: list[bytes] = []
         size = 0
-        for _, key, changes in of_table:
-            row = _ENCODER.encode(changes)
+        for _, key, history in of_table:
+            row = _ENCODER.encode(history)
             if keys and (len(keys) == CHUNK_ROWS or size + len(row) > CHUNK_BYTES):
                 yield RowChunk(table_id, b"", plain_rows(keys, rows), len(keys), size)
                 keys, rows, size = [], [], 0

@@ -1,16 +1,12 @@
-"""Who wrote what between two times: the queries that the log tells of, the newest first.
-
-Queries of one origin that write rows and follow each other within a minute are told together, since most are the single
-writes of an application. One rule: memory is limited, whatever was written. Once there are more queries than were asked
-for, the oldest are only counted.
-"""
+"""Finds in the log who wrote what between two times. `write_lines` groups the queries and gives them their IDs."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from operator import attrgetter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import chain, islice
 from typing import Any, Final
 
 from rewinddb.backup.past.entries import LogEntry, sound_effects
@@ -19,6 +15,7 @@ from rewinddb.backup.past.image_rows import image_catalog
 from rewinddb.backup.past.joined_log import mended
 from rewinddb.backup.past.own_log import LogPlace, own_past
 from rewinddb.backup.past.sources import vault_past
+from rewinddb.backup.past.write_lines import Form, Line, Lines
 from rewinddb.backup.selection import TableName, parse_name
 from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.backup.vaults.plan import NoBaseImage, Stop
@@ -27,14 +24,13 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange, described
 from rewinddb.model.clock_steps import Wrong, right_ms, wrong_times
 from rewinddb.model.effect import DELETE_ROW, PUT_ROWS, Effect, Kind, holds_rows, unpacked
+from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import CHAPTER_BYTES, CHAPTER_ENTRIES, UNKNOWN, Origin, OriginReader, QueryEffects, QueryName
 from rewinddb.model.scratch import is_scratch
 
-APART_MS: Final = 60_000
-MOST_RUNNING: Final = 10_000  # origins whose queries may go on
-MOST_CHANGES: Final = 100  # of the catalog, of one query
 TOLD_EVERY: Final = 1000  # entries
+LOOK_AHEAD_ENTRIES: Final = 4096  # after the requested time, to see which queries went on
 
 UNDOS: Final = "undos"  # the rows that an undo writes tell of it; a dry run writes none
 
@@ -42,79 +38,58 @@ INSERTED, CHANGED, DELETED = range(3)
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
-    """What is asked for. tables: names of tables and databases; none for all.
+class WritesFilter:
+    """A request for `writes`. tables: names of tables and databases; none for all.
 
-    ids: the tables that may be told of; None for all, and for changes of the catalog. is_each: queries are told one by
-    one. largest: those that wrote most rows come first, not the newest.
+    table_uuids: tables that are selected whatever their name was at the time. readable: the UUIDs of the tables that
+    may be shown; None for all, and for changes of the catalog. is_each: one line per query. largest: the lines with
+    most rows come first, not the newest. only_drops: of tables and databases.
     """
 
     from_ms: int
     to_ms: int
     tables: Collection[TableName] = ()
-    ids: Collection[int] | None = None
+    table_uuids: frozenset[str] = frozenset()
+    readable: Collection[str] | None = None
     user: str | None = None
     address: str | None = None
     key: bytes | None = None
     is_each: bool = False
     largest: bool = False
     limit: int = 1000
+    only_drops: bool = False
 
     @classmethod
-    def parse(cls, job: Mapping[str, Any]) -> Wanted:
+    def parse(cls, job: Mapping[str, Any]) -> WritesFilter:
         """The fields of a child's job. Raises BadSetting."""
-        tables = [parse_name(name) for name in job["tables"]]
-        ids = None if job["ids"] is None else frozenset(job["ids"])
-        key = None if job["key"] is None else primary_key_bytes(job["key"][0])
-        who = job["user"], job["address"]
-        return cls(job["from_ms"], job["to_ms"], tables, ids, *who, key, job["each"], job["largest"], job["limit"])
+        return cls(
+            job["from_ms"],
+            job["to_ms"],
+            [parse_name(name) for name in job["tables"]],
+            frozenset(job.get("table_uuids", ())),
+            None if job.get("readable") is None else frozenset(job["readable"]),
+            job["user"],
+            job["address"],
+            None if job["key"] is None else primary_key_bytes(job["key"][0]),
+            job["each"],
+            job["largest"],
+            job["limit"],
+            job.get("drops", False),
+        )
 
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
 
 
-@dataclass(slots=True)
-class Written:
-    """What a query wrote, or those of one origin that followed each other. last: the first entry of the newest one."""
-
-    query: QueryName
-    origin: Origin
-    first_ms: int
-    last_ms: int = 0
-    last: int = 0
-    queries: int = 0
-    rows: int = 0
-    tables: dict[int, list[int]] = field(default_factory=dict)  # table_id -> rows inserted, changed, deleted
-    changes: dict[tuple[Any, ...], CatalogChange] = field(default_factory=dict)  # each once
-
-    def as_plain(self, names: Mapping[int, TableName]) -> dict[str, Any]:
-        user, address, text = self.origin
-        counts = [sum(of_table[kind] for of_table in self.tables.values()) for kind in range(3)]
-        return {
-            "query": str(self.query if self.queries < 2 else self.query._replace(last=self.last)),
-            "time": format_time(self.first_ms),
-            "until": format_time(self.last_ms),
-            "user": user,
-            "address": address,
-            "text": text,
-            "queries": max(self.queries, 1),
-            "tables": sorted({str(names[table_id]) for table_id in self.tables if table_id in names}),
-            "inserted": counts[INSERTED],
-            "changed": counts[CHANGED],
-            "deleted": counts[DELETED],
-            "changes": [change._asdict() for change in self.changes.values()],
-        }
-
-
 def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """The queries that wrote. Fields: those of `Wanted`, with key as [key] or None, and each; vault or None, log.
+    """The queries that wrote. Fields: those of `WritesFilter`, with key as [key] or None, and each; vault or None, log.
 
     Raises NoBaseImage if a table is older than what is known, so that its name is not.
 
-    -> {"since": from when on all are known, if that is later than asked; "writes": as `Written` tells them, "more": how
+    -> {"since": from when on all are known, if that is later than asked; "writes": the lines, "more": how
     many were left out}
     """
-    wanted = Wanted.parse(job)
+    wanted = WritesFilter.parse(job)
     place = LogPlace.parse(job["log"])
     vault = mended(vault_past(job), place)
     own = own_past(place)
@@ -124,6 +99,9 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         spans = all_spans(vault, own, Stop(index=max(first - CHAPTER_ENTRIES, 0)))
     found = FindWrites(wanted, wrong_times(place.clock_steps))
     found.read(spans, line)
+    if renamed := found.renamed_tables():  # and dropped since, so that the server does not know them
+        found = FindWrites(replace(wanted, table_uuids=wanted.table_uuids | renamed), wrong_times(place.clock_steps))
+        found.read(spans, line)
     if lacks_tables(spans[0].plan.image) and (unknown := found.unknown_table()):
         raise NoBaseImage(f"This server's log does not tell which writes were to {unknown}: the table may be older.")
     return found.as_plain()
@@ -132,18 +110,18 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 class FindWrites:
     """Reads the log, and keeps what is wanted."""
 
-    def __init__(self, wanted: Wanted, wrong: Sequence[Wrong] = ()) -> None:
+    def __init__(self, wanted: WritesFilter, wrong: Sequence[Wrong] = ()) -> None:
         self._wanted = wanted
         self._wrong = wrong
         self._origins = OriginReader()
-        self._running: dict[Hashable, Written] = {}
-        self._over: list[Written] = []
-        self._left_out = 0
+        self._lines = Lines(wanted.limit, wanted.largest)
+        self._since_index = 0  # the first entry of the requested time
         self._known_ms = 0  # from when on the log was known without a gap
         self._names: dict[int, TableName] = {}  # as they are at the end, or were when they were dropped
+        self._uuids: dict[int, str] = {}
         self._told_tables: dict[int, bool] = {}
+        self._passed_over: set[int] = set()  # tables whose writes were hidden because of their name
         self._bulk: dict[int, tuple[QueryName | None, Origin]] = {}  # who writes packed rows, which have no marks
-        self._order = attrgetter("rows", "first_ms") if wanted.largest else attrgetter("first_ms", "query")
 
     def read(self, spans: Iterable[KnownSpan], line: ServerPipe) -> None:
         """Reads the log of the spans, which are in order."""
@@ -167,11 +145,14 @@ class FindWrites:
 
             walk.before = before
             self._learn(walk.catalog)
+            steps = iter(walk)
             with sound_effects():
-                for step in walk:
+                for step in steps:
                     if step.catalog_effects:
                         self._learn(walk.catalog)
                     if not self._take(step, changes):
+                        if not is_over:
+                            self._look_ahead(step, steps, last)
                         is_over = True
                         break
                     changes.clear()
@@ -181,16 +162,29 @@ class FindWrites:
 
     def as_plain(self) -> dict[str, Any]:
         """What was found."""
-        self._keep(self._running.values())
-        self._running = {}
-        told = sorted(self._over, key=self._order, reverse=True)
-        more = self._left_out + max(len(told) - self._wanted.limit, 0)
+        lines, more = self._lines.ranked()
         since = format_time(self._known_ms) if self._known_ms > self._wanted.from_ms else None
+        return {"since": since, "writes": list(map(self._plain_line, lines)), "more": more}
+
+    def _plain_line(self, line: Line) -> dict[str, Any]:
+        counts = [sum(of_table[kind] for of_table in line.tables.values()) for kind in range(3)]
         return {
-            "since": since,
-            "writes": [one.as_plain(self._names) for one in told[: self._wanted.limit]],
-            "more": more,
+            "query": str(line.query_id(self._wanted.key)),
+            "time": format_time(line.first_ms),
+            "until": format_time(line.last_ms),
+            **line.origin._asdict(),
+            "queries": line.queries,
+            "tables": sorted({str(self._names[table_id]) for table_id in line.tables if table_id in self._names}),
+            "inserted": counts[INSERTED],
+            "changed": counts[CHANGED],
+            "deleted": counts[DELETED],
+            "changes": [{**change._asdict(), "log_index": log_index} for log_index, change in line.changes.values()],
         }
+
+    def renamed_tables(self) -> set[str]:
+        """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""
+        names, wanted = self._names, self._wanted
+        return {self._uuids[one] for one in self._passed_over if one in names and wanted.has_table(names[one])}
 
     def unknown_table(self) -> TableName | None:
         """One of the tables that are asked for and of which nothing was found, not even the name."""
@@ -219,6 +213,7 @@ class FindWrites:
             database = catalog.databases_by_uuid[table.database]
             if not is_scratch(database):
                 self._names[table_id] = TableName(database.name, table.name)
+            self._uuids[table_id] = table.uuid
         self._told_tables.clear()
 
     def _take(self, step: Step, changes: Sequence[CatalogChange]) -> bool:
@@ -228,17 +223,33 @@ class FindWrites:
         if time_ms > wanted.to_ms:
             return False
         is_within = time_ms >= wanted.from_ms
-        is_alone = wanted.is_each or bool(step.catalog_effects)
+        if is_within and not self._since_index:
+            self._since_index = step.log_index
         for part in self._origins.read(step.log_index, step.effects):
+            form = Form.ONE_ROW if len(part.effects) == 1 else Form.MANY_ROWS
             if part.effects and part.effects[0][0] == PUT_ROWS:
                 query, origin = self._bulk.get(part.effects[0][1], (None, UNKNOWN))
                 part = part._replace(query=query or part.query, origin=origin)
-                is_alone = is_alone or query is not None
+                form = Form.PACKED if query is None else Form.ALONE
             elif not part.origin.user or step.catalog_effects:
                 self._note_bulk(part)
             if is_within and self._is_wanted(part.origin):
-                self._note(part, time_ms, step.log_index, changes if step.catalog_effects else (), is_alone)
+                is_alone = wanted.is_each or step.catalog_effects or part.origin == UNKNOWN
+                told = changes if step.catalog_effects else ()
+                self._note(part, time_ms, step.log_index, told, Form.ALONE if is_alone else form)
+        self._lines.trim()
         return True
+
+    def _look_ahead(self, first: Step, later: Iterator[Step], last_index: int) -> None:
+        """Finds the lines whose queries wrote after the requested time. If the log goes on for long, any may have."""
+        reached = 0
+        with suppress(RewindError):  # the listing needs none of these entries, so damage only leaves the question open
+            for step in islice(chain((first,), later), LOOK_AHEAD_ENTRIES):
+                for part in self._origins.read(step.log_index, step.effects):
+                    self._lines.cut(part.query, part.origin)
+                reached = step.log_index
+        if reached < last_index:
+            self._lines.cut_all()
 
     def _note_bulk(self, part: QueryEffects) -> None:
         """A restore writes packed rows into tables that it has made, and following into those that it has written."""
@@ -253,32 +264,20 @@ class FindWrites:
         return wanted.user in (None, origin.user) and wanted.address in (None, origin.address)
 
     def _note(
-        self, part: QueryEffects, time_ms: int, log_index: int, changes: Sequence[CatalogChange], is_alone: bool
+        self, part: QueryEffects, time_ms: int, log_index: int, changes: Sequence[CatalogChange], form: Form
     ) -> None:
-        """is_alone: the query is told by itself."""
-        counts = self._counts(part)
+        """Counts what a query did in an entry."""
+        wanted = self._wanted
+        counts = {} if wanted.only_drops else self._counts(part)
         told = [change for change in changes if self._is_told(change, part.origin)]
-        if not counts and not told:
-            return
-        name: Hashable = part.query if is_alone else part.origin
-        is_new = part.query.entry == log_index
-        one = self._running.get(name)
-        if one is None or (is_new and time_ms - one.last_ms > APART_MS):
-            if one is not None:
-                self._keep([one])
-            one = self._running[name] = Written(part.query, part.origin, time_ms, time_ms)
-            if len(self._running) > MOST_RUNNING:
-                self._end_oldest()
-        one.last_ms = time_ms
-        one.queries += is_new
-        one.last = max(one.last, part.query.entry)
-        for change in told[: MOST_CHANGES - len(one.changes)]:
-            one.changes[change[:3]] = change
-        for table_id, rows in counts.items():
-            known = one.tables.setdefault(table_id, [0, 0, 0])
-            for kind, count in enumerate(rows):
-                known[kind] += count
-            one.rows += sum(rows)
+        if counts or told:
+            line = self._lines.line_for(part.query, part.origin, form, log_index, time_ms)
+            line.count(log_index, time_ms, counts, told)
+            line.is_cut |= part.query.entry < self._since_index
+        if wanted.tables or wanted.key is not None or wanted.readable is not None:
+            rows = sum(effect[0] < PUT_ROWS for effect in part.effects)
+            if sum(map(sum, counts.values())) < rows:
+                self._lines.hide(part.query, part.origin, part.query.entry == log_index and not counts and not told)
 
     def _counts(self, part: QueryEffects) -> dict[int, list[int]]:
         """The rows that a query inserted, changed and deleted in an entry, by table. New ones are of the first."""
@@ -302,32 +301,24 @@ class FindWrites:
         return counts
 
     def _has_table(self, table_id: int) -> bool:
-        wanted, name = self._wanted, self._names.get(table_id)
-        is_open = wanted.ids is None or table_id in wanted.ids
-        self._told_tables[table_id] = has = is_open and (
-            not wanted.tables or (name is not None and wanted.has_table(name))
-        )
+        wanted, name, uuid = self._wanted, self._names.get(table_id), self._uuids.get(table_id)
+        is_named = not wanted.tables or uuid in wanted.table_uuids or (name is not None and wanted.has_table(name))
+        if not is_named and name is not None:
+            self._passed_over.add(table_id)
+        self._told_tables[table_id] = has = is_named and (wanted.readable is None or uuid in wanted.readable)
         return has
 
     def _is_told(self, change: CatalogChange, origin: Origin) -> bool:
-        """Whether a change of the catalog is wanted. Of what no user did, only drops are."""
+        """Whether a change of the catalog is listed. Of those that no user made, only drops are."""
         wanted = self._wanted
-        if wanted.ids is not None or wanted.key is not None or change.what == UNDOS:
+        if wanted.readable is not None or wanted.key is not None or change.what == UNDOS:
             return False
         if not origin.user and (change.change != DROPPED or change.what not in (DATABASE, TABLE, INDEX)):
             return False
         parts = change.name.split(".")
-        return not wanted.tables or wanted.has_table(TableName(parts[0], parts[1] if len(parts) > 1 else None))
-
-    def _keep(self, written: Iterable[Written]) -> None:
-        self._over += written
-        limit = self._wanted.limit
-        if len(self._over) > 2 * limit + 1000:
-            self._over.sort(key=self._order, reverse=True)
-            self._left_out += len(self._over) - limit
-            del self._over[limit:]
-
-    def _end_oldest(self) -> None:
-        """Takes the queries that have not written for the longest time for over."""
-        by_age = sorted(self._running, key=lambda name: self._running[name].last_ms)
-        self._keep([self._running.pop(name) for name in by_age[: MOST_RUNNING // 2]])
+        name = TableName(parts[0], parts[1] if len(parts) > 1 else None)
+        if wanted.only_drops:
+            return change.change == DROPPED and change.what in (DATABASE, TABLE) and wanted.has_table(name)
+        return wanted.has_table(name) or any(
+            known == name and self._uuids[table_id] in wanted.table_uuids for table_id, known in self._names.items()
+        )

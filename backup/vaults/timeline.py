@@ -22,10 +22,11 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, decode_stored
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.near_names import did_you_mean
+from rewinddb.model.origin import OriginReader, QueryName
 from rewinddb.storage.documents import is_obsolete
 
 FORMS: Final = (
-    "latest, index:N, image:NAME, before-drop:DB.TABLE, a time such as 2026-03-01T12:00:00Z or "
+    "latest, index:N, image:NAME, before-drop:DB.TABLE[@N], a time such as 2026-03-01T12:00:00Z or "
     '"2026-03-01 12:00 Europe/Berlin", or a time ago such as -10m or -1h30m.'
 )
 _AGO: Final = re.compile(r"-((?:\d+[smhdw])+)\Z")
@@ -34,6 +35,8 @@ LAST_MS: Final = 253_402_300_799_999  # of the year 9999
 _DAY_IN_ZONE: Final = re.compile(r"^(\d{4}-?\d\d-?\d\d)(Z|[+-]\d\d:?\d\d)$")
 _NAMED_ZONE: Final = re.compile(r"(.+?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
 _ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
+_FILLING_KINDS: Final = (*_ROW_KINDS, Kind.CREATE_TABLE, Kind.ALTER_TABLE)
+EMPTYING_MS: Final = 60_000  # the longest pause between table drops that empty a database together
 
 
 class NeverDropped(RewindError):
@@ -51,6 +54,7 @@ class Moment:
     index: int | None = None
     time_ms: int | None = None
     before_drop: TableName | None = None
+    drop_index: int | None = None  # of the entry that dropped it; None for the newest drop
     image: str | None = None
     is_ago: bool = False  # the time was counted back from now
 
@@ -73,7 +77,10 @@ def parse_moment(text: str, now_ms: int) -> Moment:
     if colon and kind == "image":
         return Moment(words, image=rest)
     if colon and kind == "before-drop":
-        return Moment(words, before_drop=parse_name(rest))
+        name, at, index = rest.partition("@")
+        if at and not index.isdecimal():
+            raise BadSetting(f"{words!r} has no log index behind `@`.", "`rewinddb undrop NAME --list` shows them.")
+        return Moment(words, before_drop=parse_name(name), drop_index=int(index) if at else None)
     found = _AGO.match(words.removeprefix("now"))
     if found is not None:
         return Moment(words, time_ms=in_reach(now_ms - _ago_ms(found[1])), is_ago=True)
@@ -249,9 +256,30 @@ class Drop:
     name: TableName
 
 
-def drops_in(walk: Walk) -> Iterator[Drop]:
-    """All drops of tables on a walk, in the order of the log; a database's drop drops its tables first."""
+@dataclass(frozen=True, slots=True)
+class DropEntry:
+    """An entry that dropped tables or databases. written: the databases that were changed since their last drop."""
+
+    log_index: int
+    time_ms: int
+    query: QueryName
+    tables: tuple[Drop, ...]
+    databases: tuple[str, ...]
+    written: frozenset[str]
+
+    def concerns(self, name: TableName) -> bool:
+        return str(name) in self.databases or self.drop_of(name) is not None
+
+    def drop_of(self, name: TableName) -> Drop | None:
+        """The drop of that table, or of a table of that database."""
+        return next((drop for drop in self.tables if name in (drop.name, TableName(drop.name.database))), None)
+
+
+def drops_in(walk: Walk) -> Iterator[DropEntry]:
+    """All entries on a walk that drop something, in log order; a database's drop drops its tables first."""
     found: list[Drop] = []
+    databases: list[str] = []
+    written: set[str] = set()
 
     def before(log_index: int, effect: Effect) -> None:
         kind, catalog = effect[0], walk.catalog
@@ -259,6 +287,7 @@ def drops_in(walk: Walk) -> Iterator[Drop]:
             gone = [catalog.tables[effect[1]]]
         elif kind == Kind.DROP_DATABASE:
             gone = list(catalog.databases_by_uuid[effect[1]].tables.values())
+            databases.append(catalog.databases_by_uuid[effect[1]].name)
         else:
             return
         for table in gone:
@@ -266,9 +295,19 @@ def drops_in(walk: Walk) -> Iterator[Drop]:
             found.append(Drop(log_index, table.table_id, table.uuid, name))
 
     walk.before = before
-    for _ in walk:
-        yield from found
-        found.clear()
+    for step in walk:
+        if found or databases:
+            query = OriginReader().read(step.log_index, step.effects)[0].query
+            affected = {*databases, *(drop.name.database for drop in found)}
+            yield DropEntry(
+                step.log_index, walk.time_ms, query, tuple(found), tuple(databases), frozenset(written & affected)
+            )
+            written -= affected
+            found.clear()
+            databases.clear()
+        for table_id in {effect[1] for effect in step.effects if effect[0] in _FILLING_KINDS}:
+            if (table := walk.catalog.tables.get(table_id)) is not None:
+                written.add(walk.catalog.databases_by_uuid[table.database].name)
 
 
 # --- from a moment to what a plan stops at
@@ -291,7 +330,7 @@ def plan_moment(contents: VaultContents, moment: Moment, read: ReadEntries, want
 def stop_of(contents: VaultContents, moment: Moment, read: ReadEntries) -> Stop:
     """What a plan for the moment stops at; reads the log where only its effects can tell."""
     if moment.before_drop is not None:
-        return Stop(index=last_drop(contents, moment.before_drop, read).log_index - 1)
+        return Stop(index=last_drop(contents, moment.before_drop, read, moment.drop_index).log_index - 1)
     if moment.image is not None:
         return Stop(index=image_named(contents, moment.image).log_index)
     if moment.newest:
@@ -310,39 +349,83 @@ def image_named(contents: VaultContents, name: str) -> ImageManifest:
     raise UnfitArchive(f"There is no image {name!r}.", "`rewinddb backups` lists them.")
 
 
-def last_drop(contents: VaultContents, name: TableName, read: ReadEntries) -> Drop:
-    """The newest drop of a table, or of any table of a database, in the log of a vault.
+def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: int | None = None) -> Drop:
+    """The drop before which a table or database has to be restored: its newest one, or the one in the entry `at`.
 
-    Looks from the newest image back, so that a drop of today is found by reading today's log. Raises NeverDropped, and
-    LogGap if what was there has gone in entries that are missing.
+    Of a database that was emptied table by table, it is the first of these drops. Searches from the newest image back,
+    so that today's drop is found in today's log. Raises NeverDropped, and LogGap if the drop may be in missing entries.
     """
-    until: int | None = None
+    until = at
     newest = max([0, *(piece.last_index for piece in contents.slices), *(mark.index for mark in contents.marks)])
     later: set[str] = set()  # tables of the image after
     others: set[str] = set()
-    for image in sorted((image for image in contents.images if image.is_whole), key=lambda image: -image.log_index):
+    entries: list[DropEntry] = []  # that concern the name, newest first
+    found: Drop | None = None
+    images = [image for image in contents.images if image.is_whole and (at is None or image.log_index < at)]
+    for image in sorted(images, key=lambda image: -image.log_index):
         plan = chain_from(contents.describe(image), contents.slices, until)
         walk = Walk(plan, read(plan), unpacks=False)
         present = {table.uuid for table in walk.catalog.tables.values()}
         drops = list(drops_in(walk))
         end = plan.last_index
-        if end < (newest if until is None else until) and _uuids_of(walk.catalog, name) - later:
+        has_gap = end < (newest if until is None else min(until, newest))
+        if has_gap and found is not None:
+            break
+        if has_gap and _uuids_of(walk.catalog, name) - later:
             raise LogGap(
                 f"The log lacks entries after {end}, in which {name} may have been dropped.",
                 f"What there was before them can be restored: `--to index:{end}`.",
             )
         later = present
-        found = [drop for drop in drops if name in (drop.name, TableName(drop.name.database))]
-        if found:
-            return found[-1]
-        others |= {str(drop.name) if name.table else drop.name.database for drop in drops}
+        entries += [entry for entry in reversed(drops) if entry.concerns(name)]
+        if at is not None and (not entries or entries[0].log_index != at):
+            break
+        found, is_final = _first_of_series(entries, name, image.time_ms, at is not None)
+        if is_final:
+            break
+        others |= {str(drop.name) if name.table else drop.name.database for entry in drops for drop in entry.tables}
         until = image.log_index
+    if found is not None:
+        return found
     what = "database" if name.table is None else "table"
+    if at is not None:
+        raise NeverDropped(
+            f"The log has no drop of the {what} {name} at index {at}{'' if name.table else ' that removed tables'}.",
+            f"`rewinddb undrop {name} --list` shows its drops.",
+        )
     raise NeverDropped(
         f"The log does not tell of a drop of the {what} {name}.",
         did_you_mean(str(name), others)
         or "Give a time or a log index at which it was still there; `rewinddb backups` lists what can be restored.",
     )
+
+
+def _first_of_series(
+    entries: Sequence[DropEntry], name: TableName, since_ms: int, is_chosen: bool
+) -> tuple[Drop | None, bool]:
+    """The oldest of the drops that removed a table or database, and whether no older entry can change that.
+
+    entries: newest first, back to the time `since_ms`. Drops of a database's tables form a series if one query made
+    them, or if they are at most EMPTYING_MS apart and nothing else was written to the database between them.
+    is_chosen: the first entry was named, so an older database of the same name is no substitute for an empty one.
+    """
+    first: DropEntry | None = None
+    for entry in entries:
+        drops_database = name.database in entry.databases
+        if first is not None:
+            is_close = name.database not in first.written and first.time_ms - entry.time_ms <= EMPTYING_MS
+            if drops_database or not (entry.query == first.query or is_close):
+                return first.drop_of(name), True
+        elif is_chosen and drops_database and entry is not entries[0]:
+            return None, True
+        if (drop := entry.drop_of(name)) is not None:
+            if name.table is not None or drops_database:
+                return drop, True
+            first = entry
+    if first is None:
+        return None, False
+    is_over = name.database in first.written or first.time_ms - since_ms > EMPTYING_MS
+    return first.drop_of(name), is_over and first.query.entry == first.log_index
 
 
 def _uuids_of(catalog: Catalog, name: TableName) -> set[str]:

@@ -246,6 +246,9 @@ class JobQueue:
         if self._can_go_on and row["error"] in (ORPHANED, LOST_LEAD) and row["attempt"] < MAX_ATTEMPTS:
             await self._go_on(row)
             return
+        if row.get("dry_run") and row["id"] in self._forgotten:  # a preview that nobody waits for is no event
+            self._answer_all(row["id"], None, row)
+            return
         event, message, fields = self._describe(row)
 
         def make_effects() -> list[Effect]:

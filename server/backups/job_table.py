@@ -60,7 +60,7 @@ def job_table(
             return
         job_queue.forget(change.key)
         change.effects.append(delete_effect(collection, change.key))
-        if change.old["state"] in ACTIVE:
+        if change.old["state"] in ACTIVE and not change.old.get("dry_run"):
             message = f"{change.old['name']} was cancelled by {change.env.user}"
             change.effects += records.entry("cancelled", message, {"name": change.old["name"]})
 

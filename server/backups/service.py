@@ -141,13 +141,13 @@ class BackupService:
         self.images = ImageWork(self.taker, records, self.archiver, self.work.vault)
         ports = RestorePorts(data, fibers, children, compactions, Pauses(clock), settings.stall_s)
         self.restores = RestoreWork(ports, records, self.archiver, state, kept, deferToThread, folder, times.check)
-        undos = UndoWork(ports, self.restores.past, deferToThread, folder)
+        self.undos = UndoWork(ports, self.restores.past, deferToThread, folder)
         seconds = children.seconds
         self.job_queues = {
             BACKUPS: JobQueue(BACKUPS, records, seconds, self._back_up, told_backup),
             TASKS: JobQueue(TASKS, records, seconds, self._do_task, told_task),
             RESTORES: JobQueue(RESTORES, records, seconds, self.restores.restore, told_restore),
-            UNDOS: JobQueue(UNDOS, records, seconds, undos.undo, told_undo, can_go_on=True),
+            UNDOS: JobQueue(UNDOS, records, seconds, self.undos.undo, told_undo, can_go_on=True),
         }
         self.schedules = Schedules(records)
         self.vault_inventory = VaultInventory(records, self.work.inventories)

@@ -1,7 +1,7 @@
 """`writes`: who wrote what, by query. A row is computed when it is asked for:
 
     get([since, until])              times or words for them, such as "-1h" and "latest"
-    get([since, until, {...}])       tables, user, address, key, each, largest, limit
+    get([since, until, {...}])       tables, user, address, key, each, largest, limit, drops
 
 One rule: whoever may read a table sees the writes to it, and `admin` also who changed what else. No values of rows are
 told, not even keys.
@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.backup.selection import parse_name
 from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE
@@ -26,6 +27,7 @@ from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.reql.terms.indexes import TERM_NAMES
 from rewinddb.server.backups.restores.request import in_words
 from rewinddb.server.backups.rows import Fields, Row
+from rewinddb.server.backups.successors import successors, uuids_named
 from rewinddb.server.system_tables import SystemTable
 
 MAX_WRITES: Final = 1000
@@ -43,17 +45,18 @@ def writes_table(ask: Ask, now_ms: Callable[[], int], answer: Callable[[Any, Any
 
     def row(env: Env, key: Any, form: str) -> Row:
         order = _order(key, now_ms())
-        order["ids"] = None if env.permissions is None else _readable(env.data.catalog, env.user)
+        order["readable"] = None if env.permissions is None else _readable(env.data.catalog, env.user)
+        order["table_uuids"] = uuids_named(env.data.catalog, [parse_name(name) for name in order["tables"]])
         found = answer(env, key, lambda: ask(order))
         return {**found, "writes": [_with_ways_back(one) for one in found["writes"]]}
 
     return SystemTable("writes", lambda env, form: (), row=row, is_open=True)
 
 
-def _readable(catalog: Catalog, user: str) -> list[int]:
-    """The tables that a user may read."""
+def _readable(catalog: Catalog, user: str) -> list[str]:
+    """The UUIDs of the tables that a user may read, and of those that they replaced."""
     rights = rights_now(catalog, user)
-    return [table.table_id for table in catalog.tables.values() if rights.has("read", table.database, table.uuid)]
+    return [uuid for uuid, table in successors(catalog).items() if rights.has("read", table.database, table.uuid)]
 
 
 def _order(key: Any, now_ms: int) -> Row:
@@ -73,6 +76,7 @@ def _order(key: Any, now_ms: int) -> Row:
         "key": None if document is None else [document],
         "each": fields.flag("each", False),
         "largest": fields.flag("largest", False),
+        "drops": fields.flag("drops", False),
         "limit": fields.number("limit", MAX_WRITES, 1, MAX_WRITES),
     }
     fields.end()
@@ -81,6 +85,8 @@ def _order(key: Any, now_ms: int) -> Row:
         if len(order["tables"]) != 1 or "." not in order["tables"][0]:
             raise ReqlOpFailedError("`key` is of one table; name that table alone in `tables`.")
     try:
+        for name in order["tables"]:
+            parse_name(name)
         low, high = (parse_moment(end, now_ms) for end in ends)
     except BadSetting as error:
         raise ReqlOpFailedError(str(error)) from error
@@ -97,7 +103,7 @@ def _with_ways_back(written: Row) -> Row:
         definition = change.pop("definition")
         change["bring_back"] = None
         if change["change"] == DROPPED and change["what"] in (TABLE, DATABASE):
-            change["bring_back"] = f"rewinddb undrop {change['name']}"
+            change["bring_back"] = f"rewinddb undrop {change['name']} --drop {change['log_index']}"
         elif change["change"] == DROPPED and change["what"] == INDEX:
             database, table, index = change["name"].split(".", 2)
             options = {name: bool(definition.get(name)) for name in ("multi", "geo")}

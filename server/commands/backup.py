@@ -328,20 +328,32 @@ def _held(name: str, result: Any) -> list[str]:
 
 @click.command("undrop", cls=Verb, epilog=EXIT_CODES)
 @click.argument("name", metavar="DB[.TABLE]")
+@click.option("--list", "lists", is_flag=True, help="List the drops of this name, and restore nothing.")
+@click.option("--drop", type=click.IntRange(1), metavar="INDEX", help="Which drop, as --list shows it. [the newest]")
 @click.option("--as", "renames", multiple=True, metavar="FROM=TO", help="Under another name: db=db or db.t=db.t.")
 @click.option("--replace", is_flag=True, help="Replace the table or database that has its name now.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be brought back.")
 @vault_flags
 @target_flags
-def undrop(name: str, renames: tuple[str, ...], replace: bool, dry_run: bool, **flags: Any) -> None:
+def undrop(name: str, lists: bool, drop: int | None, renames: tuple[str, ...], **flags: Any) -> None:
     """Bring back a dropped table or database, as it was just before the drop."""
     from rewinddb.server.commands.restore import renames_of, restore_in_server
+    from rewinddb.server.commands.writes import list_drops
 
+    asked: dict[str, Any] = {flag: flags.pop(flag) for flag in ("replace", "dry_run")}
     output, given = Output(flags), VaultFlags.pop_from(flags)
     with output.errors():
-        parse_name(name)
-        asked: dict[str, Any] = {"undrop": name, "as": renames_of(renames), "replace": replace, "dry_run": dry_run}
-        restore_in_server(output, given, asked, target_of(flags))
+        dropped = parse_name(name)
+        if lists:
+            if drop is not None or renames or asked["replace"] or given.vault is not None:
+                raise BadSetting("--list only lists the drops that the server knows; give no other flags beside it.")
+            list_drops(output, target_of(flags), dropped)
+        if drop is None:
+            output.say(f"Using the newest drop of {dropped}. `rewinddb undrop {dropped} --list` shows all.")
+            asked["undrop"] = name
+        else:
+            asked |= {"to": f"before-drop:{dropped}@{drop}", "database" if dropped.table is None else "table": name}
+        restore_in_server(output, given, {**asked, "as": renames_of(renames)}, target_of(flags))
 
 
 # -- what they have in common

@@ -1,21 +1,21 @@
-"""The verb `undo`: takes back what queries wrote, and nothing else.
-
-One rule: the server does the work, and can be stopped at any moment. What is said then is how to go on.
-"""
+"""The subcommand `undo`: reverts what queries wrote. The server does the work, and can be interrupted at any time."""
 
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
+from contextlib import nullcontext
 from operator import itemgetter
+from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from rewinddb.backup.command_form import Verb
+from rewinddb.backup.command_form import FileName, Verb
 from rewinddb.backup.flags import target_flags, target_of
 from rewinddb.model.errors import BadSetting
-from rewinddb.server.commands.output import EXIT_CODES, Output
+from rewinddb.server.commands.output import EXIT_CODES, Output, key_of
 
 SHOWN_QUERIES: Final = 10
 SHOWN_CONFLICTS: Final = 20
@@ -28,62 +28,71 @@ KINDS: Final = {"changed": "changed back", "inserted": "brought back", "deleted"
 
 @click.command("undo", cls=Verb, epilog=EXIT_CODES)
 @click.argument("queries", nargs=-1, metavar="[QUERY]...")
-@click.option("--by", metavar="NAME", help="In place of QUERY: all that this user wrote.")
-@click.option("--address", metavar="ADDRESS", help="In place of QUERY: all that was written from there.")
+@click.option("--by", metavar="NAME", help="Instead of QUERY: all that this user wrote.")
+@click.option("--address", metavar="ADDRESS", help="Instead of QUERY: all that was written from this address.")
 @click.option("--since", metavar="TIME", help="From then on: -2h, or 2026-03-01T12:00:00Z.")
 @click.option("--until", metavar="TIME", help="Up to then. [now]")
-@click.option("--dry-run", is_flag=True, help="Only say what would be done.")
-@click.option("--into", metavar="DB.TABLE", help="Write the rows as they would be into this new table, to look first.")
+@click.option("--table", "tables", multiple=True, metavar="DB[.TABLE]", help="Only writes to this table or database.")
+@click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be done.")
+@click.option("--into", metavar="DB.TABLE", help="Write the rows as they would be into this table instead.")
 @click.option(
-    "--overwrite", multiple=True, metavar="FIELD", help="Give this field its old value in conflicts, too; '*': all."
+    "--overwrite", multiple=True, metavar="FIELD", help="Give this field its old value despite conflicts; '*': all."
+)
+@click.option("--delta", multiple=True, metavar="FIELD", help="Revert this counter by its difference.")
+@click.option(
+    "--conflicts", "file", type=FileName(path_type=Path), help="Write all conflicts to this file, as JSON Lines."
 )
 @target_flags
-def undo(
-    queries: tuple[str, ...],
-    by: str | None,
-    address: str | None,
-    since: str | None,
-    until: str | None,
-    dry_run: bool,
-    into: str | None,
-    overwrite: tuple[str, ...],
-    **flags: Any,
-) -> None:
-    """Take back what queries wrote, and keep what others changed since.
+def undo(queries: tuple[str, ...], keys: tuple[str, ...], dry_run: bool, file: Path | None, **flags: Any) -> None:
+    """Revert what queries wrote, and keep what others changed since.
 
-    `rewinddb writes` lists the queries. An undo is a query, too, and can be taken back.
+    `rewinddb writes` lists the query IDs. An undo is a query, too, and can be undone. Running it twice is safe.
     """
+    from rewinddb.server.commands.conflict_export import export_conflicts, replacing
     from rewinddb.server.commands.server_jobs import Jobs
 
+    given = {
+        "user": flags.pop("by"),
+        **{name: flags.pop(name) for name in ("address", "since", "until", "into")},
+        **{name: list(flags.pop(name)) or None for name in ("tables", "overwrite", "delta")},
+        "keys": list(map(key_of, keys)) or None,
+        "keep_conflicts": None if file is None else True,
+    }
+    asked = {"queries": list(queries), "dry_run": dry_run}
+    asked |= {name: value for name, value in given.items() if value is not None}
     output = Output(flags)
     with output.errors():
-        asked = {"queries": list(queries), "dry_run": dry_run, "overwrite": list(overwrite)}
-        others = {"user": by, "address": address, "since": since, "until": until, "into": into}
-        asked |= {name: value for name, value in others.items() if value is not None}
-        if not queries and by is None and address is None:
+        if not queries and "user" not in asked and "address" not in asked:
             raise BadSetting(
-                "Say what is to be taken back: the name of a query, or --by or --address with --since.",
+                "Say what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",
             )
-        with Jobs(target_of(flags)) as jobs:
+        with nullcontext() if file is None else replacing(file) as handle, Jobs(target_of(flags)) as jobs:
             row = jobs.do("undos", asked, "undo", output.shows_bar, left_by_cancelling)
-        output.done(list(lines_of(row)), row)
+            exported = None if handle is None else export_conflicts(jobs, asked, row, handle)
+        for warning in row.get("warnings", ()):
+            output.warn(warning)
+        lines = list(lines_of(row))
+        if exported is not None:
+            lines += ["", f"{_count(exported, 'conflict', 'conflicts')} written to {file}."]
+        output.done(lines, row)
 
 
 def left_by_cancelling(row: dict[str, Any]) -> str:
-    """What is said of an undo that was stopped."""
-    if row["dry_run"] or not row["undo"]:
+    """The hint for an undo that was cancelled."""
+    if row["dry_run"] or (not row["undo"] and row["state"] == "queued"):
         return "Nothing was changed."
-    return (
-        "What was taken back by then stays so. The same command takes back the rest; "
-        f"`rewinddb undo {row['undo']}` puts it back as it was."
-    )
+    if row["into"]:
+        return f"{row['into']} may hold some of the rows. Nothing else was changed."
+    redo = f"; `rewinddb undo {row['undo']}` reverses what was done" if row["undo"] else ""
+    return f"Rows that were already reverted stay so. The same command reverts the rest{redo}."
 
 
 def lines_of(row: dict[str, Any]) -> Iterator[str]:
     """What was done, or would be."""
     if not row["taken_back"]:
-        yield "Nothing was written then that could be taken back."
+        yield "Nothing was written then that could be undone."
         return
     for query in row["taken_back"][:SHOWN_QUERIES]:
         yield from _query(query)
@@ -96,16 +105,28 @@ def lines_of(row: dict[str, Any]) -> Iterator[str]:
     if row["in_conflict"]:
         yield from ("", "Changed again since, and left as it is now:", "")
         yield from _conflicts(row)
-        field = next(filter(None, row["in_conflict"]), "'*'")
-        yield from ("", f"With `--overwrite {field}` that gets its old value, too.")
+        yield ""
+        yield from _conflict_hints(row)
     if row["into"] and not row["dry_run"]:
         yield from ("", f"{row['into']} has the rows as they would be. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[kind] for kind in KINDS):
-        yield from ("", f"To take this back: rewinddb undo {row['undo']}")
+        yield from ("", f"To reverse this: rewinddb undo {row['undo']}")
+
+
+def _conflict_hints(row: dict[str, Any]) -> Iterator[str]:
+    field = next((name for name in row["in_conflict"] if name not in ("", "...")), "*")
+    yield f"With `--overwrite {shlex.quote(field)}` that gets its old value, too."
+    for one in row["conflicts"]:
+        if all(one.get(side).__class__ in (int, float) for side in ("before", "after", "now")):
+            if one["field"] not in row.get("delta", ()):
+                yield f"If it is a counter, `--delta {shlex.quote(one['field'])}` subtracts the query's change."
+            break
+    if sum(row["in_conflict"].values()) > SHOWN_CONFLICTS and not row.get("keep_conflicts"):
+        yield "`--conflicts FILE` exports all conflicts."
 
 
 def _query(query: dict[str, Any]) -> Iterator[str]:
-    who = " from ".join(filter(None, (query["user"], query["address"])))
+    who = " from ".join(filter(None, (query["user"], query["address"]))) or "An unknown user"
     what = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
     when = query["time"][:19].replace("T", " ")
     yield f"{who} wrote {_count(query['rows'], 'row', 'rows')} at {when} UTC ({what})"

@@ -6,15 +6,18 @@ One rule: it only asks the server, which shows each user what he may see.
 from __future__ import annotations
 
 import shutil
+import sys
 from collections.abc import Sequence
-from typing import Any, Final
+from operator import itemgetter
+from typing import Any, Final, NoReturn
 
 import click
 
 from rewinddb.backup.command_form import Verb
+from rewinddb.backup.driver_link import Target
 from rewinddb.backup.flags import target_flags, target_of
 from rewinddb.backup.progress import plural
-from rewinddb.backup.selection import parse_name
+from rewinddb.backup.selection import TableName, parse_name
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.commands.output import EXIT_CODES, MOMENTS, Output, if_text, key_of
@@ -22,6 +25,8 @@ from rewinddb.server.commands.past import ask_for_row
 
 SHOWN: Final = 40
 HEADS: Final = ("QUERY", "TIME (UTC)", "WHO", "ROWS", "WHAT")
+DROP_HEADS: Final = ("DROP", "TIME (UTC)", "WHO", "RESTORE WITH")
+EPOCH: Final = "1970-01-01T00:00:00Z"
 OF_DATA: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK)
 LEAST_TEXT: Final = 40  # characters of a query, however narrow the terminal is
 
@@ -55,6 +60,30 @@ def writes(names: tuple[str, ...], since: str, until: str, key: str | None, limi
         output.done(_lines(found, shutil.get_terminal_size((160, 24)).columns) + hint, found)
 
 
+def list_drops(output: Output, target: Target, name: TableName) -> NoReturn:
+    """`undrop --list`: the drops of a table, or of a database and its tables, newest first."""
+    found = ask_for_row(target, "writes", [EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True}])
+    drops = [
+        {"drop": change["log_index"], **_picked(change, "what", "name"), **_picked(one, "time", "user", "address")}
+        | {"command": change["bring_back"]}
+        for one in found["writes"]
+        for change in _restorable(one)
+    ]
+    drops.sort(key=itemgetter("drop"), reverse=True)
+    rows = [DROP_HEADS, *((str(one["drop"]), _time(one), _who(one), one["command"]) for one in drops)]
+    widths = [max(len(row[at]) for row in rows) for at in range(3)]
+    lines = [_line(row, widths, sys.maxsize) for row in rows] if drops else [f"The log has no drop of {name}."]
+    if found["more"]:
+        lines.append(f"{plural(found['more'], 'older query is', 'older queries are')} not shown.")
+    if found["since"] is not None:
+        lines.append(f"Drops before {found['since']} may be missing.")
+    output.done(lines, {"drops": drops, **_picked(found, "more", "since")})
+
+
+def _picked(document: Any, *names: str) -> dict[str, Any]:
+    return {name: document[name] for name in names}
+
+
 def _lines(found: Any, width: int) -> list[str]:
     known = [] if found["since"] is None else [f"Not all that was written before {found['since']} is known."]
     if not found["writes"]:
@@ -68,11 +97,13 @@ def _lines(found: Any, width: int) -> list[str]:
     lines = [_line(HEADS, widths, room)]
     for one, row in zip(found["writes"], rows, strict=True):
         lines.append(_line(row, widths, room))
-        lines += [f"{'':{widths[0]}}  bring back: {way}" for way in _ways_back(one)]
+        lines += [f"{'':{widths[0]}}  bring back: {change['bring_back']}" for change in _restorable(one)]
     if found["more"]:
         lines.append(
             f"{plural(found['more'], 'more', 'more')}: name tables, or give --by, --since, --until or --limit."
         )
+    if any(not (one["user"] or one["address"] or one["text"]) and one["tables"] for one in found["writes"]):
+        known.append("A line of `not known` is one log entry: it may be a part of a query, or several queries.")
     return [*lines, *known]
 
 
@@ -106,10 +137,10 @@ def _by_weight(written: Any) -> list[Any]:
     )
 
 
-def _ways_back(written: Any) -> list[str]:
-    """What brings back what was dropped. That of a database brings back its tables, too."""
+def _restorable(written: Any) -> list[Any]:
+    """The drops for which a restore command is shown. That of a database restores its tables, too."""
     changes = [change for change in _by_weight(written) if change["bring_back"]]
-    return [change["bring_back"] for change in changes if change["what"] == changes[0]["what"]]
+    return [change for change in changes if change["what"] == changes[0]["what"]]
 
 
 def _change(change: str, what: str, name: str, **_: Any) -> str:

@@ -90,7 +90,7 @@ class Replica:
         self.past = past
         self.newest_soft = NOTHING_PROPOSED  # the newest acknowledged soft write: (log_index, raft_term)
         self._newest = NOTHING_PROPOSED
-        self._waiting: deque[tuple[int, int]] = deque()  # (log_index, bytes) of pending proposals
+        self._waiting: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
         self._waiting_bytes = 0
         self._batch: WriteBatch | None = None  # the open one, see _add_to_batch
         self._shared: deque[int] = deque()  # entries that are not applied yet and hold writes of several queries
@@ -132,6 +132,11 @@ class Replica:
         assert self.past is not None
         found = self.past.entries(low, high + 1, max_bytes)
         return [(entry.index, entry.data if entry.kind == NORMAL_ENTRY else b"") for entry in found]
+
+    def unapplied_entries(self) -> list[tuple[int, bytes]]:
+        """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
+        self._close_batch()
+        return list(self._waiting)
 
     def prepare_read(self, read_mode: str) -> None:
         """Waits until a read may look at the applied state. Raises NotLeader if this server may not answer it."""
@@ -290,7 +295,7 @@ class Replica:
         """To be called when the log is applied up to there, before those who wait for that are told."""
         waiting = self._waiting
         while waiting and waiting[0][0] <= applied_index:
-            self._waiting_bytes -= waiting.popleft()[1]
+            self._waiting_bytes -= len(waiting.popleft()[1])
         while self._shared and self._shared[0] <= applied_index:
             self._shared.popleft()
         self._pending.settle(applied_index)
@@ -423,7 +428,7 @@ class Replica:
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # effects on the catalog hold documents that others could change
             self._on_proposed(log_index, payload, (time_ms, effects if made is None else made))
-        self._waiting.append((log_index, size))
+        self._waiting.append((log_index, payload))
         self._waiting_bytes += size
         return place
 

@@ -20,8 +20,8 @@ def test_a_part_is_written_whenever_keys_and_rows_fill_the_memory(
         (2 - at % 2, b"%d" % (9 - at % 3) * key_bytes, bytes((99 - at,)) * row_bytes or None, at % 5 < 2)
         for at in range(23)
     ]
-    for count, version in enumerate(added, 1):
-        sorter.add(*version)
+    for count, (table, key, row, is_target) in enumerate(added, 1):
+        sorter.add((table, key, count, row, table, is_target))
         assert len(list(tmp_path.iterdir())) == count // 5
-    found = [(table_id, key, *item[3:]) for table_id, key, items in sorter.rows() for item in items]
+    found = [(table_id, key, item[3], item[5]) for table_id, key, items in sorter.rows() for item in items]
     assert found == sorted(added, key=lambda version: version[:2])

@@ -9,7 +9,7 @@ import pytest
 
 from rewinddb.backup.past import meant_queries
 from rewinddb.backup.past.history import known_spans
-from rewinddb.backup.past.meant_queries import MeantQueries, NotInLog, Touched, Wanted, place_of
+from rewinddb.backup.past.meant_queries import MeantQueries, NotInLog, Touched, UndoFilter, place_of
 from rewinddb.backup.past.sources import past_of
 from rewinddb.model.clock_steps import Wrong
 from rewinddb.model.effect import Kind
@@ -35,7 +35,7 @@ def past(tmp_path: Path) -> SmallPast:
 
 
 def meant(past: SmallPast, *names: str, wrong: Any = (), progress: Any = unheard, **who: Any) -> MeantQueries:
-    found = MeantQueries(Wanted(tuple(map(QueryName.parse, names)), **who), wrong)
+    found = MeantQueries(UndoFilter(tuple(map(QueryName.parse, names)), **who), wrong)
     found.read(known_spans(past_of(past.vault)), past.last_index, progress)
     return found
 
@@ -71,7 +71,7 @@ def test_all_that_is_told(past: SmallPast) -> None:
     assert meant(past, "3", "2..7").as_plain() == {
         "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
         "more_queries": 0,
-        "users": ["anna", "bob"],
+        "unattributed": [],
         "tables": {1: table("t1", "shop.orders", 3), 2: table("t2", "shop.notes", 2)},
         "changes": 5,
     }
@@ -82,13 +82,10 @@ def test_times_are_those_that_the_log_knows_by_now(past: SmallPast) -> None:
     assert (told["query"], told["time"], told["until"]) == ("3", second(63), second(63))
 
 
-def test_queries_that_are_not_described_are_counted_and_their_users_known(
-    past: SmallPast, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Whether somebody may take them back depends on whose they are."""
+def test_queries_that_are_not_described_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(meant_queries, "MOST_KNOWN", 1)
     told = meant(past, to_ms=9000).as_plain()
-    assert (len(told["queries"]), told["more_queries"], told["users"]) == (1, 2, ["anna", "bob"])
+    assert (len(told["queries"]), told["more_queries"]) == (1, 2)
     monkeypatch.setattr(meant_queries, "MOST_TOLD", 2)
     told = meant(past, "2", "3", "4", "7").as_plain()
     assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
@@ -99,12 +96,12 @@ def test_the_log_is_looked_at_from_a_chapter_before_the_oldest_query_on(
 ) -> None:
     """Entry 2 describes anna, and the others refer to that."""
     monkeypatch.setattr(meant_queries, "CHAPTER_ENTRIES", 5)
-    assert meant(past, "7").users == {"anna"}
+    assert meant(past, "7", owner="anna").places
     monkeypatch.setattr(meant_queries, "CHAPTER_ENTRIES", 1)
     assert brief(meant(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
     monkeypatch.setattr(meant_queries, "TOLD_EVERY", 2)
     line = Listener()
-    assert meant(past, "3", progress=line.step).users == {"bob"}
+    assert meant(past, "3", progress=line.step, owner="bob").places
     assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
 
 

@@ -13,10 +13,10 @@ from rewinddb.backup.past import meant_queries, query_changes
 from rewinddb.backup.past.checkpoints import Checkpoint
 from rewinddb.backup.past.handover import file_of
 from rewinddb.backup.past.image_rows import VaultRows
-from rewinddb.backup.past.key_sorter import KeySorter
+from rewinddb.backup.past.key_sorter import ITEM_BYTES, KeySorter
 from rewinddb.backup.past.meant_queries import NotInLog
 from rewinddb.backup.past.own_log import LogMoved
-from rewinddb.backup.past.query_changes import changes_of, read_changes
+from rewinddb.backup.past.query_changes import history_of, read_changes
 from rewinddb.backup.past.restore_plan import DamagedImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
@@ -25,12 +25,37 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows, rows_in
-from rewinddb.model.taking_back import Change, changes_in
+from rewinddb.model.taking_back import HistoryBuilder, RowHistory
 from tests.backup.past_history import CLUSTER, History
 from tests.backup.small_past import Listener, SmallPast, delete_row, put_row, row_of
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
 Versions = dict[tuple[int, bytes], list[tuple[bytes | None, Any]]]
+
+
+def unplaced(history: RowHistory) -> RowHistory:
+    """A history without its log positions, for comparisons."""
+    for run in history.runs:
+        run.first = run.last = 0
+    return history
+
+
+def history_from(before: bytes | None, versions: list[tuple[bytes | None, bool]]) -> RowHistory:
+    """From the first targeted version on."""
+    while versions and not versions[0][1]:
+        (before, _), *versions = versions
+    builder = HistoryBuilder(before)
+    for row, is_target in versions:
+        builder.add(row, 0, is_target)
+    return builder.history
+
+
+def one_write(before: bytes, after: bytes) -> RowHistory:
+    return history_from(before, [(after, True)])
+
+
+def changes_something(history: RowHistory) -> bool:
+    return any(run.before != run.after for run in history.runs)
 
 
 class Server(History):
@@ -68,14 +93,14 @@ class Server(History):
                 effects.append((PUT_ROW, table_id, primary_key_bytes(number), row))
         return effects
 
-    def expected(self, *meant: WritingQuery) -> dict[tuple[int, bytes], list[Change]]:
+    def expected(self, *meant: WritingQuery) -> dict[tuple[int, bytes], RowHistory]:
         found = {}
         for name, versions in self.versions.items():
             own = [at for at, (_, query) in enumerate(versions) if query in meant]
             if own:
                 before = versions[own[0] - 1][0] if own[0] else None
-                found[name] = changes_in(before, [(row, query in meant) for row, query in versions[own[0] :]])
-        return {name: changes for name, changes in found.items() if any(one.before != one.after for one in changes)}
+                found[name] = history_from(before, [(row, query in meant) for row, query in versions[own[0] :]])
+        return {name: changes for name, changes in found.items() if changes_something(changes)}
 
     def own_log(self, folder: Path, first: int = 1) -> dict[str, Any]:
         """The field `log` of a job: this log from an entry on, on disk."""
@@ -99,7 +124,7 @@ class Reader:
     def __init__(self, scratch: Path) -> None:
         self.scratch = scratch
         self.events: dict[str, Any] = {}
-        self.rows: dict[tuple[int, bytes], list[Change]] = {}
+        self.rows: dict[tuple[int, bytes], RowHistory] = {}
         self.taken = 0
         self.chunks: list[int] = []
 
@@ -107,7 +132,7 @@ class Reader:
         self.events[event] = fields
         if event == "chunk":
             keys, rows = rows_in(file_of(self.scratch, fields["number"]).read_bytes()[: fields["plain"]])
-            found = {(fields["table_id"], key): changes_of(row) for key, row in zip(keys, rows, strict=True)}
+            found = {(fields["table_id"], key): unplaced(history_of(row)) for key, row in zip(keys, rows, strict=True)}
             assert not self.rows.keys() & found.keys(), "each row is handed over once"
             assert list({**self.rows, **found}) == sorted({**self.rows, **found})
             self.rows.update(found)
@@ -136,7 +161,7 @@ def name_of(query: WritingQuery) -> str:
 def test_what_does_not_fit_into_memory_is_sorted_on_the_disk(tmp_path):
     sorter = KeySorter(tmp_path, memory_bytes=2000)
     for number in range(200):
-        sorter.add(number % 3, b"%d" % (number % 7), b"%d" % number, True)
+        sorter.add((number % 3, b"%d" % (number % 7), number, b"%d" % number, 1, True))
     assert len(list(tmp_path.iterdir())) >= 5
     found = {(table_id, key): [int(item[3]) for item in items] for table_id, key, items in sorter.rows()}
     assert list(found) == sorted(found)
@@ -204,7 +229,7 @@ def test_people_are_told_whose_queries_they_are(server, tmp_path):
     times = {"time": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:07.000Z"}
     who = {"user": "anna", "address": "10.0.0.1", "text": "wrong"}
     assert told["queries"] == [{"query": "5", **times, **who, "queries": 1, "rows": 10}]
-    assert (told["users"], told["changes"], told["more_queries"]) == (["anna"], 10, 0)
+    assert (told["changes"], told["more_queries"]) == (10, 0)
     assert told["tables"] == {
         1: {"uuid": "t1", "database": "d", "name": "shop.table1", "primary_key": "id", "rows": 10}
     }
@@ -228,15 +253,12 @@ def test_what_is_done_is_not_handed_over_again(server, tmp_path):
     assert len(left) == 3
 
 
-def test_others_writes_to_a_row_take_no_memory(server, tmp_path):
-    for value in range(2000):
+def test_many_writes_to_a_row_are_streamed_into_one_run(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(query_changes, "TOGETHER_BYTES", 5 * ITEM_BYTES)
+    for value in range(200):
         server.entry((None, [put(0, value)]))
-    items = [
-        (1, b"", number, row, query is server.wrong)
-        for number, (row, query) in enumerate(server.versions[1, primary_key_bytes(0)])
-    ]
-    assert len(query_changes._versions(items)) == 3
-    assert read(tmp_path, server.own_log(tmp_path / "log"), name_of(server.wrong)).rows == server.expected(server.wrong)
+    found = read(tmp_path, server.own_log(tmp_path / "log"), name_of(server.wrong)).rows
+    assert found == server.expected(server.wrong) and len(found[1, primary_key_bytes(0)].runs) == 2
 
 
 def test_packed_rows_of_a_restore_count_as_what_was_before(server, tmp_path):
@@ -245,7 +267,7 @@ def test_packed_rows_of_a_restore_count_as_what_was_before(server, tmp_path):
     query = WritingQuery(*ANNA, "late")
     server.entry((query, [put(20, 2)]))
     found = read(tmp_path, server.own_log(tmp_path / "log"), name_of(query)).rows
-    assert found == {(1, primary_key_bytes(20)): [Change(b'{"id":20,"n":1}', b'{"id":20,"n":2}')]}
+    assert found == {(1, primary_key_bytes(20)): one_write(b'{"id":20,"n":1}', b'{"id":20,"n":2}')}
 
 
 def test_rows_behind_a_change_of_the_catalog_in_one_entry(server, tmp_path):
@@ -254,7 +276,7 @@ def test_rows_behind_a_change_of_the_catalog_in_one_entry(server, tmp_path):
     query.began(server.last_index + 1, 1)
     server.write((int(Kind.PUT_SYSTEM), "notes", "a", {}), (*put(1, 9), mark), put(2, 9))
     found = read(tmp_path, server.own_log(tmp_path / "log"), name_of(query)).rows
-    assert {key: [change.after for change in changes] for (_, key), changes in found.items()} == {
+    assert {key: [run.after for run in changes.runs] for (_, key), changes in found.items()} == {
         primary_key_bytes(number): [b'{"id":%d,"n":9}' % number] for number in (1, 2)
     }
 
@@ -367,7 +389,7 @@ def test_rows_of_a_table_that_was_made_after_the_log_began_are_known_without_an_
 def test_the_server_gets_a_few_changes_at_once(server, tmp_path, monkeypatch):
     """It takes them back in one go, and nobody else writes meanwhile."""
     log = server.own_log(tmp_path / "log")
-    for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 100, [2] * 5)):
+    for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [2] * 5)):
         with monkeypatch.context() as patched:
             patched.setattr(query_changes, limit, value)
             found = read(tmp_path, log, name_of(server.wrong))
@@ -401,8 +423,8 @@ def test_every_order_of_own_and_other_writes_to_a_row_gives_its_changes(small):
     expected = {}
     for number, (stood, order) in rows:
         row = {None: None, 0: row_of(number, 0), 1: row_of(number, 1)}
-        changes = changes_in(row[stood], [(row[value], is_meant) for value, is_meant in order])
-        if any(change.before != change.after for change in changes):
+        changes = history_from(row[stood], [(row[value], is_meant) for value, is_meant in order])
+        if changes_something(changes):
             expected[1, primary_key_bytes(number)] = changes
     assert read_small(small, 3, query.entry).rows == expected
 
@@ -428,7 +450,7 @@ def test_a_query_right_behind_an_image_has_the_rows_of_that_image_before_it(smal
     small.fill(3).image(3)
     index = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1, 9))
     small.ship((4, 4))
-    assert read_small(small, 3, index).rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 3), row_of(1, 9))]}
+    assert read_small(small, 3, index).rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 3), row_of(1, 9))}
 
 
 def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_if_it_is_damaged(small):
@@ -436,7 +458,7 @@ def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_
     small.damage(image.tables[0].blocks[0].name)
     small.write(put_row(1, 1, 1))
     told, untold = (small.by(WritingQuery(*ANNA, "update"), put_row(1, number, 2)) for number in (1, 2))
-    assert read_small(small, 3, told).rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 1), row_of(1, 2))]}
+    assert read_small(small, 3, told).rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 1), row_of(1, 2))}
     with pytest.raises(DamagedImage) as caught:
         read_small(small, 3, untold)
     assert caught.value.image == image.image
@@ -445,7 +467,7 @@ def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_
 def test_only_so_many_rows_are_in_hand_at_once(small, monkeypatch):
     small.image(1)
     index = small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(7)), put_row(2, 1))
-    for limit, value in (("TOGETHER_ROWS", 3), ("TOGETHER_BYTES", 3 * len(row_of(1)) - 1)):
+    for limit, value in (("TOGETHER_ROWS", 3), ("TOGETHER_BYTES", 3 * (ITEM_BYTES + len(row_of(1))) - 1)):
         asked: list[int] = []
         with monkeypatch.context() as patched:
             patched.setattr(query_changes, limit, value)
@@ -480,5 +502,5 @@ def test_the_log_is_read_from_the_last_image_that_is_a_chapter_older_than_the_qu
         small.image(index)
     small.damage(small.ship((2, 3), (4, 6))[0])
     for found in (read_small(small, 6, 6), read_small(small, 6, user="anna", from_ms=6000, to_ms=6000)):
-        assert found.events["surveyed"]["users"] == ["anna"]
-        assert found.rows == {(1, primary_key_bytes(1)): [Change(row_of(1, 5), row_of(1, 0))]}
+        assert found.events["surveyed"]["queries"][0]["user"] == "anna"
+        assert found.rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 5), row_of(1, 0))}

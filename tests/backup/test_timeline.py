@@ -33,6 +33,7 @@ from rewinddb.backup.vaults.timeline import (
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import BadSetting, UnfitArchive
+from rewinddb.model.origin import WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows
 
 NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
@@ -170,6 +171,41 @@ def test_the_newest_drop_of_a_table_is_found() -> None:
         last_drop(contents, TableName("ship"), read)
 
 
+def test_a_drop_is_chosen_by_its_log_index() -> None:
+    log: dict[int, list[Effect]] = {2: [table(1, "t")], 3: [dropped(1)], 4: [table(2, "t")], 5: [dropped(2)]}
+    contents, _ = shelf_of([image("a", 1, database("shop")), image("b", 4, database("shop"), table(2, "t"))], log)
+    for words, index in (("shop.t", 4), ("shop.t@5", 4), ("shop.t@3", 2)):
+        assert stop_of(contents, parse_moment(f"before-drop:{words}", 0), reader(log)) == Stop(index=index)
+    for words in ("shop.t@4", "shop.t@1", "shop.t@99", "shop.other@3"):
+        with pytest.raises(NeverDropped):
+            stop_of(contents, parse_moment(f"before-drop:{words}", 0), reader(log))
+    with pytest.raises(BadSetting):
+        parse_moment("before-drop:shop.t@last", 0)
+
+
+@pytest.mark.parametrize(
+    ("is_written", "is_one_query", "first"), [(False, False, 2), (True, False, 4), (True, True, 2)]
+)
+def test_a_database_that_was_emptied_first_is_restored_with_its_tables(is_written, is_one_query, first) -> None:
+    """An image lies between the drops of its tables."""
+    query = WritingQuery("anna", "::1", "drop")
+    log: dict[int, list[Effect]] = {2: [catalog_mark(query), dropped(1)]}
+    if is_one_query:
+        query.began(2, 0)
+    log[3] = [(PUT_ROW, 2, b"k", b"{}")] if is_written else []
+    log |= {4: [catalog_mark(query), dropped(2)], 5: [(int(Kind.DROP_DATABASE), "d1")]}
+    log |= {6: [database("shop")], 7: [(int(Kind.DROP_DATABASE), "d1")]}
+    images = [
+        image("a", 1, database("shop"), table(1, "a"), table(2, "b")),
+        image("b", 2, database("shop"), table(2, "b")),
+    ]
+    contents, _ = shelf_of(images, log)
+    for at in (5, None):
+        assert last_drop(contents, TableName("shop"), reader(log), at).log_index == first
+    with pytest.raises(NeverDropped):
+        last_drop(contents, TableName("shop"), reader(log), 7)
+
+
 def test_a_drop_before_the_newest_image_is_found_too() -> None:
     log: dict[int, list[Effect]] = {
         2: [table(1, "orders")],
@@ -267,7 +303,7 @@ def test_a_walk_is_where_its_last_step_left_it_and_tells_what_changed_the_catalo
 def test_each_drop_is_told_once_with_the_names_of_that_time() -> None:
     start = image("a", 1, database("shop"), table(1, "a"), table(2, "b"), table(3, "c"))
     log = [[dropped(1)], [dropped(1), (int(Kind.RENAME_DATABASE), "d1", "old")], [(int(Kind.DROP_DATABASE), "d1")], []]
-    assert list(drops_in(walk_along(start, *log))) == [
+    assert [drop for entry in drops_in(walk_along(start, *log)) for drop in entry.tables] == [
         Drop(2, 1, "t1", TableName("shop", "a")),
         Drop(4, 2, "t2", TableName("old", "b")),
         Drop(4, 3, "t3", TableName("old", "c")),

@@ -9,16 +9,17 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.past import written
+from rewinddb.backup.past import write_lines, written
 from rewinddb.backup.past.checkpoints import Checkpoint
-from rewinddb.backup.past.written import APART_MS, find_writes
+from rewinddb.backup.past.write_lines import APART_MS
+from rewinddb.backup.past.written import find_writes
 from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.timeline import format_time
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model import origin
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WritingQuery, catalog_mark
+from rewinddb.model.origin import WritingQuery, catalog_mark, key_digest
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch import SCRATCH_NAME, SCRATCH_UUID
 from tests.backup.small_past import (
@@ -47,7 +48,7 @@ class Line:
 
 
 def ask(folder: Path, server: Server, **fields: Any) -> dict[str, Any]:
-    asked = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "ids": None, "user": None, "address": None, "key": None}
+    asked = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "user": None, "address": None, "key": None}
     log = server.own_log(folder / f"log{server.last_index}-{random.random()}")
     job = {**asked, "each": False, "largest": False, "limit": 1000, "log": log, **fields}
     return find_writes(job, Line())  # type: ignore[arg-type]
@@ -85,7 +86,9 @@ def test_each_query_is_told_with_its_rows(tmp_path: Path, seed: int) -> None:
             assert one["changed"] == sum(written_rows)
             assert one["deleted"] == sum(rows[one["query"], table_id, DELETE_ROW] for table_id in (1, 2))
     of_one = ask(tmp_path, server, each=True, tables=["shop.table1"])
-    told = {one["query"]: one["changed"] + one["deleted"] for one in of_one["writes"] if one["user"]}
+    told = {
+        one["query"].removesuffix(":t1"): one["changed"] + one["deleted"] for one in of_one["writes"] if one["user"]
+    }
     assert told == {name: count for name in texts if (count := rows[name, 1, PUT_ROW] + rows[name, 1, DELETE_ROW])}
 
 
@@ -123,7 +126,7 @@ def test_single_writes_of_one_origin_are_one_line_until_there_is_a_pause(tmp_pat
     assert brief(ask(tmp_path, server, key=[3], tables=["shop.table1"])) == [(str(first[3]), "anna", 1, 0, 1, 0)]
     within = ask(tmp_path, server, from_ms=server.time_ms(first[1]), to_ms=server.time_ms(first[2]))
     assert brief(within) == [(f"{first[1]}..{first[2]}", "anna", 2, 0, 2, 0)]
-    assert ask(tmp_path, server, ids=[2])["writes"] == []
+    assert ask(tmp_path, server, readable=["t2"])["writes"] == []
 
 
 @pytest.mark.parametrize("has_vault", [False, True])
@@ -154,7 +157,7 @@ def test_who_wrote_is_known_also_where_the_log_told_it_before_the_time_in_questi
 
 
 def test_memory_is_limited_and_the_rest_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(written, "MOST_RUNNING", 10)
+    monkeypatch.setattr(write_lines, "MOST_RUNNING", 10)
     server = Server(tmp_path)
     rows = {700: 2, 701: 4, 1300: 3}
     names = [
@@ -194,7 +197,7 @@ def test_changes_of_the_catalog_are_in_the_list_with_what_was_dropped(tmp_path: 
     }
     assert next(one for one in found["writes"] if one["query"] == gone)["changes"][0]["definition"] == FUNCTION
     assert "hunter2" not in str(found)
-    assert ask(tmp_path, server, ids=[1, 2])["writes"] == []  # those are for `admin`
+    assert ask(tmp_path, server, readable=["t1", "t2"])["writes"] == []  # those are for `admin`
 
 
 def test_a_restore_is_one_query_with_its_packed_rows(tmp_path: Path) -> None:
@@ -316,7 +319,7 @@ def small(tmp_path: Path) -> SmallPast:
 
 
 def asked(small: SmallPast, first: int = 2, line: Any = None, **fields: Any) -> dict[str, Any]:
-    job = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "ids": None, "user": None, "address": None, "key": None}
+    job = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "user": None, "address": None, "key": None}
     job |= {"each": False, "largest": False, "limit": 1000, "vault": small.access, "log": small.own_log(first)}
     return find_writes({**job, **fields}, line or Line())
 
@@ -338,12 +341,12 @@ def test_rows_count_as_inserted_changed_or_deleted_within_what_is_asked_for(smal
         ({"tables": ["shop"], "address": "10.0.0.9"}, [away]),
         ({"user": "bob", "address": "10.0.0.9"}, []),
         ({"tables": ["stock"]}, []),
-        ({"ids": [1]}, [("2", "anna", 1, 3, 1, 1)]),
-        ({"ids": [1], "tables": ["shop.notes"]}, []),
-        ({"ids": []}, []),
-        ({"key": [4]}, [("5", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 2, 1)]),
-        ({"key": [3], "tables": ["shop.orders"]}, [("2", "anna", 1, 1, 0, 0)]),
-        ({"from_ms": 3000, "to_ms": 3999}, [("2", "anna", 1, 1, 1, 0)]),
+        ({"readable": ["t1"]}, [("2:t1", "anna", 1, 3, 1, 1)]),
+        ({"readable": ["t1"], "tables": ["shop.notes"]}, []),
+        ({"readable": []}, []),
+        ({"key": [4]}, [("5", "", 1, 1, 0, 0), (f"2:t1+2:k{key_digest(primary_key_bytes(4))}", "anna", 1, 0, 2, 1)]),
+        ({"key": [3], "tables": ["shop.orders"]}, [(f"2:t1:k{key_digest(primary_key_bytes(3))}", "anna", 1, 1, 0, 0)]),
+        ({"from_ms": 3000, "to_ms": 3999}, [("2:e3-3", "anna", 1, 1, 1, 0)]),
     ):
         assert brief(asked(small, **fields)) == told, fields
     assert asked(small)["writes"][-1]["tables"] == ["shop.notes", "shop.orders"]
@@ -364,11 +367,20 @@ def test_a_pause_of_more_than_a_minute_parts_queries_but_not_the_writes_of_one(s
     assert names(asked(small, each=True)) == ["5", "3", "2"]
 
 
-def test_those_that_wrote_last_go_on_when_there_are_too_many(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(written, "MOST_RUNNING", 4)
-    for text in "abcdaeabcd":
+def test_lines_that_wrote_last_are_kept_when_there_are_too_many(
+    small: SmallPast, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(write_lines, "MOST_RUNNING", 4)
+    for text in "abcadeafgahia":
         small.by(WritingQuery(*ANNA, text), put_row(1, 1))
-    assert names(asked(small)) == ["11", "10", "9", "7", "5", "4", "3", "2..8"]
+    found = asked(small, largest=True, limit=1)
+    assert (names(found), found["more"]) == (["2..14"], 8)
+
+
+def test_single_row_writes_do_not_share_a_line_with_bulk_writes(small: SmallPast) -> None:
+    for rows in (1, 1, 3, 2, 1):
+        small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(rows)))
+    assert names(asked(small)) == ["6", "4..5", "2..3"]
 
 
 def test_tables_have_their_last_names_and_none_while_they_are_restored(small: SmallPast) -> None:
@@ -377,8 +389,8 @@ def test_tables_have_their_last_names_and_none_while_they_are_restored(small: Sm
     small.by(WritingQuery(*BOB, "late"), put_row(1, 1), put_row(8, 1))
     found = asked(small)["writes"]
     assert [one["tables"] for one in found] == [["shop.old"], [], ["shop.notes", "shop.old"]]
-    assert brief(asked(small, tables=["shop.old"])) == [("4", "bob", 1, 0, 1, 0)]
-    assert brief(asked(small, tables=["shop.orders"])) == [("2", "anna", 1, 0, 1, 0)]
+    assert brief(asked(small, tables=["shop.old"])) == [("4:t1", "bob", 1, 0, 1, 0), ("2:t1", "anna", 1, 0, 1, 0)]
+    assert brief(asked(small, tables=["shop.orders"])) == [("2:t1", "anna", 1, 0, 1, 0)]
 
 
 def test_of_what_no_user_did_to_the_catalog_only_drops_of_data_are_told(small: SmallPast) -> None:
@@ -394,7 +406,7 @@ def test_of_what_no_user_did_to_the_catalog_only_drops_of_data_are_told(small: S
 
 
 def test_only_so_many_changes_of_a_query_are_told_each_once(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(written, "MOST_CHANGES", 3)
+    monkeypatch.setattr(write_lines, "MOST_CHANGES", 3)
     query = WritingQuery(*ANNA, "many")
     for changes in ([(int(Kind.ALTER_TABLE), 1, {})] * 2, [make_table(at, f"t{at}") for at in range(5, 9)]):
         query.began(small.write(catalog_mark(query), *changes), 0)
@@ -411,9 +423,10 @@ def test_packed_rows_are_of_whoever_made_their_table_or_follows_into_it(small: S
     for table_id in (1, 8, 1):
         small.write(put_packed(table_id, 4, 5))
     assert [(one["query"], one["text"], one["inserted"], one["changed"]) for one in asked(small)["writes"]] == [
+        ("6..8", "following", 4, 0),
         ("5", "", 0, 2),
         ("4", "update", 0, 2),
-        ("3..8", "following", 4, 1),
+        ("3", "following", 0, 1),
         ("2", "restore", 2, 0),
     ]
 
@@ -432,8 +445,8 @@ def test_a_gap_within_the_time_is_told_and_tables_keep_their_names_behind_it(sma
 def test_a_late_log_refuses_only_tables_that_it_does_not_know(small: SmallPast) -> None:
     small.write(make_table(7, "new"))
     small.by(WritingQuery(*ANNA, "update"), put_row(7, 1), put_row(1, 1))
-    for tables, changed in (([], 2), (["shop"], 1), (["shop.new"], 1)):
-        assert brief(asked(small, vault=None, tables=tables)) == [("3", "anna", 1, 0, changed, 0)]
+    for tables, name, changed in (([], "3", 2), (["shop"], "3:t7", 1), (["shop.new"], "3:t7", 1)):
+        assert brief(asked(small, vault=None, tables=tables)) == [(name, "anna", 1, 0, changed, 0)]
     with pytest.raises(NoBaseImage, match=r"which writes were to shop\.orders"):
         asked(small, vault=None, tables=["shop.new", "shop.orders"])
     assert asked(small, tables=["shop.never"])["writes"] == []
@@ -460,7 +473,7 @@ def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
 ) -> None:
     monkeypatch.setattr(written, "TOLD_EVERY", 2)
     line = Listener()
-    assert names(asked(small.fill(9), line=line, to_ms=6500)) == ["2..6"]
+    assert names(asked(small.fill(9), line=line, to_ms=6500)) == list("65432")
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
 
 
@@ -485,11 +498,11 @@ def test_rows_behind_a_change_of_the_catalog_count_and_so_does_each_packed_entry
 
 def test_entries_are_looked_at_as_they_come_and_those_behind_the_time_are_not_needed(small: SmallPast) -> None:
     small.damage(small.fill(7).ship((2, 4), (5, 6), (7, 7))[1])
-    assert names(asked(small, 7, to_ms=3000)) == ["2..3"]
+    assert names(asked(small, 7, to_ms=3000)) == ["3:e3-3", "2:e2-2"]
 
 
 def test_rows_are_not_too_old_if_only_the_clock_was_behind(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(written, "CHAPTER_ENTRIES", 1)
     step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
     log = {**small.fill(6).own_log(2), "clock_steps": [step]}
-    assert names(asked(small, log=log, from_ms=64_000)) == ["4..6"]
+    assert names(asked(small, log=log, from_ms=64_000)) == list("654")

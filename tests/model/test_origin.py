@@ -21,6 +21,7 @@ from rewinddb.model.origin import (
     QueryName,
     WritingQuery,
     catalog_mark,
+    key_digest,
     marked,
 )
 
@@ -171,17 +172,18 @@ def test_what_names_no_query_is_refused(text: str) -> None:
         QueryName.parse(text)
 
 
-def test_a_name_covers_its_query_and_a_range_those_of_the_same_origin() -> None:
-    anna, bob = Origin("anna", "::1", "text"), Origin("bob", "::1", "text")
-
-    def part(entry: int, place: int, origin: Origin) -> QueryEffects:
-        return QueryEffects(QueryName(entry, place), origin, 0, [])
-
-    assert QueryName(5, 2).covers(part(5, 2, anna), anna)
-    assert not QueryName(5, 2).covers(part(5, 1, anna), anna)
-    wanted = QueryName(5, 2, 9)
-    covered = [
-        (entry, place) for entry in range(4, 11) for place in (1, 2) if wanted.covers(part(entry, place, anna), anna)
-    ]
+def test_an_id_covers_its_query_and_a_range_those_up_to_its_last_entry() -> None:
+    assert QueryName(5, 2).covers(QueryName(5, 2)) and not QueryName(5, 2).covers(QueryName(5, 1))
+    queries = [(entry, place) for entry in range(4, 11) for place in (1, 2)]
+    covered = [query for query in queries if QueryName(5, 2, 9).covers(QueryName(*query))]
     assert covered == [(5, 2), *((entry, place) for entry in range(6, 10) for place in (1, 2))]
-    assert not wanted.covers(part(6, 0, bob), anna)
+
+
+def test_suffixes_limit_an_id_to_tables_a_row_and_entries() -> None:
+    text = f"5.2..9:t3+4:k{key_digest(b'a')}:e6-8"
+    name = QueryName.parse(text)
+    assert str(name) == text and name.includes(6, 3, b"a") and name.includes(8, 4, b"a")
+    assert not any(name.includes(*write) for write in ((5, 3, b"a"), (9, 3, b"a"), (6, 2, b"a"), (6, 3, b"b")))
+    for bad in ("5:t", "5:k12", "5:e8-6", "5:e6-8:t3"):
+        with pytest.raises(BadSetting):
+            QueryName.parse(bad)

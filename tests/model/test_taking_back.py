@@ -1,161 +1,159 @@
-"""Queries that are taken back are gone, as if they had never run, wherever nobody has changed the same again."""
+"""The rules of docs/undo.md for one row: conflicts come from the log, and no write is reverted twice."""
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model import datum as d
-from rewinddb.model.taking_back import MISSING, Change, Conflict, changes_in, take_back
+from rewinddb.model import taking_back
+from rewinddb.model.taking_back import MISSING, Conflict, HistoryBuilder, Undone, undo_row
 from tests.laws.data import data
-
-# --- histories of writes to one row by several queries, each of which may write it more than once
-
-FIELDS = ["a", "b", "o.x", "o.y"]
-VALUES = st.one_of(st.integers(0, 3), st.booleans(), st.lists(st.integers(0, 2), max_size=3))
-ROWS = st.fixed_dictionaries(
-    {"id": st.just(1)}, optional={"a": VALUES, "b": VALUES, "o": st.fixed_dictionaries({"x": VALUES, "y": VALUES})}
-)
-
-
-class Write(NamedTuple):
-    """What a query does to the row: it sets a field, or makes, replaces or deletes the row."""
-
-    query: int
-    kind: str
-    field: str
-    value: Any
-
-
-SETS = st.builds(Write, st.integers(0, 3), st.just("set"), st.sampled_from(FIELDS), VALUES)
-REPLACES = st.builds(Write, st.integers(0, 3), st.sampled_from(["insert", "replace"]), st.just(""), ROWS)
-DELETES = st.builds(Write, st.integers(0, 3), st.just("delete"), st.just(""), st.none())
-HISTORIES = st.one_of(
-    st.lists(SETS, min_size=3, max_size=12), st.lists(st.one_of(SETS, REPLACES, DELETES), max_size=12)
-)
-FIRST = st.one_of(ROWS, st.none())
-
-
-def written(row: Any, write: Write) -> Any:
-    """The row after a write, as ReQL does it: an update of no row does nothing, and so does a second insert."""
-    if write.kind == "delete":
-        return None
-    if write.kind == "insert":
-        return write.value if row is None else row
-    if row is None or write.kind == "replace":
-        return None if row is None else write.value
-    outer, _, inner = write.field.partition(".")
-    return d.merge(row, {outer: {inner: write.value} if inner else write.value})
 
 
 def text(row: Any) -> bytes | None:
     return None if row is None else d.dumps(row)
 
 
-def run(first: Any, history: list[Write]) -> list[tuple[Write, Any]]:
-    """The versions of the row, each with the write that made it; what changes nothing is in no log."""
-    versions, row = [], first
-    for write in history:
-        new = written(row, write)
-        if text(new) != text(row):
-            versions.append((write, new))
-        row = new
-    return versions
+class RowLog:
+    """The versions of one row. A write is known by its position: 1 for the first."""
+
+    def __init__(self, *versions: Any) -> None:
+        self.versions = [(text(version), ()) for version in versions]
+
+    @property
+    def row(self) -> Any:
+        return None if self.versions[-1][0] is None else d.loads(self.versions[-1][0])
+
+    def write(self, row: Any, reverted: Any = ()) -> int | None:
+        if text(row) == self.versions[-1][0]:
+            return None
+        self.versions.append((text(row), reverted))
+        return len(self.versions) - 1
+
+    def plan(self, *targets: int, **options: Any) -> Undone:
+        first = min(targets)
+        builder = HistoryBuilder(self.versions[first - 1][0], [one for _, many in self.versions for one in many])
+        for position, (row, reverted) in enumerate(self.versions[first:], first):
+            builder.add(row, position, position in targets, reverted)
+        return undo_row(builder.history, **options)
+
+    def undo(self, *targets: int, **options: Any) -> list[str]:
+        """Applies an undo, and returns the fields in conflict."""
+        row, conflicts, reverted = self.plan(*targets, **options)
+        self.write(None if row is None else d.loads(row), reverted)
+        return [conflict.field for conflict in conflicts]
 
 
-def last(first: Any, versions: list[tuple[Write, Any]]) -> Any:
-    return versions[-1][1] if versions else first
+def log_of(field: str, *values: Any) -> RowLog:
+    return RowLog(*({field: value} for value in values))
 
 
-def undone(first: Any, versions: list[tuple[Write, Any]], queries: set[int]) -> Any:
-    changes = changes_in(text(first), [(text(row), write.query in queries) for write, row in versions])
-    row, _ = take_back(changes, text(last(first, versions)))
-    return None if row is None else d.loads(row)
+# --- properties
+
+SMALL = st.integers(0, 2)
+ITEM_LISTS = st.lists(SMALL, min_size=2, max_size=2).map(lambda ps: [{"k": k, "p": p} for k, p in enumerate(ps)])
+VALUES = st.one_of(
+    SMALL,
+    st.lists(st.integers(0, 4), max_size=4, unique=True),
+    st.dictionaries(st.sampled_from("xy"), SMALL),
+    ITEM_LISTS,
+)
+FLAT_ROWS = st.dictionaries(st.sampled_from("abc"), st.one_of(SMALL, st.booleans()))
+ROWS = st.one_of(
+    *(
+        st.lists(rows, min_size=2, max_size=7)
+        for rows in (
+            st.one_of(st.none(), st.dictionaries(st.sampled_from("ab"), VALUES)),
+            st.fixed_dictionaries({"a": SMALL, "b": SMALL}),
+            st.fixed_dictionaries({"a": st.lists(st.integers(0, 4), max_size=4, unique=True), "b": SMALL}),
+            st.fixed_dictionaries({"a": ITEM_LISTS}),
+            st.fixed_dictionaries({"b": SMALL}, optional={"a": st.dictionaries(st.sampled_from("xy"), SMALL)}),
+        )
+    )
+)
+OPTIONS = st.fixed_dictionaries(
+    {
+        "overwrite": st.sampled_from([(), ("a",), ("a.x",), ("*",)]),
+        "delta": st.sampled_from([(), ("a", "b"), ("a.x", "a.0.p")]),
+    }
+)
 
 
-def value_at(row: Any, field: str) -> Any:
-    outer, _, inner = field.partition(".")
-    value = row.get(outer, MISSING)
-    return value.get(inner, MISSING) if inner and value is not MISSING else value
+def positions(log: RowLog) -> Any:
+    return st.sets(st.integers(1, len(log.versions) - 1), min_size=1, max_size=3)
 
 
-def same(one: Any, other: Any) -> bool:
-    return one is other or (MISSING not in (one, other) and d.dumps(one) == d.dumps(other))
+@given(st.lists(FLAT_ROWS, min_size=2, max_size=7))
+def test_a_field_is_reverted_only_if_no_later_write_changed_it(rows):
+    log, expected, conflicts = RowLog(*rows), dict(rows[-1]), []
+    for field in "abc":
+        before, after, *later = (text(row.get(field)) for row in rows)
+        if before != after and all(value == after for value in later):
+            expected[field] = rows[0].get(field)
+        elif before != after and later[-1] != before:
+            conflicts.append(field)
+    assert log.undo(1) == conflicts
+    assert text(log.row) == text({field: value for field, value in expected.items() if value is not None})
 
 
-def check_fields(outcome: Any, expected: Any, later: list[Write]) -> None:
-    """Whether the rows are the same, but for the fields that others set later."""
-    for field in set(FIELDS) - {write.field for write in later}:
-        assert same(value_at(outcome, field), value_at(expected, field)), field
+@given(ROWS, st.data())
+def test_a_repeated_undo_changes_nothing(rows, draws):
+    """Whatever other undos came before, and also if it then covers its own first run, as `--by` does."""
+    log = RowLog(*rows)
+    for _ in range(3):
+        targets, options = draws.draw(positions(log)), draws.draw(OPTIONS)
+        known = len(log.versions)
+        log.undo(*targets, **options)
+        for own in ((), range(known, len(log.versions))):
+            assert log.plan(*targets, *own, **options).row == text(log.row)
 
 
-@given(ROWS, st.lists(SETS, min_size=3, max_size=15), st.sampled_from([{0}, {0, 1}]))
-def test_a_query_that_is_taken_back_might_never_have_run(first, history, queries):
-    """Wherever nobody else has set the same field afterwards."""
-    begin = next((at for at, write in enumerate(history) if write.query in queries), len(history))
-    others = [write for write in history if write.query not in queries]
-    outcome = undone(first, run(first, history), queries)
-    check_fields(outcome, last(first, run(first, others)), [write for write in history[begin:] if write in others])
+@given(ROWS, st.data())
+def test_undoing_an_undo_restores_the_row_and_makes_the_undo_possible_again(rows, draws):
+    log = RowLog(*rows)
+    targets, options = draws.draw(positions(log)), draws.draw(OPTIONS)
+    conflicts = log.undo(*targets, **options)
+    if len(log.versions) > len(rows):
+        undone = text(log.row)
+        assert log.undo(len(rows)) == [] and text(log.row) == text(rows[-1])
+        assert set(log.undo(*targets, **options)) == set(conflicts) and text(log.row) == undone
 
 
-@given(FIRST, HISTORIES, HISTORIES)
-def test_what_nobody_has_touched_since_is_as_it_was(first, history, wrong):
-    """Whatever the queries did to it: rows come back, and go, as a whole."""
-    before = last(first, run(first, history))
-    versions = [*run(first, history), *run(before, [write._replace(query=9) for write in wrong])]
-    assert text(undone(first, versions, {9})) == text(before)
+@given(ROWS)
+def test_writes_can_be_undone_one_by_one_newest_first(rows):
+    log = RowLog(*rows)
+    for position in reversed(range(1, len(rows))):
+        assert log.undo(position) == [] and text(log.row) == text(rows[position - 1])
 
 
-@given(ROWS, st.lists(SETS, max_size=12), st.lists(SETS, max_size=4))
-def test_an_undo_that_is_taken_back_gives_what_was_before_it(first, history, later):
-    before = last(first, run(first, history))
-    after = undone(first, run(first, history), {0})
-    undo = [] if text(before) == text(after) else [(Write(9, "replace", "", after), after)]
-    outcome = undone(before, [*undo, *run(after, later)], {9})
-    check_fields(outcome, before, later)
+@given(ROWS)
+def test_the_short_path_for_an_untouched_row_equals_the_general_one(rows):
+    before, after = rows[:2]
+    assert RowLog(before, after).plan(1)[:2] == RowLog(before, after, after).plan(1)[:2] == (text(before), [])
 
 
-# --- any data
-
-OBJECTS = st.dictionaries(st.sampled_from("abc"), data, max_size=3).map(lambda row: {**row, "id": 1})
-MAYBE = st.one_of(st.none(), OBJECTS)
+MAYBE = st.one_of(st.none(), st.dictionaries(st.sampled_from("abc"), data, max_size=3))
 
 
-def leaves(value: Any) -> set[str]:
+def leaves(value: Any) -> set[bytes]:
     if value.__class__ is list or (value.__class__ is dict and d.PTYPE_KEY not in value):
         items = value if value.__class__ is list else value.values()
         return {leaf for item in items for leaf in leaves(item)}
-    return {d.dumps(value).decode()}
+    return {d.dumps(value)}
 
 
 @given(MAYBE, MAYBE, MAYBE, st.sampled_from([(), ("a",), ("*",)]))
-def test_nothing_is_made_up(before, after, now, overwritten):
-    row, _ = take_back([Change(text(before), text(after))], text(now), overwritten)
-    if row is not None:
-        assert leaves(d.loads(row)) <= leaves(before or {}) | leaves(now or {})
+def test_every_value_is_an_old_or_a_current_one(before, after, now, overwrite):
+    log = RowLog(before, after, now)
+    assert not log.undo(1, overwrite=overwrite) or overwrite != ("*",)
+    assert leaves(log.row or {}) <= leaves(before or {}) | leaves(now or {})
 
 
-@given(MAYBE, MAYBE, MAYBE)
-def test_a_conflict_has_three_values_of_which_the_last_stays(before, after, now):
-    row, conflicts = take_back([Change(text(before), text(after))], text(now))
-    for conflict in conflicts:
-        _, *values = conflict
-        assert not any(same(values[one], values[other]) for one, other in ((0, 1), (1, 2), (0, 2)))
-        outcome = MISSING if row is None else d.loads(row)
-        for name in conflict.path:
-            outcome = outcome[int(name)] if outcome.__class__ is list else outcome.get(name, MISSING)
-        assert same(outcome, conflict.now)
-
-
-@given(MAYBE, MAYBE, MAYBE)
-def test_who_overwrites_everything_has_no_conflicts(before, after, now):
-    assert take_back([Change(text(before), text(after))], text(now), ("*",))[1] == []
-
-
-# --- by example
+# --- examples
 
 ITEMS = [{"sku": 1, "p": 5, "q": 1}, {"sku": 2, "p": 6, "q": 1}]
 FREE = [{**item, "p": 0} for item in ITEMS]
@@ -169,7 +167,7 @@ CASES = {
     "inside an object": ({"a": {"b": 1}}, {"a": {"b": 2}}, {"a": {"b": 2, "c": 3}}, {"a": {"b": 1, "c": 3}}, []),
     "an object that it made": ({}, {"a": {"b": 1}}, {"a": {"b": 1, "c": 2}}, {"a": {"c": 2}}, []),
     "an object that is empty since": ({}, {"a": {"b": 1, "c": 2}}, {"a": {"b": 1}}, {}, []),
-    "an object that it removed": ({"a": {"b": 1}}, {}, {"a": {"c": 2}}, {"a": {"b": 1, "c": 2}}, []),
+    "an object that it removed": ({"a": {"b": 1}}, {}, {"a": {"c": 2}}, {"a": {"c": 2}}, ["a"]),
     "an object that is gone since": ({"a": {"b": 1}}, {"a": {"b": 2}}, {}, {}, ["a"]),
     "a conflict inside": ({"a": {"b": 1}}, {"a": {"b": 2}}, {"a": {"b": 3}}, {"a": {"b": 3}}, ["a.b"]),
     "replaced": ({"a": 1, "b": 2}, {"c": 3}, {"c": 3, "d": 4}, {"a": 1, "b": 2, "d": 4}, []),
@@ -199,6 +197,11 @@ CASES = {
         ["i.0.p"],
     ),
     "objects that changed places": ({"i": ITEMS}, {"i": FREE}, {"i": FREE[::-1]}, {"i": FREE[::-1]}, ["i"]),
+    "an item put back manually": ({"t": [1, 2]}, {"t": [1]}, {"t": [1, 2, 3]}, {"t": [1, 2, 3]}, []),
+    "an item put back elsewhere": ({"t": [1, 2]}, {"t": [1]}, {"t": [2, 1]}, {"t": [2, 1]}, ["t"]),
+    "one of two items put back": ({"t": [1, 2, 3]}, {"t": [1]}, {"t": [1, 3]}, {"t": [1, 3]}, ["t"]),
+    "an added item removed manually": ({"t": [1]}, {"t": [1, 2]}, {"t": [1, 3]}, {"t": [1, 3]}, []),
+    "duplicates": ({"t": [1, 2, 1]}, {"t": [1]}, {"t": [3, 1]}, {"t": [3, 1]}, ["t"]),
     "true is not 1": ({"a": True}, {"a": 1}, {"a": 1}, {"a": True}, []),
     "times are whole": (
         {"t": {"$reql_type$": "TIME", "epoch_time": 1, "timezone": "+00:00"}},
@@ -211,42 +214,103 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_change_is_taken_back(name):
+def test_one_write_and_one_later_write(name):
     before, after, now, expected, fields = CASES[name]
-    row, conflicts = take_back([Change(text(before), text(after))], text(now))
-    assert row == text(expected)
-    assert [conflict.field for conflict in conflicts] == fields
+    log = RowLog(before, after, now)
+    assert log.undo(1) == fields
+    assert text(log.row) == text(expected)
 
 
-def test_a_field_that_is_named_gets_its_old_value_in_a_conflict():
-    before, after, now = (
-        {"a": {"b": 1, "c": 1}, "e": 1},
-        {"a": {"b": 2, "c": 2}, "e": 2},
-        {"a": {"b": 3, "c": 3}, "e": 3},
-    )
-    change = [Change(text(before), text(after))]
-    assert take_back(change, text(now), ["a.b"])[0] == text({"a": {"b": 1, "c": 3}, "e": 3})
-    assert take_back(change, text(now), ["a"])[0] == text({"a": {"b": 1, "c": 1}, "e": 3})
-    assert take_back(change, None, ["a"]) == (None, [Conflict((), before, after, MISSING)])
-    assert take_back(change, None, ["*"]) == (text(before), [])
+@pytest.mark.parametrize(
+    ("versions", "field"),
+    [
+        ([{"a": True}, {"a": False}, {"a": True}, {"a": False}], "a"),
+        ([{"a": 1}, None, {"a": 2}, None], ""),
+        ([None, {"a": 1}, None, {"a": 1}], ""),
+        ([None, {"a": 1}, {"a": 2}, {"a": 1}], ""),
+        ([{"a": 1}, {"a": 2}, None, {"a": 2}], ""),
+        ([{"a": {"b": 1}}, {"a": {"b": 2}}, {}, {"a": {"b": 2}}], "a"),
+        ([{"t": [1, 2]}, {"t": [1]}, {"t": [1, 2]}, {"t": [1]}], "t"),
+        ([{"t": [1, 2]}, {"t": [1]}, {"t": [1, 2, 3]}, {"t": [1, 3]}], "t"),
+        ([{"i": ITEMS}, {"i": FREE}, {"i": FREE[::-1]}, {"i": FREE}], "i"),
+    ],
+)
+def test_later_writes_that_end_at_the_value_of_the_query_are_a_conflict(versions, field):
+    log = RowLog(*versions)
+    assert log.undo(1) == [field] and log.row == versions[-1]
 
 
-def test_a_row_that_was_deleted_and_made_anew_is_another_one():
-    first, wrong = text({"price": 9}), text({"price": 0})
-    assert changes_in(first, [(wrong, True), (None, False), (wrong, False)]) == [Change(first, wrong, is_gone=True)]
-    row, conflicts = take_back([Change(first, wrong, is_gone=True)], wrong)
-    assert (row, [conflict.field for conflict in conflicts]) == (wrong, [""])
-    assert take_back([Change(None, wrong, is_gone=True)], wrong) == (wrong, [])  # what the query made is gone
+def test_an_unrelated_item_that_came_and_went_does_not_prevent_a_merge():
+    log = log_of("t", [1, 2], [1], [3, 1], [1])
+    assert log.undo(1) == [] and log.row == {"t": [1, 2]}
 
 
-def test_older_changes_are_not_put_into_another_row():
-    """Two queries change and delete a row, and somebody makes a new one that looks like the changed one."""
-    changes = changes_in(b'{"price":9}', [(b'{"price":0}', True), (b'{"n":1,"price":0}', False), (None, True)])
-    assert len(changes) == 2
-    row, conflicts = take_back(changes, b'{"price":0}')
-    assert (row, [conflict.field for conflict in conflicts]) == (b'{"price":0}', [""])
+def test_overwrite_names_a_field_or_its_parent():
+    rows = [{"a": {"b": value, "c": value}, "e": value} for value in (1, 2, 3)]
+    assert RowLog(*rows).plan(1, overwrite=["a.b"]).row == text({"a": {"b": 1, "c": 3}, "e": 3})
+    assert RowLog(*rows).plan(1, overwrite=["a"]).row == text({"a": {"b": 1, "c": 1}, "e": 3})
+    deleted = RowLog(*rows[:2], None)
+    assert deleted.plan(1, overwrite=["a"])[:2] == (None, [Conflict((), *rows[:2], MISSING)])
+    assert deleted.plan(1, overwrite=["*"])[:2] == (text(rows[0]), [])
 
 
-def test_a_conflict_tells_the_value_before_the_oldest_query():
-    changes = changes_in(b'{"a":1}', [(b'{"a":2}', True), (b'{"a":3}', False), (b'{"a":4}', True)])
-    assert take_back(changes, b'{"a":5}') == (b'{"a":5}', [Conflict(("a",), 1, 4, 5)])
+def test_older_writes_are_not_reverted_in_a_recreated_row():
+    log = RowLog({"price": 9}, {"price": 0}, {"n": 1, "price": 0}, None, {"price": 0})
+    assert log.undo(1, 3) == [""] and log.row == {"price": 0}
+
+
+def test_a_conflict_shows_the_value_before_the_oldest_write():
+    assert log_of("a", 1, 2, 3, 4, 5).plan(1, 3).conflicts == [Conflict(("a",), 1, 4, 5)]
+    assert log_of("a", 1, 2, 3, 4, 1).plan(1, 3).conflicts == []
+
+
+@pytest.mark.parametrize(
+    ("values", "expected", "conflicts"),
+    [
+        ((10, 11, 10), 9, []),
+        ((10, 11, 10, 11), 10, []),
+        ((0.1, 0.2, 0.3), 0.2, []),
+        ((1, 1.5, 2.5), 2, []),
+        ((10, 11, "n/a", 7), 7, ["n"]),
+        ((False, True, 5), 5, ["n"]),
+        ((1e308, -1e308, 1.5e308), 1.5e308, ["n"]),
+    ],
+)
+def test_delta_subtracts_the_difference_once(values, expected, conflicts):
+    log = log_of("n", *values)
+    for _ in range(2):
+        assert log.undo(1, delta=["n"]) == conflicts and text(log.row) == text({"n": expected})
+
+
+def test_delta_is_not_applied_again_after_further_writes_or_an_ordinary_undo():
+    for options in ({"delta": ["n"]}, {}):
+        log = log_of("n", 10, 11)
+        log.undo(1, **options)
+        log.write({"n": 7})
+        assert log.undo(1, delta=["n"]) == [] and log.row == {"n": 7}
+
+
+def test_delta_reverts_what_an_earlier_undo_left_as_a_conflict():
+    log = RowLog({"n": 10, "a": 1}, {"n": 15, "a": 2}, {"n": 14, "a": 2})
+    assert log.undo(1) == ["n"]
+    assert log.undo(1, delta=["n"]) == [] and log.row == {"n": 9, "a": 1}
+
+
+def test_a_write_after_the_undo_is_a_conflict_for_a_repeated_one():
+    log = log_of("a", 1, 2)
+    log.undo(1)
+    log.write({"a": 2})
+    assert log.undo(1) == ["a"] and log.row == {"a": 2}
+
+
+def test_an_undo_of_an_older_write_is_a_later_write():
+    log = log_of("a", 1, 2, 3)
+    log.undo(1, overwrite=["a"])
+    assert log.undo(2) == ["a"] and log.row == {"a": 1}
+
+
+def test_too_many_changed_fields_or_items_make_their_parent_a_conflict(monkeypatch):
+    monkeypatch.setattr(taking_back, "MAX_PATHS", 3)
+    monkeypatch.setattr(taking_back, "MAX_ITEMS", 3)
+    assert log_of("a", {"b": 1}, {"b": 2}, *({"b": 2, str(at): 0} for at in range(5))).undo(1) == ["a"]
+    assert log_of("t", [1, 2], [1], *([at, 1] for at in range(3, 9))).undo(1) == ["t"]

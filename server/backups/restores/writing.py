@@ -51,6 +51,7 @@ class Store(Data, Protocol):
     def commit_later(
         self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None
     ) -> Callable[[], None]: ...
+    def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
 def drop_effects(database: Database) -> list[Effect]:

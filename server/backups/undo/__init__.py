@@ -1,8 +1,12 @@
-"""Taking back what queries wrote: jobs of the table `undos`.
+"""Undo: jobs of the table `undos`.
 
-    request   fields of an undo, checked, and whether its user may     work   one undo, from one source after the other
-    writing   rows are read, merged and written                        into   the table that gets them instead
-    outcome   what became of them
+    request          validates a request and its user's permissions
+    undo_work        runs one undo, from the first source that has the log
+    writing          merges and writes the rows
+    later_writes     tracks what others write meanwhile
+    into             the table that gets the rows instead
+    outcome          counts, and examples of conflicts
+    conflict_files   all conflicts
 
-One rule: nobody else's write is lost, and each row is looked at once, whatever ends in between.
+No other query's write is lost and no write is reverted twice, wherever an undo is interrupted.
 """

@@ -1,6 +1,7 @@
-"""The table that gets the rows of an undo as they would be, so that somebody can look at them first.
+"""The table that gets the rows of an undo as they would be, for inspection.
 
-One rule: nobody may see more there than in the table that the rows come from.
+A table that the undo creates is closed to users who are denied the original. The grants on an existing table never
+change.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.proxy.reql.dropped_rights import Place, rights_now
 from rewinddb.proxy.reql.permissions import ADMIN
-from rewinddb.server.backups.restores.grants import Copied, grants_on
+from rewinddb.server.backups.restores.grants import Copied, grants_on, opened_by
 from rewinddb.server.backups.restores.writing import table_options
 from rewinddb.server.backups.rows import Row
+from rewinddb.server.backups.undo.request import check_table
 
-RIGHTS: Final = ("config", "read", "write")  # of who makes a table
+RIGHTS: Final = ("config", "read", "write")  # to create the table
 
 
 def make_table(
@@ -45,32 +47,27 @@ def make_table(
         raise BadSetting(f"Database `{name.database}` does not exist.")
     there = database.tables.get(str(name.table))
     uuid = str(uuid4()) if there is None else there.uuid
-    if user != ADMIN:
-        rights = rights_now(catalog, user)
-        for right in RIGHTS if there is None else RIGHTS[1:]:
-            if not rights.has(right, database.uuid, uuid):
-                raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
-    effects: list[Effect] = []
-    if there is None:
-        table = (uuid, database.uuid, name.table, then["primary_key"], table_options({}))
-        effects.append((int(Kind.CREATE_TABLE), unused(), *table))
-    elif there.primary_key != then["primary_key"] or count(there.table_id):
-        raise BadSetting(f"Table {name} is there already.", "Name one that is not, or one that is empty.")
     original = Place(then["database"], then["name"].partition(".")[0], then["uuid"], then["name"].partition(".")[2])
-    grants, opened = grants_on(catalog, [Copied(original, str(name), database.uuid, uuid)], {})
-    return [*effects, *grants], opened
+    copies = [Copied(original, str(name), database.uuid, uuid)]
+    if there is not None:
+        check_table(catalog, user, there, into)
+        if there.primary_key != then["primary_key"] or count(there.table_id):
+            raise BadSetting(f"Table {name} is there already.", "Name one that is not, or one that is empty.")
+        return [], opened_by(catalog, copies)
+    for right in RIGHTS if user != ADMIN else ():
+        if not rights_now(catalog, user).has(right, database.uuid, uuid):
+            raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
+    table = (uuid, database.uuid, name.table, then["primary_key"], table_options({}))
+    grants, opened = grants_on(catalog, copies, {})
+    return [(int(Kind.CREATE_TABLE), unused(), *table), *grants], opened
 
 
-def table_named(catalog: Catalog, name: str) -> Table:
-    """The table of that name, which was there when the undo began."""
+def checked_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:
+    """The table, which existed when the undo began. Raises RewindError unless the user may still write the rows."""
     parsed = parse_name(name)
     database = catalog.databases.get(parsed.database)
     table = None if database is None else database.tables.get(str(parsed.table))
-    if table is None:
-        raise was_dropped(name)
+    if table is None or table.primary_key != primary_key:
+        raise RewindError(f"Table {name} was dropped while rows were written to it.")
+    check_table(catalog, user, table, name)
     return table
-
-
-def was_dropped(name: str) -> RewindError:
-    """The error for a table that is not there any more."""
-    return RewindError(f"Table {name} was dropped while rows were written to it.")

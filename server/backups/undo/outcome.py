@@ -22,6 +22,7 @@ MAX_OF_FIELD: Final = 20  # of these
 MAX_FIELDS: Final = 100  # whose conflicts are counted one by one
 MAX_VALUE: Final = 200  # characters of a value's JSON
 OTHERS: Final = "..."
+SIDES: Final = ("before", "after", "now")
 COUNTS: Final = ("changed", "inserted", "deleted", "unchanged")
 
 NOT_BEGUN: Final[Row] = {
@@ -36,6 +37,7 @@ NOT_BEGUN: Final[Row] = {
     "in_conflict": {},
     "conflicts": [],
     "opened": [],
+    "warnings": [],
     "done": None,
     "attempt": 1,
 }
@@ -77,15 +79,13 @@ class Outcome:
             shown = {side: _shown(value) for side, value in values.items() if value is not MISSING}
             self._returned.append({"table": table, "key": key_from_bytes(key), "field": ".".join(path), **shown})
 
-    def note(self, table: str, key: bytes, conflict: Conflict) -> None:
-        """A value was left as it is now."""
-        field = conflict.field
+    def note(self, conflict: Row) -> None:
+        """Counts a `conflict_row`, and keeps it as an example."""
+        field = conflict["field"]
         is_known = field in self._in_conflict or len(self._in_conflict) < MAX_FIELDS
         self._in_conflict[field if is_known else OTHERS] += 1
         if len(self._conflicts) < MAX_CONFLICTS and self._in_conflict[field] <= MAX_OF_FIELD:
-            sides = {"before": conflict.before, "after": conflict.after, "now": conflict.now}
-            values = {side: _shown(value) for side, value in sides.items() if value is not MISSING}
-            self._conflicts.append({"table": table, "key": key_from_bytes(key), "field": field, **values})
+            self._conflicts.append({**conflict, **{side: _shown(conflict[side]) for side in SIDES if side in conflict}})
 
     def as_plain(self) -> Row:
         """The fields of the document."""
@@ -98,6 +98,12 @@ class Outcome:
             "in_conflict": dict(self._in_conflict),
             "conflicts": list(self._conflicts),
         }
+
+
+def conflict_row(table: str, key: bytes, conflict: Conflict) -> Row:
+    """A conflict as users see it. A value that did not exist is left out."""
+    values = {side: value for side, value in zip(SIDES, conflict[1:], strict=True) if value is not MISSING}
+    return {"table": table, "key": key_from_bytes(key), "field": conflict.field, **values}
 
 
 def _at(row: Any, path: Sequence[str]) -> Any:

@@ -1,11 +1,12 @@
-"""Checks what a row of `rethinkdb.undos` asks for, and whether its user may.
+"""Validates a row of `rethinkdb.undos`, and its user's permissions.
 
-One rule: whoever may read and write a table may take back queries of their own on it. Others' are `admin`'s.
+Users may undo their own queries on tables that they may read and write; `admin` may undo any. As with
+`ignore_write_hook`, bypassing a write hook takes `config`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from rewinddb.backup.selection import SYSTEM_DATABASE, parse_name
@@ -13,13 +14,16 @@ from rewinddb.backup.vaults.timeline import in_reach, parse_moment
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.kinds import TIME
 from rewinddb.model.origin import QueryName
+from rewinddb.model.taking_back import EVERYTHING
 from rewinddb.proxy.reql.dropped_rights import rights_now
 from rewinddb.proxy.reql.permissions import ADMIN
 from rewinddb.server.backups.rows import ACTIVE, UNDOS, Fields, Row, refuse, time_at
 
 MAX_QUERIES: Final = 1000
+MAX_KEYS: Final = 1000
 MAX_WAITING: Final = 5  # of a user
 SHOWN_QUERIES: Final = 3
 MAX_TEXT: Final = 300
@@ -29,7 +33,7 @@ def undo_fields(asked: Row, now_ms: int) -> Row:
     """The fields of the document of an undo. Raises BadSetting or ReqlOpFailedError.
 
     queries or query, or user, address or both with since and until; dry_run, into ("db.table"), overwrite (names of
-    fields, or "*").
+    fields, or "*"), delta (names of fields), tables or table, keys or key, keep_conflicts.
     """
     fields = Fields(UNDOS, asked)
     queries = [str(QueryName.parse(name)) for name in _queries(fields)]
@@ -37,11 +41,11 @@ def undo_fields(asked: Row, now_ms: int) -> Row:
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
         if any(who.values()) or since or until:
-            raise refuse("`queries` say what is taken back; give no `user`, `address`, `since` or `until` beside them.")
+            raise refuse("`queries` say what is undone; give no `user`, `address`, `since` or `until` beside them.")
     elif not any(who.values()):
-        raise refuse("Say what is taken back: `queries`, or all of a `user` or an `address`.")
+        raise refuse("Say what to undo: `queries`, or all of a `user` or an `address`.")
     elif since is None:
-        raise refuse("Say from when on the writes are taken back: `since`.")
+        raise refuse("Say from when on the writes are undone: `since`.")
     else:
         until = until or now_ms
         if since > until:
@@ -53,9 +57,14 @@ def undo_fields(asked: Row, now_ms: int) -> Row:
         "until": None if until is None else time_at(until),
         "dry_run": fields.flag("dry_run", False),
         "into": _into(fields.text("into")),
-        "overwrite": _overwritten(fields.any("overwrite")),
+        **{name: _field_names(fields.any(name), name) for name in ("overwrite", "delta")},
+        "tables": [str(parse_name(name)) for name in fields.names("tables", "table")],
+        "keys": _keys(fields),
+        "keep_conflicts": fields.flag("keep_conflicts", False),
     }
     fields.end()
+    if EVERYTHING in document["delta"]:
+        raise refuse("`delta` takes the names of counters; '*' is not one.")
     return document
 
 
@@ -66,7 +75,7 @@ def check_asker(document: Row, user: str, undos: Iterable[Row]) -> Row:
     if document["queries"]:
         return document
     if document["user"] not in (None, user):
-        raise refuse(f"Only `{ADMIN}` may take back queries of others.")
+        raise refuse(f"Only `{ADMIN}` may undo queries of others.")
     return {**document, "user": user}
 
 
@@ -75,7 +84,7 @@ def _queries(fields: Fields) -> list[str]:
     listed = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
     names = [str(name) if name.__class__ is int else name for name in listed]
     if not all(isinstance(name, str) for name in names) or len(names) > MAX_QUERIES:
-        raise refuse(f"`queries` are up to {MAX_QUERIES} names of queries, such as '48210'.")
+        raise refuse(f"`queries` are up to {MAX_QUERIES} query IDs, such as '48210'.")
     return list(dict.fromkeys(names))
 
 
@@ -95,11 +104,23 @@ def _time(given: Any, field: str, now_ms: int) -> int | None:
     return moment.time_ms
 
 
-def _overwritten(given: Any) -> list[str]:
-    names = [given] if isinstance(given, str) else given or []
+def _field_names(given: Any, field: str) -> list[str]:
+    names = [given] if isinstance(given, str) else [] if given is None else given
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise refuse("`overwrite` is a list of names of fields, or '*' for all.")
+        raise refuse(f"`{field}` is a list of names of fields.")
     return names
+
+
+def _keys(fields: Fields) -> list[Any]:
+    many, one = fields.any("keys"), fields.any("key")
+    if many is None and one is None:
+        return []
+    keys = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
+    if not 0 < len(keys) <= MAX_KEYS:  # an empty list must not stand for all rows
+        raise refuse(f"`keys` are 1 to {MAX_KEYS} primary keys.")
+    for key in keys:
+        primary_key_bytes(key)
+    return keys
 
 
 def _into(given: str | None) -> str | None:
@@ -126,14 +147,16 @@ def undo_text(document: Row, queries: Sequence[Row]) -> str:
     return text if len(text) <= MAX_TEXT else f"{text[: MAX_TEXT - 3]}..."
 
 
-def check_rights(catalog: Catalog, user: str, writers: Collection[str], tables: Mapping[str, Table | None]) -> None:
-    """Raises BadSetting unless a user may take back what the writers wrote to these tables."""
+def check_table(catalog: Catalog, user: str, table: Table, name: str, is_written: bool = True) -> None:
+    """Raises BadSetting unless a user may read and write the table, and, if it is written, bypass its write hook."""
     if user == ADMIN:
         return
-    if set(writers) - {user}:
-        raise BadSetting(f"Only `{ADMIN}` may take back queries of others.")
     rights = rights_now(catalog, user)
-    for name, table in tables.items():
-        for right in ("read", "write"):
-            if table is not None and not rights.has(right, table.database, table.uuid):
-                raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
+    for right in ("read", "write"):
+        if not rights.has(right, table.database, table.uuid):
+            raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
+    if is_written and table.write_hook is not None and not rights.has("config", table.database, table.uuid):
+        raise BadSetting(
+            f"User `{user}` does not have the required `config` permission on {name}.",
+            "The table has a write hook, which an undo bypasses. Ask a user with `config` for this undo.",
+        )

@@ -1,65 +1,108 @@
 """Undos: jobs of the table `undos`.
 
-    request (request.py) ──► a child reads what the queries changed (backup/past/query_changes) ──► rows are merged and
-                                                                                                    written (writing.py)
+    request (request.py) ──► a child reads the rows' histories (backup/past/query_changes) ──► rows are merged and
+                                                                                               written (writing.py)
 
-One rule: an undo can be stopped at any moment, and goes on behind the last row that was written. What was read by then
-is read again.
+An undo can be interrupted anywhere. It then reads the log again, and resumes behind the last row that was written.
 """
 
 from __future__ import annotations
 
 import secrets
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.backup.past.query_changes import REVERTED
+from rewinddb.backup.selection import TableName, parse_name
 from rewinddb.backup.vaults.timeline import format_time
-from rewinddb.model.errors import RewindError
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryName, WritingQuery
+from rewinddb.proxy.reql.permissions import ADMIN
 from rewinddb.server.backups.job_queue import Job
-from rewinddb.server.backups.restores.past import Past
+from rewinddb.server.backups.restores.past import LOOK_AGAIN_S, Past
 from rewinddb.server.backups.restores.past_reader import PastReader, RestorePorts
 from rewinddb.server.backups.rows import SUCCESSFUL, Row
-from rewinddb.server.backups.undo.request import check_rights, undo_text
-from rewinddb.server.backups.undo.writing import RowUndo, present_table
+from rewinddb.server.backups.successors import successors, uuids_named
+from rewinddb.server.backups.undo.conflict_files import ConflictFile, ConflictFiles
+from rewinddb.server.backups.undo.later_writes import LaterWrites, LogReleased
+from rewinddb.server.backups.undo.request import check_table, undo_text
+from rewinddb.server.backups.undo.writing import RowUndo, UndoSource, present_table
 
-READ_SHARE: Final = 40  # per cent of an undo that reading the log is taken for
+READ_SHARE: Final = 40  # the percentage of an undo that reading the log stands for
 PHASES: Final = {"log": ("looking for the queries", 0), "rows": ("reading the rows", READ_SHARE // 2)}
-"""Of what the child does: words for people, and the per cent at which it begins"""
+"""The child's phases: their description, and the percentage at which each begins"""
+
+MAX_READS: Final = 3  # of the log without progress, where it is released faster than it is read
+OLDER_DEFAULTS: Final[Row] = {"delta": [], "tables": [], "keys": [], "keep_conflicts": False, "warnings": []}
+"""Fields that an undo lacks if an earlier version began it"""
 
 
 class UndoWork:
-    """Does the jobs of one server. folder: for scratch folders, removed when the server starts."""
+    """Runs the undos of one server. folder: for scratch files, emptied when the server starts."""
 
     def __init__(self, ports: RestorePorts, past: Past, in_thread: Callable[..., Deferred[Any]], folder: Path) -> None:
         self._ports = ports
         self._past = past
         self._in_thread = in_thread
         self._folder = folder
+        self.conflicts = ConflictFiles(folder, ports.children.call_later)
 
     async def undo(self, job: Job) -> Row:
-        """Does an undo and gives the fields of its row that are then known."""
+        """Runs an undo, and returns the last fields of its row."""
+        job.row = {**OLDER_DEFAULTS, **without_record(job.row)}
+        self.conflicts.forget(job.id)
+        is_exported = job.row["keep_conflicts"] and job.row["done"] is None
+        conflicts = self.conflicts.create(job.row["requested_by"]) if is_exported else None
+        try:
+            await self._run(job, conflicts)
+        except BaseException as error:
+            if conflicts is not None:
+                self.conflicts.discard(conflicts)
+            if isinstance(error, RewindError):
+                raise RewindError(f"{error}{_left_by(job.row)}") from error
+            raise
+        if conflicts is not None:
+            self.conflicts.keep(job.id, conflicts)
+        return {"phase": None}
+
+    async def _run(self, job: Job, conflicts: ConflictFile | None) -> None:
         scratch = self._folder / f"undo-{secrets.token_hex(6)}"
 
         async def from_source(name: str, source: Row) -> None:
-            if job.cancelled:
-                raise RewindError(job.cancelled)
+            _stop_if_cancelled(job)
             try:
-                await self._from_source(job, scratch, source)
+                await self._from_source(job, scratch, source, conflicts)
             finally:
                 await self._in_thread(shutil.rmtree, scratch, True)
 
-        try:
-            await self._past.first_that_can(await self._past.sources([_moment(job.row)]), from_source)
-        except RewindError as error:
-            raise RewindError(f"{error}{_left_by(job.row)}") from error
-        return {"phase": None}
+        reads = 0
+        while True:
+            done = job.row["done"]
+            try:
+                return await self._past.first_that_can(await self._sources(job), from_source)
+            except LogReleased:
+                reads = reads + 1 if job.row["done"] == done else 0
+                if reads == MAX_READS:
+                    raise
 
-    async def _from_source(self, job: Job, scratch: Path, source: Row) -> None:
+    async def _sources(self, job: Job) -> list[tuple[str, Row]]:
+        """Sources with every entry that is applied now, so that no earlier undo is taken for an ordinary write."""
+        applied = self._ports.data.applied_index
+        while True:
+            sources = await self._past.sources([_moment(job.row)])
+            if sources[0][1]["log"]["last_index"] >= applied:
+                return sources
+            _stop_if_cancelled(job)
+            await self._ports.pace.pause(LOOK_AGAIN_S)
+
+    async def _from_source(self, job: Job, scratch: Path, source: Row, conflicts: ConflictFile | None) -> None:
         """One attempt, with the past from one source."""
         ports, row = self._ports, job.row
 
@@ -69,39 +112,76 @@ class UndoWork:
                 job.update(phase=phase, percent=round(begin + event["percent"] * READ_SHARE / 200, 1))
 
         reader = PastReader(ports, job, scratch, hear)
+        order = _order(row, ports.data.catalog)
         try:
-            found = await reader.survey({**_order(row), **source, "scratch": str(scratch)})
+            found = await reader.survey({**order, **source, "scratch": str(scratch)})
             tables = {int(table_id): then for table_id, then in found["tables"].items()}
 
             def check() -> None:
-                """Rights may be taken away, and the undo be cancelled, while it runs."""
-                if job.cancelled or job.is_forgotten:
-                    raise RewindError(job.cancelled or "It was cancelled.")
+                """Permissions may be revoked, and the undo be cancelled, while it runs."""
+                _stop_if_cancelled(job)
                 catalog = ports.data.catalog
-                present = {then["name"]: present_table(catalog, then) for then in tables.values()}
-                check_rights(catalog, row["requested_by"], found["users"], present)
+                for then in tables.values():
+                    if (table := present_table(catalog, then)) is not None:
+                        check_table(catalog, row["requested_by"], table, then["name"], is_written=row["into"] is None)
 
             def wrote(rows: int) -> None:
-                job.update(phase="taking back")
+                job.update(phase="undoing")
                 job.progress(READ_SHARE + (100 - READ_SHARE) * min(rows / found["changes"], 1), rows, 0)
 
             check()
-            job.update(taken_back=found["queries"], more_queries=found["more_queries"])
+            _check_filter(row, tables, order["successors"], ports.data.catalog)
+            warnings = [_unattributed(name) for name in found["unattributed"]]
+            job.update(taken_back=found["queries"], more_queries=found["more_queries"], warnings=warnings)
             if found["changes"]:
                 query = WritingQuery(row["requested_by"], row["requested_from"], undo_text(row, found["queries"]))
-                undo = RowUndo(ports.data, ports.fibers, reader.next_chunk, tables, job, query, check, wrote)
-                await reader.write(undo.run)
+                with closing(LaterWrites(ports.data, found["log_index"], scratch / "later-writes")) as later:
+                    rows = UndoSource(reader.next_chunk, tables, order["successors"], later)
+                    await reader.write(RowUndo(ports.data, ports.fibers, rows, job, query, check, wrote, conflicts).run)
             await reader.result()
         finally:
             await reader.close()
 
 
+def without_record(row: Row) -> Row:
+    """An undo's document without the record of what its last log entry reverted, which only the log needs."""
+    return {name: value for name, value in row.items() if name != REVERTED}
+
+
+def _stop_if_cancelled(job: Job) -> None:
+    if job.cancelled or job.is_forgotten:
+        raise RewindError(job.cancelled or "It was cancelled.")
+
+
+def _check_filter(row: Row, tables: Mapping[int, Row], present: Mapping[str, int], catalog: Catalog) -> None:
+    """Raises BadSetting if `tables` or `keys` are probably mistyped, or ambiguous. tables: those that matched."""
+    written = [parse_name(then["name"]) for then in tables.values()]
+    for name in map(parse_name, row["tables"]):
+        if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
+            raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
+    if row["queries"] and not tables:
+        raise BadSetting(
+            "The queries wrote to none of the given tables and keys.",
+            "`rewinddb writes DB.TABLE --key KEY` lists those that did. The keys 5 and '\"5\"' differ.",
+        )
+    if row["keys"] and len({present.get(then["uuid"], then["uuid"]) for then in tables.values()}) > 1:
+        names = ", ".join(sorted(set(map(str, written))))
+        raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
+
+
+def _unattributed(name: str) -> str:
+    return (
+        f"The log does not say which query made the writes of {name}, as with an earlier version of RewindDB. "
+        "They may be only a part of a query, or belong to several."
+    )
+
+
 def _left_by(row: Row) -> str:
-    """What is said of an undo that failed in the middle."""
+    """What is added to the error of an undo that failed after it had written rows."""
     done = sum(row[kind] for kind in ("changed", "inserted", "deleted"))
-    if row["undo"] is None or not done:
+    if row["undo"] is None or row["into"] is not None or not done:
         return ""
-    return f" Rows that were taken back stay so: {done}. The same undo takes back the rest."
+    return f" Rows that were already reverted: {done}. The same undo reverts the rest."
 
 
 def _moment(row: Row) -> str:
@@ -111,11 +191,18 @@ def _moment(row: Row) -> str:
     return format_time(_ms(row["since"]))
 
 
-def _order(row: Row) -> Row:
-    """What the child is to do."""
+def _order(row: Row, catalog: Catalog) -> Row:
+    """The child's job."""
     times = {f"{to}_ms": _ms(row[name]) for to, name in (("from", "since"), ("to", "until"))}
-    asked = {name: row[name] for name in ("queries", "user", "address", "done")}
-    return {"job": "read_changes", **asked, **times}
+    return {
+        "job": "read_changes",
+        **{name: row[name] for name in ("queries", "user", "address", "tables", "done")},
+        **times,
+        "keys": [primary_key_bytes(key).hex() for key in row["keys"]],
+        "table_uuids": uuids_named(catalog, [parse_name(name) for name in row["tables"]]),
+        "successors": {uuid: table.table_id for uuid, table in successors(catalog).items()},
+        "owner": None if row["requested_by"] == ADMIN else row["requested_by"],
+    }
 
 
 def _ms(time: Row | None) -> int:
@@ -127,7 +214,8 @@ def told_undo(row: Row) -> tuple[str, str, Row]:
     fields = {name: row[name] for name in ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")}
     fields |= {"undo": row["id"], "query": row["undo"]}
     if row["state"] != SUCCESSFUL:
-        return "undo failed", f"undo failed: {row['name']}: {row['error']}", fields
+        event = "undo preview failed" if row["dry_run"] else "undo failed"
+        return event, f"{event}: {row['name']}: {row['error']}", fields
     if row["dry_run"]:
         return "undo planned", f"undo planned: {row['name']}", fields
     done = ", ".join(f"{row[count]} {count}" for count in ("changed", "inserted", "deleted"))

@@ -1,145 +1,194 @@
-"""Takes changes back in the running server, as a query of its own that can be taken back in turn.
+"""Applies an undo to the rows of the running server, as a query of its own that can be undone in turn.
 
-One rule: rows are read, merged and put into the log without a switch of fibers, as in any write, and the undo's own row
-goes with them in one entry. So nobody's write is lost, and whoever goes on later, after a crash or as another leader,
-begins behind the last row that was written.
+As in any write, rows are read, merged and proposed without a fiber switch. Each log entry also holds the undo's
+document, with its progress and what it reverted. So no concurrent write is lost, the undo resumes after a crash or
+failover behind the last row that was written, and a repeated undo knows what is already done.
 
-Write hooks do not run: they would change what comes back.
+Write hooks do not run, since they would alter the old values; `request.check_table` requires `config` for that.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.backup.past.query_changes import changes_of
+from rewinddb.backup.past.query_changes import REVERTED, encode_reverted, history_of
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
-from rewinddb.model.errors import Overloaded
+from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryName, WritingQuery
-from rewinddb.model.taking_back import take_back
+from rewinddb.model.taking_back import Reverted, undo_row
 from rewinddb.proxy.answers import Fibers, WaitTimeout
-from rewinddb.proxy.reql.dropped_rights import heir_of
+from rewinddb.proxy.reql.env import Data
 from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.records import put_effect
-from rewinddb.server.backups.restores.writing import LOOK_AGAIN_S, ReceivedChunk, Store
+from rewinddb.server.backups.restores.writing import LOOK_AGAIN_S, ReceivedChunk
 from rewinddb.server.backups.rows import UNDOS, Row
-from rewinddb.server.backups.undo.into import make_table, table_named, was_dropped
-from rewinddb.server.backups.undo.outcome import Outcome
+from rewinddb.server.backups.successors import name_of, successor_of
+from rewinddb.server.backups.undo.conflict_files import ConflictFile
+from rewinddb.server.backups.undo.into import checked_table, make_table
+from rewinddb.server.backups.undo.later_writes import LaterWrites
+from rewinddb.server.backups.undo.outcome import Outcome, conflict_row
 
-MAX_ROWS: Final = 500  # in one entry of the log
-LOOK_ROWS: Final = 20  # after so many the time is looked at
-TURN_S: Final = 0.005  # so long nobody else has a turn
-
-Tables = Mapping[int, Row]
-"""The tables that queries wrote to, by number, as `read_changes` describes them"""
+MAX_ROWS: Final = 500  # in one log entry
+LOOK_ROWS: Final = 20  # between two checks of the time
+TURN_S: Final = 0.005  # the longest time slice
 
 
 def present_table(catalog: Catalog, then: Row) -> Table | None:
-    """A table of the past as it is now; None if it is gone. It may have been renamed, brought back or restored."""
-    return catalog.tables_by_uuid.get(heir_of(catalog, then["uuid"]))
+    """A table of the past as it is now; None if it is gone, or was replaced by one with another primary key."""
+    table = successor_of(catalog, then["uuid"])
+    return table if table is not None and table.primary_key == then["primary_key"] else None
+
+
+@dataclass(frozen=True, slots=True)
+class UndoSource:
+    """What an undo reads. take: waits for the next row histories; None when there are no more.
+
+    tables: those that the queries wrote to, by ID, as `read_changes` describes them. successors: the ID that each of
+    their UUIDs led to when the log was read.
+    """
+
+    take: Callable[[], ReceivedChunk | None]
+    tables: Mapping[int, Row]
+    successors: Mapping[str, int]
+    later: LaterWrites
 
 
 class RowUndo:
-    """One undo, to be run in a fiber. take: waits for the next changes; None when there are no more.
+    """One undo, to be run in a fiber.
 
-    check: raises RewindError where the user may not do it any more. on_rows: called with the number of rows that were
-    looked at.
+    check: raises RewindError if it was cancelled or its user lost a permission. on_rows: called with the number of
+    rows that were examined. conflicts: gets all conflicts.
     """
 
     def __init__(
         self,
-        data: Store,
+        data: Data,
         fibers: Fibers,
-        take: Callable[[], ReceivedChunk | None],
-        tables: Tables,
+        source: UndoSource,
         job: Job,
         query: WritingQuery,
         check: Callable[[], None],
         on_rows: Callable[[int], None],
+        conflicts: ConflictFile | None,
     ) -> None:
         self._data = data
         self._fibers = fibers
-        self._take = take
-        self._tables = tables
+        self._source = source
         self._job = job
         self._query = query
         self._check = check
         self._on_rows = on_rows
-        self._into: int | None = None  # the table that gets the rows in the place of their own
+        self._conflicts = conflicts
 
     def run(self) -> None:
-        """Takes everything back. What was done stays if that fails."""
+        """Undoes everything. What was written stays if that fails."""
         row = self._job.row
-        if not row["dry_run"]:
-            if row["undo"] is None:
-                self._data.change_catalog(self._begin, self._query)
-                self._job.update(undo=str(QueryName(self._query.entry, self._query.place)))
-            else:
-                name = QueryName.parse(row["undo"])
-                self._query.began(name.entry, name.place)
-            if row["into"] is not None:
-                self._into = table_named(self._data.catalog, row["into"]).table_id
-        while (chunk := self._take()) is not None:
+        if row["dry_run"]:
+            self._make_into(self._data.catalog, lambda: 0)  # to fail where the real undo would
+        elif row["undo"] is None:
+            self._data.change_catalog(self._begin, self._query)
+            self._job.update(undo=str(QueryName(self._query.entry, self._query.place)))
+        else:
+            name = QueryName.parse(row["undo"])
+            self._query.began(name.entry, name.place)
+        while (chunk := self._source.take()) is not None:
             begin = 0
             while begin < len(chunk.keys):
-                self._check()
                 try:
-                    begin = self._take_back(chunk, begin)
+                    self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)
+                    self._check()
+                    begin = self._undo_rows(chunk, begin)
                 except Overloaded:
                     self._pause()
                 self._on_rows(self._job.row["rows"])
                 self._fibers.maybe_yield()
 
     def _begin(self, catalog: Catalog, unused: Callable[[], int]) -> tuple[list[Effect], None]:
-        """The undo's first entry, by which it is known."""
-        row = self._job.row
-        made: list[Effect] = []
-        if row["into"] is not None:
-            made, opened = make_table(
-                catalog, unused, row["into"], self._tables.values(), row["requested_by"], self._data.count
-            )
-            self._job.update(opened=opened)
+        """The undo's first entry, which gives it its query ID."""
+        self._check()  # it may have been cancelled while it waited for the catalog
+        made, opened = self._make_into(catalog, unused)
+        self._job.update(opened=opened)
         return [put_effect(UNDOS, self._job.id, self._job.row), *made], None
 
-    def _take_back(self, chunk: ReceivedChunk, begin: int) -> int:
-        """Takes changes back from the place `begin` on, and gives the place up to which there was time."""
-        data, row, then = self._data, self._job.row, self._tables[chunk.table_id]
-        if self._into is not None and self._into not in data.catalog.tables:
-            raise was_dropped(row["into"])
+    def _make_into(self, catalog: Catalog, unused: Callable[[], int]) -> tuple[list[Effect], list[str]]:
+        row = self._job.row
+        if row["into"] is None:
+            return [], []
+        tables = {
+            self._source.successors.get(then["uuid"], then["uuid"]): then for then in self._source.tables.values()
+        }
+        return make_table(catalog, unused, row["into"], tables.values(), row["requested_by"], self._data.count)
+
+    def _pending_keys(self) -> dict[int, bytes]:
+        """For each present table, the key after which its rows are still to be undone."""
+        successors, done = self._source.successors, self._job.row["done"]
+        pending = {successors[then["uuid"]]: b"" for then in self._source.tables.values() if then["uuid"] in successors}
+        current = None if done is None else self._source.tables.get(done[0])
+        if current is not None and present_table(self._data.catalog, current) and current["uuid"] in successors:
+            pending[successors[current["uuid"]]] = bytes.fromhex(done[1])
+        return pending
+
+    def _undo_rows(self, chunk: ReceivedChunk, begin: int) -> int:
+        """Undoes rows from index `begin` on, and returns the index that it reached in one time slice."""
+        data, row, then = self._data, self._job.row, self._source.tables[chunk.table_id]
         outcome = Outcome(row)
         table = present_table(data.catalog, then)
         if table is None:
             outcome.leave_out(then["name"], len(chunk.keys) - begin)
             self._job.update(**_state(outcome, chunk, len(chunk.keys)))
             return len(chunk.keys)
+        name = str(name_of(data.catalog, table))
+        if table.table_id != self._source.successors.get(then["uuid"]):
+            raise RewindError(f"Table {name} was restored while the undo ran.", "Run the undo again.")
+        into = None if row["dry_run"] or row["into"] is None else self._into(then)
         effects: list[Effect] = []
+        reverted: list[list[Reverted]] = []
+        conflicts: list[Row] = []
         new, end = 0, begin
         keys = chunk.keys[begin : begin + MAX_ROWS]
         for key, now in zip(keys, data.get_pending_many(table.table_id, keys), strict=True):
-            becomes, conflicts = take_back(changes_of(chunk.rows[end]), now, row["overwrite"])
-            for conflict in conflicts:
-                outcome.note(then["name"], key, conflict)
+            history = history_of(chunk.rows[end])
+            self._source.later.extend(table.table_id, key, history)
+            history.replace(now)
+            undone = undo_row(history, row["overwrite"], row["delta"])
+            becomes = undone.row
+            conflicts += [conflict_row(name, key, conflict) for conflict in undone.conflicts]
             if row["dry_run"] and becomes != now:
-                outcome.show(then["name"], key, now, becomes)
-            if self._into is not None and becomes is not None:
-                effects.append((PUT_ROW, self._into, key, becomes))
-            elif self._into is None and becomes != now:
-                new += now is None
+                outcome.show(name, key, now, becomes)
+            if into is not None and becomes is not None:
+                if data.get_pending(into.table_id, key) is not None:
+                    raise RewindError(f"Another query wrote to {row['into']} while the undo was filling it.")
+                effects.append((PUT_ROW, into.table_id, key, becomes))
+                new += 1
+            elif into is None and becomes != now:
                 effects.append(
                     (DELETE_ROW, table.table_id, key) if becomes is None else (PUT_ROW, table.table_id, key, becomes)
                 )
+                reverted.append(undone.reverted)
+                new += now is None
             outcome.counts[_kind(now, becomes)] += 1
             end += 1
             if not end % LOOK_ROWS and self._fibers.run_s() > TURN_S:
                 break
+        for conflict in conflicts:
+            outcome.note(conflict)
         fields = _state(outcome, chunk, end)
         if effects and not row["dry_run"]:
-            effects.append(put_effect(UNDOS, self._job.id, {**row, **fields}))
+            record = {REVERTED: encode_reverted(reverted)} if reverted else {}
+            effects.append(put_effect(UNDOS, self._job.id, {**row, **fields, **record}))
             data.commit(effects, "hard", self._query, new)
         self._job.update(**fields)
+        if self._conflicts is not None:
+            self._conflicts.append(table.uuid, conflicts)
         return end
+
+    def _into(self, then: Row) -> Table:
+        row = self._job.row
+        return checked_table(self._data.catalog, row["into"], then["primary_key"], row["requested_by"])
 
     def _pause(self) -> None:
         with suppress(WaitTimeout):
@@ -147,7 +196,7 @@ class RowUndo:
 
 
 def _state(outcome: Outcome, chunk: ReceivedChunk, end: int) -> Row:
-    """What the undo's row says once all before the place `end` is done."""
+    """The fields of the undo's document once all rows before index `end` are done."""
     return {**outcome.as_plain(), "done": [chunk.table_id, chunk.keys[end - 1].hex()], "attempt": 1}
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import ANY
 
 import pytest
 from rethinkdb import r
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.server.backups.writes_table import writes_table
 from tests.server.backups.world import SYSTEM
@@ -41,7 +43,7 @@ def test_who_wrote_and_who_changed_what_else(written):
     assert (newest["user"], newest["text"], newest["inserted"]) == ("admin", 'r.table("u").insert({...})', 1)
     assert (second["user"], second["tables"], second["inserted"]) == ("ann", ["test.t"], 2)
     assert [change for one in others for change in one["changes"] if change["what"] == "users"] == [
-        {"change": change, "what": "users", "name": name, "bring_back": None}
+        {"change": change, "what": "users", "name": name, "bring_back": None, "log_index": ANY}
         for change, name in (("changed", "ann"), ("created", "ann"), ("created", "bob"))
     ]
     assert not [secret for secret in ("hunter2", "sesame") if secret in str([newest, second, *others])]
@@ -88,7 +90,8 @@ def test_what_was_dropped_comes_with_what_brings_it_back(written):
     written.ask(r.table_drop("u"))
     table, index, made = writes(written, limit=3)
     assert [(change["change"], change["bring_back"]) for change in made["changes"]] == [("created", None)]
-    assert [change["bring_back"] for change in table["changes"]] == ["rewinddb undrop test.u"]
+    assert [change["bring_back"] for change in table["changes"]] == [f"rewinddb undrop test.u --drop {table['query']}"]
+    assert writes(written, drops=True) == [table]
     assert index["changes"][0]["name"] == "test.t.n.m"
     assert index["changes"][0]["bring_back"].startswith('r.db("test").table("t").indexCreate(\'n.m\', function(')
     assert index["changes"][0]["bring_back"].endswith("{multi: true})")
@@ -126,12 +129,13 @@ def test_what_makes_no_sense_is_refused(written, key, why):
 def order_for(key):
     """What a child is asked for a key, a minute after 1970 began."""
     table = writes_table(dict, lambda: 60_000, lambda env, key, ask: {"order": ask(), "writes": []})
-    return table.row(SimpleNamespace(permissions=None), key, "name")["order"]
+    return table.row(SimpleNamespace(permissions=None, data=SimpleNamespace(catalog=Catalog())), key, "name")["order"]
 
 
 def test_each_field_is_asked_as_it_was_given_or_has_its_default():
-    usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "ids": None, "tables": [], "user": None}
+    usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "readable": None, "tables": [], "user": None}
     usual |= {"address": None, "key": None, "each": False, "largest": False, "limit": 1000}
+    usual |= {"table_uuids": [], "drops": False}
     more = {"tables": ["a.b"], "user": "ann", "address": "10.0.0.7", "each": True, "largest": True, "limit": 1}
     assert order_for(["-10s", "latest"]) == usual
     assert order_for(["-10s", "-10s", {**more, "key": 0}]) == {**usual, **more, "key": [0], "to_ms": 50_000}

@@ -228,6 +228,7 @@ class World(SmallWorld):
         self.room_for_log = 1 << 40  # bytes on the disk
         written = lambda: self.now_ms  # noqa: E731
         super().__init__(machine, make_log(machine, store), FiberPool(self.clock), written)
+        self.data.past = store
         self.children = Children(self.clock)
         in_thread = lambda call, *arguments: succeed(call(*arguments))  # noqa: E731
         monkeypatch.setattr(backup_wiring, "Children", lambda loop, seconds: self.children)

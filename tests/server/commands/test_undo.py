@@ -19,7 +19,7 @@ HEAD = [
     '    r.db("shop").table("items").update({price: ...})',
     "",
 ]
-BACK = ["", "To take this back: rewinddb undo 812"]
+BACK = ["", "To reverse this: rewinddb undo 812"]
 
 
 def said(**fields):
@@ -55,6 +55,8 @@ def test_conflicts_are_a_table():
         '(the row)  8      shop.items "a-9"  a row   a row  -',
         "",
         "With `--overwrite price` that gets its old value, too.",
+        "If it is a counter, `--delta price` subtracts the query's change.",
+        "`--conflicts FILE` exports all conflicts.",
     ]
 
 
@@ -72,4 +74,4 @@ def test_dropped_tables_are_named():
 
 
 def test_nothing_to_take_back_is_no_failure():
-    assert said(taken_back=[], undo=None) == ["Nothing was written then that could be taken back."]
+    assert said(taken_back=[], undo=None) == ["Nothing was written then that could be undone."]

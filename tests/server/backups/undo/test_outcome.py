@@ -12,6 +12,7 @@ from rewinddb.server.backups.undo.outcome import (
     NOT_BEGUN,
     OTHERS,
     Outcome,
+    conflict_row,
 )
 
 KEY = primary_key_bytes(1)
@@ -35,7 +36,7 @@ def test_many_fields_are_counted_together():
     outcome = Outcome(NOT_BEGUN)
     for number in [*range(MAX_FIELDS + 5), 1]:
         outcome.show("shop.items", KEY, row(**{f"f{number}": 0}), row(**{f"f{number}": 1}))
-        outcome.note("shop.items", KEY, Conflict((f"f{number}",), 1, 2, 3))
+        outcome.note(conflict_row("shop.items", KEY, Conflict((f"f{number}",), 1, 2, 3)))
     for counts in (outcome.as_plain()["fields"], outcome.as_plain()["in_conflict"]):
         assert len(counts) == MAX_FIELDS + 1 and counts[OTHERS] == 5 and (counts["f0"], counts["f1"]) == (1, 2)
 
@@ -44,7 +45,7 @@ def test_conflicts_are_listed_of_several_fields():
     outcome = Outcome(NOT_BEGUN)
     for field in "abcd":
         for number in range(MAX_OF_FIELD + 5):
-            outcome.note("shop.items", KEY, Conflict((field,), number, MISSING, "x" * 500))
+            outcome.note(conflict_row("shop.items", KEY, Conflict((field,), number, MISSING, "x" * 500)))
     told = outcome.as_plain()
     assert told["in_conflict"] == dict.fromkeys("abcd", MAX_OF_FIELD + 5)
     listed = [conflict["field"] for conflict in told["conflicts"]]
@@ -61,7 +62,7 @@ def test_conflicts_are_listed_of_several_fields():
 def test_an_undo_that_goes_on_counts_on():
     before = Outcome(NOT_BEGUN)
     before.show("shop.items", KEY, None, row(a=1))
-    before.note("shop.items", KEY, Conflict(("a",), 1, 2, 3))
+    before.note(conflict_row("shop.items", KEY, Conflict(("a",), 1, 2, 3)))
     before.leave_out("shop.gone", 4)
     before.counts["inserted"] += 2
     outcome = Outcome({**NOT_BEGUN, **before.as_plain()})

@@ -18,7 +18,8 @@ NOW_MS = 60_000
 USUAL = {
     "queries": [],
     "dry_run": False,
-    "overwrite": [],
+    "keep_conflicts": False,
+    **{name: [] for name in ("overwrite", "delta", "tables", "keys")},
     **dict.fromkeys(("user", "address", "since", "until", "into")),
 }
 
@@ -50,11 +51,13 @@ def test_each_field_is_as_it_was_meant_or_has_its_default(asked, fields, name):
 @pytest.mark.parametrize(
     ("asked", "why"),
     [
-        ({"queries": list(range(1, MAX_QUERIES + 2))}, "up to 1000 names"),
-        ({"query": True}, "names of queries"),
+        ({"queries": list(range(1, MAX_QUERIES + 2))}, "up to 1000 query IDs"),
+        ({"query": True}, "query IDs"),
         ({"query": 5, "address": "10.0.0.7"}, "beside them"),
         ({"query": 5, "overwrite": ["a", 5]}, "a list of names"),
         ({"query": 5, "overwrite": {"a": 1}}, "a list of names"),
+        ({"query": 5, "delta": "*"}, "`delta`"),
+        ({"query": 5, "keys": []}, "`keys`"),
     ],
 )
 def test_what_is_no_name_or_one_too_many_is_refused(asked, why):

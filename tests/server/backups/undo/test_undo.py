@@ -267,7 +267,7 @@ def test_an_undo_that_fails_says_what_it_has_done(shop):
     shop.data.shortage = ""
     left = shop.ask(ITEMS.filter({"price": 0}).count())
     [row] = shop.ask(SYSTEM.table("undos").coerce_to("array"))
-    done = f"Rows that were taken back stay so: {ROWS - 1 - left}. The same undo takes back the rest."
+    done = f"Rows that were already reverted: {ROWS - 1 - left}. The same undo reverts the rest."
     assert row["error"] == f"The disk is full. {done}"
     assert undo(shop, shop.wrong)["changed"] == left
     assert shop.rows("items") == right(shop)
@@ -310,7 +310,7 @@ def test_it_shows_what_it_does_and_leaves_others_their_turns(shop, monkeypatch):
     assert list(dict.fromkeys(phase for phase, _, _ in shown)) == [
         "looking for the queries",
         "reading the rows",
-        "taking back",
+        "undoing",
     ]
     percents = [percent for _, percent, _ in shown]
     assert percents == sorted(percents) and percents[0] < 20 <= percents[-1] <= 100
@@ -358,7 +358,7 @@ def test_a_renamed_table_is_followed_and_a_dropped_one_is_reported(shop):
 
 def test_users_take_back_their_own_queries_and_see_no_others(shop):
     other = written(shop, ITEMS.get(9).update({"stock": 0}), "bob")
-    assert "Only `admin` may take back queries of others" in undo(shop, other, asker="anna")
+    assert "Only `admin` may undo queries of others" in undo(shop, other, asker="anna")
     assert "Only `admin` may" in undo(shop, user="bob", since="-1h", asker="anna")
     assert undo(shop, address="127.0.0.1", since="-1h", asker="anna")["changed"] == ROWS - 1
     assert shop.ask(SYSTEM.table("undos")["requested_by"], "anna") == ["anna", "anna"]
@@ -419,16 +419,16 @@ def test_who_may_not_use_a_table_any_more_takes_nothing_back(shop, denied):
 @pytest.mark.parametrize(
     ("row", "why"),
     [
-        ({}, "Say what is taken back"),
-        ({"queries": ["5"], "user": "anna"}, "`queries` say what is taken back"),
-        ({"queries": ["5"], "since": "-1h"}, "`queries` say what is taken back"),
-        ({"queries": ["5"], "until": "-1h"}, "`queries` say what is taken back"),
+        ({}, "Say what to undo"),
+        ({"queries": ["5"], "user": "anna"}, "`queries` say what is undone"),
+        ({"queries": ["5"], "since": "-1h"}, "`queries` say what is undone"),
+        ({"queries": ["5"], "until": "-1h"}, "`queries` say what is undone"),
         ({"user": "anna"}, "Say from when on"),
         ({"user": "anna", "since": "-1h", "until": "-2h"}, "`since` is later than `until`"),
         ({"user": "anna", "since": "index:5"}, "`since` is a time"),
         ({"user": "anna", "since": 5}, "`since` is a time"),
-        ({"queries": ["five"]}, "'five' is not the name of a query"),
-        ({"queries": [5.5]}, "names of queries"),
+        ({"queries": ["five"]}, "'five' is not a query ID"),
+        ({"queries": [5.5]}, "query IDs"),
         ({"query": 5, "into": "shop"}, "`into` is a table"),
         ({"query": 5, "overwrite": 5}, "`overwrite` is a list of names"),
         ({"query": 5, "colour": 1}, "has no field `colour`"),

@@ -12,15 +12,14 @@ UNDOS = SYSTEM.table("undos")
 QUERIES = [{"query": "1", "user": "bob", "text": "r.table('secrets').delete()"}]
 
 
-def surveyed(world, user):
+def surveyed(world):
     """The child of an undo, which has found a query of bob's that changed nothing."""
-    world.ask(SYSTEM.table("users").insert({"id": "anna", "password": False}))
     world.children.hanging.add("read_changes")
-    world.ask(UNDOS.insert({"id": "u", "queries": ["1"]}), user)
+    world.ask(UNDOS.insert({"id": "u", "user": "bob", "since": "-1h"}))
     [child] = world.until(lambda: world.children.of("read_changes"))
     Path(child.job["scratch"]).mkdir(parents=True)
     child.say(
-        {"event": "surveyed", "tables": {}, "users": ["bob"], "queries": QUERIES, "more_queries": 2, "changes": 0}
+        {"event": "surveyed", "tables": {}, "unattributed": [], "queries": QUERIES, "more_queries": 2, "changes": 0}
     )
     world.turn(0)
     return child
@@ -28,7 +27,7 @@ def surveyed(world, user):
 
 @pytest.mark.parametrize(("outcome", "error"), [({}, None), (ChildFailed("it is damaged"), "it is damaged")])
 def test_an_undo_ends_as_its_child_does(world, outcome, error):
-    child = surveyed(world, "admin")
+    child = surveyed(world)
     assert world.ask(UNDOS.get("u"))["state"] == "running"
     child.answer(outcome)
     row = world.ask(UNDOS.get("u"))
@@ -44,10 +43,3 @@ def test_the_past_is_needed_from_the_earliest_of_the_queries_on(world, monkeypat
     monkeypatch.setattr(Past, "sources", lambda past, moments: needed.extend(moments) or sources(past, moments))
     world.do("undos", queries=["3", "1", "2"])
     assert needed == ["index:1"]
-
-
-def test_who_may_not_take_a_query_back_learns_nothing_of_it(world):
-    child = surveyed(world, "anna")
-    row = world.ask(UNDOS.get("u"), "anna")
-    assert (row["error"], row["taken_back"]) == ("Only `admin` may take back queries of others.", [])
-    assert child.is_killed and not Path(child.job["scratch"]).exists()

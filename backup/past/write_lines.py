@@ -1,0 +1,178 @@
+"""The lines of `writes`: queries of one origin that follow each other, and the query ID of each line.
+
+An ID stands for exactly the writes that its line counts. The queries of a line are therefore consecutive among those
+of their origin, and where a filter hides some of their writes, the ID carries that filter (`model.origin.QueryName`).
+
+Memory is bounded: beyond the requested number of lines, the lowest-ranking ones are only counted.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Final
+
+from rewinddb.model.catalog_changes import DROPPED, CatalogChange
+from rewinddb.model.origin import Origin, QueryName, key_digest
+
+APART_MS: Final = 60_000
+MOST_RUNNING: Final = 10_000  # lines that are kept in case their queries write again
+MOST_CHANGES: Final = 100  # of the catalog, per line
+NO_TABLE: Final = 0  # table IDs begin at 1
+NO_QUERY: Final = QueryName(0)
+
+_QUERY: Final = attrgetter("query")
+
+
+class Form(Enum):
+    """How a query begins. Only queries of the same form share a line."""
+
+    ONE_ROW = auto()
+    MANY_ROWS = auto()
+    PACKED = auto()
+    ALONE = auto()  # shares its line with no other query
+
+
+@dataclass(slots=True)
+class Line:
+    """The writes of one query, or of consecutive ones. newest: the last of them.
+
+    first_index, last_index: the entries of the first and last write that it counts. is_filtered, is_cut: its queries
+    also wrote what the filter for tables and keys hides, or at other times than were requested.
+    """
+
+    query: QueryName
+    origin: Origin
+    form: Form
+    first_ms: int
+    first_index: int
+    newest: QueryName
+    last_ms: int = 0
+    last_index: int = 0
+    queries: int = 1
+    rows: int = 0
+    is_filtered: bool = False
+    is_cut: bool = False
+    tables: dict[int, list[int]] = field(default_factory=dict)  # table_id -> rows inserted, changed, deleted
+    changes: dict[tuple[Any, ...], tuple[int, CatalogChange]] = field(default_factory=dict)  # each once, with its entry
+
+    @property
+    def unlimited_id(self) -> QueryName:
+        return self.query if self.newest == self.query else self.query._replace(last=self.newest.entry)
+
+    def query_id(self, key: bytes | None) -> QueryName:
+        """key: that of the filter."""
+        name = self.unlimited_id
+        if self.is_filtered:
+            tables = tuple(sorted(self.tables)) or (NO_TABLE,)
+            name = name._replace(tables=tables, key="" if key is None else key_digest(key))
+        return name._replace(entries=(self.first_index, self.last_index)) if self.is_cut else name
+
+    def count(
+        self, log_index: int, time_ms: int, rows: Mapping[int, Sequence[int]], changes: Sequence[CatalogChange]
+    ) -> None:
+        """Adds what one of its queries did in an entry."""
+        self.last_index, self.last_ms = log_index, time_ms
+        for change in changes[: MOST_CHANGES - len(self.changes)]:
+            self.changes[*change[:3], log_index if change.change == DROPPED else 0] = log_index, change
+        for table_id, counts in rows.items():
+            known = self.tables.setdefault(table_id, [0, 0, 0])
+            for kind, count in enumerate(counts):
+                known[kind] += count
+            self.rows += sum(counts)
+
+
+class Lines:
+    """limit: how many are requested. largest: they rank by their rows, not by time."""
+
+    def __init__(self, limit: int, largest: bool) -> None:
+        self._limit = limit
+        self._rank = attrgetter("rows", "first_ms") if largest else attrgetter("first_ms", "query")
+        self._of_origin: dict[Origin, list[Line]] = {}  # by first query
+        self._open: dict[Origin, Line] = {}  # the line that the origin's next query may join
+        self._count = 0
+        self._dropped = 0
+        self._newest_hidden: dict[Origin, QueryName] = {}
+        self._forgotten_hidden = NO_QUERY  # the newest of what `_newest_hidden` had to forget
+        self._uncounted: dict[QueryName, None] = {}  # recent queries that began with a hidden write
+
+    def line_for(self, query: QueryName, origin: Origin, form: Form, log_index: int, time_ms: int) -> Line:
+        """The line that has to count a write."""
+        is_uncounted = self._uncounted.pop(query, True) is None
+        line = self._covering(query, origin)
+        if line is not None:
+            line.queries += query > line.newest or is_uncounted
+            line.newest = max(line.newest, query)
+            return line
+        line = self._open.get(origin)
+        if line is not None and query > line.newest and line.form == form and time_ms - line.last_ms <= APART_MS:
+            line.newest = query
+            line.queries += 1
+        else:
+            line = self._begin(Line(query, origin, form, time_ms, log_index, query))
+            line.is_cut = bool(self._dropped) and query.entry < log_index  # its earlier writes may be on a dropped line
+        line.is_filtered |= max(self._newest_hidden.get(origin, NO_QUERY), self._forgotten_hidden) >= line.query
+        return line
+
+    def hide(self, query: QueryName, origin: Origin, is_first: bool) -> None:
+        """Notes a write that the filter hides. is_first: the query's whole first entry is hidden."""
+        if (line := self._covering(query, origin)) is not None:
+            line.is_filtered = True
+        if len(self._newest_hidden) >= MOST_RUNNING:
+            self._forgotten_hidden = max(self._forgotten_hidden, *self._newest_hidden.values())
+            self._newest_hidden.clear()
+        self._newest_hidden[origin] = max(self._newest_hidden.get(origin, NO_QUERY), query)
+        if is_first:
+            if len(self._uncounted) >= MOST_RUNNING:
+                self._uncounted.clear()
+            self._uncounted[query] = None
+
+    def cut(self, query: QueryName, origin: Origin) -> None:
+        """Notes a write after the requested time."""
+        if (line := self._covering(query, origin)) is not None:
+            line.is_cut = True
+
+    def cut_all(self) -> None:
+        """Notes that any of the queries may have written after the requested time."""
+        for line in chain(*self._of_origin.values()):
+            line.is_cut = True
+
+    def trim(self) -> None:
+        """Drops lines if there are too many. To be called between entries."""
+        if self._count <= 2 * self._limit + MOST_RUNNING:
+            return
+        lines = list(chain(*self._of_origin.values()))
+        active = sorted(lines, key=attrgetter("last_index"), reverse=True)[: MOST_RUNNING // 2]
+        kept = set(map(id, (*sorted(lines, key=self._rank, reverse=True)[: self._limit], *active)))
+        remaining = ([line for line in of_origin if id(line) in kept] for of_origin in self._of_origin.values())
+        self._of_origin = {of_origin[0].origin: of_origin for of_origin in remaining if of_origin}
+        self._open = {origin: line for origin, line in self._open.items() if id(line) in kept}
+        self._dropped += self._count - len(kept)
+        self._count = len(kept)
+
+    def ranked(self) -> tuple[list[Line], int]:
+        """The requested lines, and how many more there are."""
+        lines = sorted(chain(*self._of_origin.values()), key=self._rank, reverse=True)
+        return lines[: self._limit], self._dropped + max(len(lines) - self._limit, 0)
+
+    def _covering(self, query: QueryName, origin: Origin) -> Line | None:
+        lines = self._of_origin.get(origin)
+        if not lines or query.entry > lines[-1].newest.entry:
+            return None
+        at = bisect_right(lines, query, key=_QUERY)
+        return lines[at - 1] if at and lines[at - 1].unlimited_id.covers(query) else None
+
+    def _begin(self, line: Line) -> Line:
+        lines = self._of_origin.setdefault(line.origin, [])
+        at = bisect_right(lines, line.query, key=_QUERY)
+        lines.insert(at, line)
+        self._count += 1
+        if at == len(lines) - 1:
+            self._open.pop(line.origin, None)
+            if line.form != Form.ALONE and line.query.entry == line.first_index:
+                self._open[line.origin] = line
+        return line
