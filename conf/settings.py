@@ -91,6 +91,7 @@ class Cluster:
     peers: tuple[str, ...] = ()
     secret_file: str = file_name()
     as_new_cluster: bool = False
+    recovery_wait_ms: int = whole(20_000, 0, 86_400_000)
     election_timeout_ms: int = whole(600, 100, 60_000)
     tls: Tls = Tls()
 
@@ -180,6 +181,7 @@ class Bootstrap:
     """The vault that a cluster without data is restored from."""
 
     vault: str = ""
+    cluster: str = ""
     key_file: str = file_name()
     passphrase_file: str = file_name()
     options_file: str = file_name()
@@ -262,6 +264,8 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
         raise BadSetting("admin: initial_password and initial_password_file are both set; allowed: one of them")
     if settings.cluster.join and not settings.cluster.enabled:
         raise BadSetting("cluster.enabled: found false beside a token in cluster.join; allowed: true")
+    if not settings.bootstrap.vault and settings.bootstrap != Bootstrap():
+        raise BadSetting("bootstrap.vault: found nothing; allowed: a URL, as other settings of bootstrap are set")
     _check_ports(settings)
     _check_peers(settings.cluster)
     _check_addresses(settings.http)

@@ -59,7 +59,10 @@ cluster:
   secret_file: ""
   # Makes the data folder that of a new cluster with this server alone: for a copy of another server's folder, and for
   # the last member of a cluster that lost its majority for good. It is done once for each folder, so it may stay here.
+  # With `peers`, it may be set on all servers: it acts only if the majority is lost (docs/disaster-recovery.md).
   as_new_cluster: false
+  # How long a server with both settings waits for silent peers before it regards them as lost.
+  recovery_wait_ms: 20_000
   # A follower that hears nothing of the leader for one to two times this long has another one elected. Links
   # between servers should be ten times as fast, pauses of the processes shorter.
   election_timeout_ms: 600
@@ -175,6 +178,8 @@ backup:
 bootstrap:
   # Its URL. Empty: a server without data starts an empty database.
   vault: ""
+  # The beginning of a cluster's ID, if the vault holds several and does not show which one is current.
+  cluster: ""
   # As the fields of a vault with these names (docs/backup.md#vaults).
   key_file: ""
   passphrase_file: ""

@@ -3,8 +3,8 @@
 FROM debian:bookworm-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
 COPY . /source
-# For vaults elsewhere: --build-arg EXTRAS=s3, or sftp, gcs, azure, also several with commas.
-ARG EXTRAS=
+# The kinds of vaults besides directories: s3, sftp, gcs, azure. Several with commas: --build-arg EXTRAS=s3,sftp
+ARG EXTRAS=s3
 RUN python3 -m venv /opt/rewinddb && /opt/rewinddb/bin/pip install --no-cache-dir "/source${EXTRAS:+[$EXTRAS]}" \
     && ln -s rewinddb /opt/rewinddb/bin/rethinkdb
 

@@ -3,7 +3,13 @@ name: rewinddb
 
 x-server: &server
   image: rewinddb
-  command: [serve, --bind, all, --data-dir, /data/rewinddb, --peers, "db1,db2,db3", --secret-file, /run/secrets/cluster]
+  command:
+    - serve
+    - --bind=all
+    - --data-dir=/data/rewinddb
+    - --peers=db1,db2,db3
+    - --secret-file=/run/secrets/cluster
+    - --bootstrap-vault=file:///vault
   environment:
     REWINDDB_PASSWORD_FILE: /run/secrets/password
   secrets: [cluster, password]

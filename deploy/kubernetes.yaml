@@ -1,4 +1,13 @@
 # Three RewindDB servers that find each other, with a vault for their backups. docs/deployment.md says how to start them.
+# docs/disaster-recovery.md says how to recover them, and how to change their number.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: rewinddb
+data:
+  # Backups go here. If all volumes are lost, the servers restore themselves from it.
+  VAULT: s3://my-bucket/rewinddb
+---
 # Each server has this address for the others.
 apiVersion: v1
 kind: Service
@@ -48,9 +57,6 @@ spec:
   template:
     metadata:
       labels: {app: rewinddb}
-      annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "8080"
     spec:
       # Queries have 10 s to end, writing what is in memory takes 60 s at most.
       terminationGracePeriodSeconds: 90
@@ -72,10 +78,12 @@ spec:
             - --data-dir=/data/rewinddb
             - --peers=rewinddb-0.rewinddb,rewinddb-1.rewinddb,rewinddb-2.rewinddb
             - --secret-file=/secrets/cluster
+            - --bootstrap-vault=$(VAULT)
           env:
             - {name: REWINDDB_PASSWORD_FILE, value: /secrets/password}
-          # For a vault on S3: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
           envFrom:
+            - configMapRef: {name: rewinddb}
+            # For a vault on S3: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
             - secretRef: {name: rewinddb-vault, optional: true}
           ports:
             - {name: driver, containerPort: 28015}
@@ -131,8 +139,8 @@ spec:
               rewinddb vault list $on | grep -q "^main:" || rewinddb vault add main "$VAULT" --window-days 14 $on
               rewinddb backup $on
               rewinddb schedule add nightly "0 3 * * *" $on
-          env:
-            - {name: VAULT, value: "s3://my-bucket/rewinddb"}
+          envFrom:
+            - configMapRef: {name: rewinddb}
           volumeMounts:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:

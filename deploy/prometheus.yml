@@ -12,3 +12,6 @@ scrape_configs:
       password_file: rewinddb-monitor-password
     static_configs:
       - targets: ["127.0.0.1:8080"]
+    # On Kubernetes, use this in place of static_configs. Scraping by annotation does not work: /metrics needs a login.
+    # dns_sd_configs:
+    #   - {names: [rewinddb.default.svc.cluster.local], type: A, port: 8080}

@@ -39,16 +39,23 @@ def of_compose() -> Manifest:
     services = yaml.safe_load(COMPOSE.read_text())["services"]
     backups = services.pop("backups")
     ((server, environment),) = {(tuple(one["command"]), tuple(one["environment"].items())) for one in services.values()}
-    assert list(services) == Manifest(list(server), {}, "", "").names
-    return Manifest(list(server), dict(environment), backups["command"][0].replace("$$", "$"), "/run/secrets")
+    assert list(services) == Manifest(_words(server), {}, "", "").names
+    return Manifest(_words(server), dict(environment), backups["command"][0].replace("$$", "$"), "/run/secrets")
 
 
-def of_kubernetes() -> Manifest:
-    """The manifest for Kubernetes."""
-    found = {one["kind"]: one for one in yaml.safe_load_all(KUBERNETES.read_text())}
+def _words(arguments) -> list[str]:
+    return [word for argument in arguments for word in argument.split("=", 1)]
+
+
+def of_kubernetes(file: Path = KUBERNETES) -> Manifest:
+    """The manifest for Kubernetes, with the vault of the Compose file in place of its bucket."""
+    found = {one["kind"]: one for one in yaml.safe_load_all(file.read_text())}
     [server] = found["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     [backups] = found["Job"]["spec"]["template"]["spec"]["containers"]
-    words = [word for argument in server["args"] for word in argument.split("=", 1)]
+    for container in (server, backups):
+        assert {"configMapRef": {"name": found["ConfigMap"]["metadata"]["name"]}} in container["envFrom"]
+    assert list(found["ConfigMap"]["data"]) == ["VAULT"]
+    words = [word.replace("$(VAULT)", "file:///vault") for word in _words(server["args"])]
     spec, environment = found["StatefulSet"]["spec"], {one["name"]: one["value"] for one in server["env"]}
     manifest = Manifest(words, environment, backups["args"][0], "/secrets")
     assert manifest.names == [f"rewinddb-{at}.{spec['serviceName']}" for at in range(spec["replicas"])]

@@ -46,6 +46,7 @@ class Peers:
         self.servers = {}
         self.secrets = folder / "secrets"
         self.secrets.mkdir()
+        (folder / "vault").mkdir()
         (self.secrets / "cluster").write_text("a secret that all servers know\n")
         (self.secrets / "password").write_text(f"{PASSWORD}\n")
         self._pool = ThreadPoolExecutor(len(self.names))
@@ -233,8 +234,9 @@ def test_many_starts_at_once_with_changed_addresses_are_one_cluster(peers_of, ro
 def test_servers_that_ran_alone_say_that_they_are_two_clusters(peers_of):
     peers = peers_of(of_compose())
     peers.hosts.tell(*peers.names)
-    alone = of_compose()._replace(server=[*peers.manifest.server, "--as-new-cluster"])
-    peers.manifest = alone
+    for name in ("db1", "db2"):
+        with ServerProcess(peers.folder / name / "rewinddb", "--readers", "0") as alone:
+            assert alone.stop() == 0
     peers.start("db1", "db2")
     issues = "r.db('rethinkdb').table('current_issues').filter({'type': 'peer_in_other_cluster'})['info']['address']"
     told = lambda: peers.query("db1", f"{issues}.coerce_to('array')")  # noqa: E731

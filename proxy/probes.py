@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from twisted.web import resource
+from twisted.protocols.policies import WrappingFactory
+from twisted.web import resource, server
 
 from rewinddb.proxy.http_answers import refuse
 from rewinddb.proxy.server_state import State
@@ -39,3 +40,24 @@ class ProbesOnly(resource.Resource):
     def render(self, request: Any) -> bytes:
         """Called by Twisted for each request."""
         return answer_probe(request, State.STARTING) if is_probe(request, self._path) else refuse(request, STARTING)
+
+
+class _ClosingFactory(WrappingFactory):
+    """Closes its connections with its port. A scraper that kept one would get 503 from it for ever."""
+
+    noisy = False
+
+    def doStop(self) -> None:
+        """Called by Twisted when the port is closed."""
+        for connection in list(self.protocols):
+            connection.transport.abortConnection()
+        super().doStop()  # type: ignore[no-untyped-call]
+
+
+def probes_site(path: str, reactor: Any) -> Any:
+    """The factory for the web port of a server that has no cluster yet."""
+    make_site: Any = server.Site
+    make_factory: Any = _ClosingFactory
+    site = make_site(ProbesOnly(path), reactor=reactor)
+    site.noisy = False
+    return make_factory(site)

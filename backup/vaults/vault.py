@@ -225,7 +225,9 @@ class Vault:
             if label["cluster_id"] != cluster_id:
                 raise UnfitArchive(
                     f"The vault {self.url} belongs to the cluster {label['cluster_id']}, not to {cluster_id}.",
-                    "Every cluster needs a vault of its own: choose another folder.",
+                    "Every cluster needs a vault of its own: choose another directory. If this cluster has lost its "
+                    "data, restore them: start all servers with empty data directories and --bootstrap-vault "
+                    f"{self.url}.",
                 )
             return
         new = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
@@ -276,6 +278,12 @@ class Vault:
         if (PART not in name and not NAME.match(name)) or ".." in name.split("/"):
             raise UnfitArchive(f"{name!r} cannot be the name of an object in a vault.")
         return f"{self._root}/{name}"
+
+
+def other_owner_in(error: str) -> str:
+    """The cluster that an error of `Vault.claim` names as the owner; "" for any other error."""
+    found = re.search(r" belongs to the cluster (\S+), not to ", error)
+    return found[1] if found else ""
 
 
 def check_new_url(url: str) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.backup.vaults.access import secret_in
+from rewinddb.backup.vaults.vault import other_owner_in
 from rewinddb.model.issue import Issue
 from rewinddb.server.backups.archiver import REFUSED, UNAVAILABLE, Archiver, Shipping
 from rewinddb.server.backups.records import BackupRecords
@@ -17,6 +18,7 @@ from rewinddb.server.backups.rows import BACKUPS, FAILED, TASKS, VAULTS, Row
 from rewinddb.server.backups.vault_inventory import MAX_AHEAD_S, VaultInventory, added_s, epoch_s
 
 HELD_SHARE: Final = 0.25  # of the log that may be kept for vaults: from there on there is an alarm
+FOREIGN_VAULT_MS: Final = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,13 +45,37 @@ class Alarms:
         self._vault_inventory = vault_inventory
         self._thresholds = thresholds
         self._seen_by = seen_by
+        self._foreign: tuple[int, Issue] | None = None  # (until when, the issue)
+
+    def note_removal(self, vault_id: str) -> None:
+        """Remembers a vault that is removed after it was refused as another cluster's, as `vault add` does.
+
+        If this cluster has no other vault, it has probably lost its disks, and that vault has its data.
+        """
+        shipping = self._archiver.shippings.get(vault_id)
+        if shipping is None or shipping.document["claimed"] or not (owner := other_owner_in(shipping.error)):
+            return
+        url = shipping.document["url"]
+        text = (
+            f"This cluster has no vault, and {url} was refused because it belongs to the cluster {owner}. If the data "
+            f"of that cluster are missing here, restore them: start all servers with empty data directories and "
+            f"--bootstrap-vault {url}. Otherwise add another vault."
+        )
+        issue = Issue("backup_vault_of_other_cluster", "", True, text, {"url": url, "cluster_id": owner})
+        self._foreign = (self._records.now_ms() + FOREIGN_VAULT_MS, issue)
+
+    def _of_foreign_vault(self) -> list[Issue]:
+        has_vault = any(vault["claimed"] for vault in self._records.documents(VAULTS).values())
+        if self._foreign is not None and (has_vault or self._records.now_ms() > self._foreign[0]):
+            self._foreign = None
+        return [] if self._foreign is None else [self._foreign[1]]
 
     def issues(self) -> list[Issue]:
         """What `current_issues` shows; nothing where this server does not lead."""
         if not self._records.is_leader():
             return []
         found = [issue for shipping in self._archiver.shippings.values() for issue in self._of_vault(shipping)]
-        return [*found, *self._of_age(), *self._of_tasks()]
+        return [*found, *self._of_age(), *self._of_tasks(), *self._of_foreign_vault()]
 
     def _of_vault(self, shipping: Shipping) -> Iterator[Issue]:
         name, document, gap_s = shipping.name, shipping.document, self._archiver.gap_s(shipping)

@@ -163,6 +163,7 @@ def _write_vault(service: BackupService, change: Change) -> Row | None:
     old = change.document(VAULTS)
     if change.new is None:
         if old is not None:
+            service.alarms.note_removal(change.key)
             change.effects.append(delete_effect(VAULTS, change.key))
         return None
     given = dict(change.new)

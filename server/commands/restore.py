@@ -159,8 +159,8 @@ def _into_folder(
     from rewinddb.backup.past.out_of_step import gaps_in
     from rewinddb.backup.past.parts import plan_folder
     from rewinddb.backup.past.restore_plan import from_sound_image
+    from rewinddb.server.new_clusters.lineage import own_place, successors_in
     from rewinddb.server.new_clusters.restored import check_empty, restore_folder
-    from rewinddb.server.new_clusters.separation import own_place
 
     asked = parse_moment(words, now_ms())
     check_empty(data_dir)
@@ -181,6 +181,8 @@ def _into_folder(
             return restore_folder(planned, data_dir, WorkBar(bar), now_ms)
 
     moment = moment_in(vault, words)
+    for url in successors_in(vault):
+        output.warn(f"This vault ends where its cluster was lost. A cluster that was recovered from it writes to {url}")
     planned, made = from_sound_image(
         lambda without: plan_folder(vault, moment, image, history, without), restore_planned, output.warn
     )

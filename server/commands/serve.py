@@ -110,6 +110,14 @@ def not_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, ...
     default=None,
     help="Begin a new cluster with this data folder: a copy, or the last one that is left. [cluster.as_new_cluster]",
 )
+@setting(
+    "--bootstrap-vault",
+    "bootstrap.vault",
+    "If no server has data, restore them from this vault.",
+    metavar="URL",
+    callback=lambda ctx, option, url: None if url is None else not_empty(ctx, option, (url,))[0],
+)
+@setting("--bootstrap-cluster", "bootstrap.cluster", "Which cluster of that vault, if it is ambiguous.", metavar="ID")
 @setting("--advertise", "cluster.advertise", "Where other servers find this one.", metavar="HOST[:PORT]")
 @setting("--http-port", "http.port", "Port for HTTP.", type=int)
 @setting("--cache-bytes", "storage.cache_bytes", "Memory for cached rows.", type=_number_or_text, metavar="BYTES|auto")

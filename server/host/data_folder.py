@@ -8,6 +8,9 @@ One rule: the lock is held as long as the process lives; the kernel gives it bac
     rows/           applied rows and indexes (storage), until a snapshot of another server takes their place;
     rows.current    then this names the folder that counts
     snapshots/      what is sent to or comes from other servers (server/membership/snapshots)
+    staging*/       a restore from `bootstrap.vault` that is under way
+    superseded-*/   a whole data directory that was set aside in a recovery; never deleted by the server
+    incoming/, outgoing/   exist only while the contents are exchanged; the next start finishes that
 """
 
 from __future__ import annotations
@@ -15,8 +18,10 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -37,6 +42,10 @@ LATER_FIELDS = (
     "is_separating",
     "doubt",
 )  # unknown to earlier versions, so written only where needed
+STAGING = "staging"
+_INCOMING = "incoming"
+_OUTGOING = "outgoing"
+_SUPERSEDED = "superseded-"
 _ROWS = "rows"
 _CURRENT = "rows.current"
 _ASKED_NAME = "asked_name"
@@ -76,24 +85,76 @@ class DataFolder:
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
-        try:
+        with self._reporting_os_errors():
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
             if not (self.path / "identity.json").exists():
                 _refuse_foreign_files(self.path)  # before anything is put beside them
             self._lock = self._take_lock()
+        self._open()
+
+    def _open(self) -> None:
+        with self._reporting_os_errors():
+            self._finish_exchange()
             self.is_new = not (self.path / "identity.json").exists()
             if self.is_new:
                 self._write_identity(self._new_identity())
             self._rows_name = self._read_current()
             for name in ("log", self._rows_name):
                 (self.path / name).mkdir(exist_ok=True, mode=0o700)
+        self.identity = self._read_identity()
+        if not self.identity.cluster_secret:
+            self._change(cluster_secret=os.urandom(SECRET_BYTES).hex())
+
+    @contextmanager
+    def _reporting_os_errors(self) -> Iterator[None]:
+        try:
+            yield
         except OSError as error:
             raise DiskFull(
                 f"Cannot use the data folder {self.path}: {error.strerror}.", "It has to be writable and have space."
             ) from error
-        self.identity = self._read_identity()
-        if not self.identity.cluster_secret:
-            self._change(cluster_secret=os.urandom(SECRET_BYTES).hex())
+
+    def adopt_staged(self) -> None:
+        """Replaces the contents of this directory, which has no data, by the data directory in STAGING.
+
+        The directory itself may be a mount point, so it cannot be exchanged by one rename.
+        """
+        with self._reporting_os_errors():
+            (self.path / STAGING).rename(self.path / _INCOMING)
+        self._open()
+        self.confirm()
+
+    def set_aside(self) -> Path:
+        """Moves all data into a subdirectory, which is returned, and leaves the directory of a new server."""
+        kept = self.path / f"{_SUPERSEDED}{self.identity.server_id[:8]}"
+        with self._reporting_os_errors():
+            (self.path / _OUTGOING / kept.name).mkdir(parents=True, mode=0o700)
+        self._open()
+        return kept
+
+    def _finish_exchange(self) -> None:
+        """Completes `adopt_staged` or `set_aside`, wherever it was interrupted."""
+        incoming, outgoing = self.path / _INCOMING, self.path / _OUTGOING
+        if incoming.exists():
+            sync_path(self.path)
+            (incoming / "lock").unlink(missing_ok=True)
+            for entry in list(incoming.iterdir()):
+                if (self.path / entry.name).is_dir():
+                    shutil.rmtree(self.path / entry.name)
+                entry.replace(self.path / entry.name)
+            incoming.rmdir()
+            sync_path(self.path)
+        if outgoing.exists():
+            sync_path(outgoing)
+            sync_path(self.path)
+            for kept in list(outgoing.iterdir()):
+                for entry in list(self.path.iterdir()):
+                    if entry.name not in ("lock", _OUTGOING) and not entry.name.startswith(_SUPERSEDED):
+                        entry.rename(kept / entry.name)
+                sync_path(kept)
+                kept.rename(self.path / kept.name)
+            outgoing.rmdir()
+            sync_path(self.path)
 
     @property
     def log(self) -> Path:
@@ -181,10 +242,14 @@ class DataFolder:
         """Notes why it must not serve before the operator has decided."""
         self._change(doubt=doubt)
 
-    def separate(self) -> None:
-        """Makes it the folder of a new cluster with this member alone."""
+    def rename_server(self, name: str) -> None:
+        """Sets the name that this server founds its cluster under."""
+        self._change(name=name)
+
+    def separate(self, name: str = "") -> None:
+        """Makes it the directory of a new cluster with this member alone. name: the server's there, if it has one."""
         ids = {"server_id": str(uuid4()), "cluster_id": str(uuid4()), "cluster_secret": os.urandom(SECRET_BYTES).hex()}
-        self._change(**ids, name="", peers={}, alone_in=self.number, is_separating=True, doubt="")
+        self._change(**ids, name=name, peers={}, alone_in=self.number, is_separating=True, doubt="")
 
     def separated(self) -> None:
         """Notes that its data belong to the new cluster as well."""
@@ -316,7 +381,11 @@ def check_folder(path: Path) -> None:
 
 def _refuse_foreign_files(path: Path) -> None:
     known = {"lock", "log", "rows", "identity.json.new", "identity.json"}
-    foreign = sorted(entry.name for entry in path.iterdir() if entry.name not in known)
+    if (path / _OUTGOING).is_dir() and (path / "lock").exists():
+        return
+    foreign = sorted(
+        one.name for one in path.iterdir() if one.name not in known and not one.name.startswith(_SUPERSEDED)
+    )
     if {"metadata", "log_file"} <= set(foreign):
         raise Corrupt(
             f"The folder {path} is RethinkDB's, whose files RewindDB does not read.",

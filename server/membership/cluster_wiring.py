@@ -24,6 +24,7 @@ from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, Corrupt, RewindError
+from rewinddb.model.issue import Issue
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.answers import Evaluator
@@ -36,6 +37,7 @@ from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.membership.cluster import Cluster
 from rewinddb.server.membership.cluster_evaluator import ClusterEvaluator
+from rewinddb.server.membership.dropped_members import DroppedMembers
 from rewinddb.server.membership.find_cluster import key_in
 from rewinddb.server.membership.first_log import first_documents, write_first_entries
 from rewinddb.server.membership.first_members import addresses_of
@@ -49,6 +51,7 @@ from rewinddb.server.membership.naming import Naming
 from rewinddb.server.membership.other_clusters import OtherClusters
 from rewinddb.server.membership.peer_answers import PeerAnswers
 from rewinddb.server.membership.peer_caller import PeerCaller
+from rewinddb.server.membership.peers_note import note_in
 from rewinddb.server.membership.slow_leader import Slowness
 from rewinddb.server.membership.snapshot_files import installed_in
 from rewinddb.server.membership.snapshots import Snapshots
@@ -168,7 +171,7 @@ class ClusterWiring:
             soon=partial(timers.callLater, 0),
         )
         self.port = 0
-        self.others: OtherClusters | None = None  # where this server knows the names of others
+        self._peer_checks: tuple[OtherClusters | DroppedMembers, ...] = ()
         self._words = 0  # that other servers have sent so far, nearly all of them for clients
 
     def connect(
@@ -229,6 +232,15 @@ class ClusterWiring:
         yield members_table(self.cluster)
         yield invitations_table(self.cluster, self._settings.cluster.enabled)
 
+    def issues(self) -> Iterator[Issue]:
+        """Where `cluster.peers` and the members disagree."""
+        for check in self._peer_checks:
+            yield from check.issues()
+
+    def _last_entry(self) -> tuple[int, int]:
+        log = self._node.core.log
+        return log.last_term, log.last_index
+
     # -- life
 
     def listen(self) -> int:
@@ -247,8 +259,12 @@ class ClusterWiring:
         peers = None
         if cluster.secret_file:
             names, key = addresses_of(cluster.peers, cluster.port), key_in(cluster.secret_file)
-            peers = Peers(key, PeerAnswers(self.cluster, secret, names).answer)
-            self.others = OtherClusters(names, PeerCaller(key, cluster.tls), self.cluster.cluster_id)
+            caller, predecessor = PeerCaller(key, cluster.tls), note_in(self._folder).predecessor
+            peers = Peers(key, PeerAnswers(self.cluster, secret, names, self._last_entry, predecessor).answer)
+            self._peer_checks = (
+                OtherClusters(names, caller, self.cluster.cluster_id),
+                DroppedMembers(self.cluster, self._folder, names, caller),
+            )
         try:
             self.port = self.links.listen_for_joining(cluster.address, cluster.port, host.answer, self._reactor, peers)
         except CannotListenError as error:
@@ -319,8 +335,8 @@ class ClusterWiring:
     def stop(self) -> Any:
         """Ends all links; a Deferred, or None."""
         self.cluster.stop()
-        if self.others is not None:
-            self.others.stop()
+        for check in self._peer_checks:
+            check.stop()
         return self.links.stop()
 
     async def expected(self) -> None:
@@ -333,8 +349,8 @@ class ClusterWiring:
     def every_second(self) -> None:
         """Each second."""
         self.naming.tick()
-        if self.others is not None:
-            self.others.tick()
+        for check in self._peer_checks:
+            check.tick()
         self.slowness.tick()
 
     def _dismissed(self, reason: str) -> None:

@@ -5,38 +5,37 @@ One rule: a folder that belongs to a cluster is left alone. Only one in which no
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
-import signal
 import socket
+import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import uuid4
 
 import msgspec
-from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred, succeed
-from twisted.internet.error import CannotListenError
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.protocol import Factory, Protocol
 
-from rewinddb.conf.settings import Cluster, Http, Settings
+from rewinddb.conf.settings import Settings
 from rewinddb.consensus.links import refused_greeting
+from rewinddb.consensus.messages import ConfState
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server import VERSION
 from rewinddb.server.host.data_folder import SECRET_BYTES, DataFolder
-from rewinddb.server.host.ports import cannot_listen
-from rewinddb.server.host.tls import certificate
 from rewinddb.server.membership.first_members import (
     Answer,
     Enter,
     FirstCluster,
     NotEntered,
     Question,
+    ReplicaState,
     Standing,
     Vote,
+    Wait,
     addresses_of,
     decode_question,
     encode,
@@ -45,34 +44,25 @@ from rewinddb.server.membership.first_members import (
 from rewinddb.server.membership.join import server_name
 from rewinddb.server.membership.join_listener import JoinListener, Peers
 from rewinddb.server.membership.join_protocol import refusal
-from rewinddb.server.membership.links import cluster_certificate
 from rewinddb.server.membership.members import FEATURES
 from rewinddb.server.membership.peer_caller import ANSWER_S, PROBLEMS, PeerCaller
 from rewinddb.server.membership.peer_search import PeerSearch
+from rewinddb.server.membership.peers_note import note_in, update_note
+from rewinddb.server.membership.recovery import Found, Rejoin, Resume, recovery_step
 from rewinddb.server.membership.sealed_exchange import key_of
+from rewinddb.server.membership.startup_ports import StartupPorts
 
 log = logging.getLogger("rewinddb.server")
 
-T = TypeVar("T")
+Attempt = Callable[[], Coroutine[Any, Any, bool | None]]
+"""`peer_search.Bootstrap` as a coroutine of asyncio."""
 
 SECRET_CHARACTERS: Final = 16
 REST_S: Final = 0.5
+LINGER_S: Final = 3 * REST_S  # so that survivors which this one has seen see it too, before its port closes
 ENTER_S: Final = 60.0  # a cluster may have to elect a leader, and to remove a member, before it lets a server in
 NO_CLUSTER: Final = "This server belongs to no cluster yet."
 LOOKS: Final = 6  # for the own address of a server that belongs to a cluster
-
-
-class Note(msgspec.Struct, frozen=True):
-    """What is in the data folder. address: the name of `cluster.peers` that leads to this server."""
-
-    address: str = ""
-    vote: Vote = Vote()
-
-
-def note_in(folder: DataFolder) -> Note:
-    """The folder's note; an empty one where there is none."""
-    text = folder.peers_note
-    return msgspec.json.decode(text, type=Note) if text else Note()
 
 
 def first_cluster_of(folder: DataFolder) -> FirstCluster | None:
@@ -107,106 +97,106 @@ def own_name(names: tuple[str, ...]) -> str:
     return found[0] if len(found) == 1 else ""
 
 
-def find_cluster(
-    settings: Settings, folder: DataFolder, loop: asyncio.AbstractEventLoop, reactor: Any, say: Callable[[str], None]
-) -> Settings | None:
-    """Returns the settings to go on with once the folder belongs to a cluster; None if the server was told to stop.
-
-    The reactor listens already, but runs only after this. Raises RewindError.
-    """
+def find_cluster(ports: StartupPorts, folder: DataFolder, bootstrap: Attempt | None = None) -> Settings:
+    """Returns the settings to go on with once the directory belongs to a cluster. Raises Stopped or RewindError."""
+    settings = ports.settings
     names = addresses_of(settings.cluster.peers, settings.cluster.port)
     known = settings.cluster.advertise or own_name(names)
     address = known or note_in(folder).address
     if not folder.has_cluster or not (settings.cluster.advertise or address in names):
-        finder = Finder(settings, names, folder, loop, reactor, say)
-        if not finder.run():
-            return None
+        Finder(ports, folder).find(bootstrap)
         address = known or note_in(folder).address
+    note, first = note_in(folder), first_cluster_of(folder)
+    earlier = note.listed or ([] if first is None else [member.address for member in first.members])
+    try:
+        update_note(folder, listed=tuple(dict.fromkeys((*names, *earlier))), had_flag=settings.cluster.as_new_cluster)
+    except OSError as error:  # a full disk must not prevent the start, which makes room on it
+        log.warning("the present cluster.peers could not be recorded: %s", error)
     return replace(settings, cluster=replace(settings.cluster, advertise=address)) if address else settings
 
 
 class Finder:
     """The surroundings of a search (`peer_search`): real ports, clocks and files."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        names: tuple[str, ...],
-        folder: DataFolder,
-        loop: asyncio.AbstractEventLoop,
-        reactor: Any,
-        say: Callable[[str], None],
-    ) -> None:
-        self._settings = settings
+    def __init__(self, ports: StartupPorts, folder: DataFolder) -> None:
+        settings, identity = ports.settings, folder.identity
+        self._ports = ports
         self._folder = folder
-        self._loop = loop
-        self._reactor = reactor
-        self.say = say
+        self.say = ports.say
         self._key = key_in(settings.cluster.secret_file)
         self._caller = PeerCaller(self._key, settings.cluster.tls)
         self._problems: dict[str, str] = {}
-        self._ports: list[Any] = []
-        identity = folder.identity
-        cluster_id = identity.cluster_id if folder.has_cluster else ""
-        name = server_name(settings) if settings.server.name else ""
-        standing = Standing(identity.server_id, name, names, cluster_id, note_in(folder).vote)
+        names, note = addresses_of(settings.cluster.peers, settings.cluster.port), note_in(folder)
+        standing = Standing(
+            identity.server_id,
+            server_name(settings) if settings.server.name else "",
+            names,
+            identity.cluster_id if folder.has_cluster else "",
+            note.vote,
+            predecessor=note.predecessor,
+            bootstraps=bool(settings.bootstrap.vault),
+        )
         self._search = PeerSearch(standing, self, VERSION, FEATURES, own_name(names))
 
-    def run(self) -> bool:
-        """Whether it has ended; False if the server was told to stop."""
-        for number in (signal.SIGTERM, signal.SIGINT):
-            self._loop.add_signal_handler(number, self._stop)
-        try:
-            self._listen()
-            return self._wait_for(self._find())
-        finally:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                self._loop.remove_signal_handler(number)
-            for port in self._ports:
-                self._loop.run_until_complete(maybeDeferred(port.stopListening).asFuture(self._loop))
+    def find(self, bootstrap: Attempt | None) -> None:
+        """Gives an empty directory a cluster, and records this server's address. Raises Stopped or RewindError."""
+        self._ports.run(self._find(bootstrap), self._listener())
 
-    def _wait_for(self, work: Coroutine[Deferred[Any], Any, None]) -> bool:
-        self._work = ensureDeferred(work).asFuture(self._loop)
-        try:
-            self._loop.run_until_complete(self._work)
-        except asyncio.CancelledError:
-            return False
-        return True
+    def decide_recovery(
+        self, conf: ConfState, raft_term: int, last_index: int, is_flag_new: bool
+    ) -> Resume | Found | Rejoin:
+        """What a member with `--as-new-cluster` and that log is to do. Raises Stopped or RewindError."""
+        replica = ReplicaState(self._folder.identity.member_id, raft_term, last_index, is_recovering=True)
+        self._search.standing = msgspec.structs.replace(self._search.standing, replica=replica)
+        return self._ports.run(self._decide_recovery(conf, is_flag_new), self._listener())
 
-    def _stop(self) -> None:
-        self.say("Server is told to stop; it belongs to no cluster yet")
-        self._work.cancel()
+    async def _decide_recovery(self, conf: ConfState, is_flag_new: bool) -> Resume | Found | Rejoin:
+        search = self._search
+        until_s = time.monotonic() + self._ports.settings.cluster.recovery_wait_ms / 1000
+        seen: dict[str, Standing] = {}
+        while True:
+            has_waited = time.monotonic() >= until_s
+            seen |= {name: standing for name, standing in (await search.look()).items() if standing is not None}
+            step = recovery_step(search.standing, conf, seen, has_waited, is_flag_new)
+            if not isinstance(step, Wait):
+                await self._ports.sleep(LINGER_S)
+                return step
+            search.say_once(step.why)
+            await self.rest()
 
-    async def _find(self) -> None:
-        if self._folder.has_cluster:
-            address = await self._search.find_address(LOOKS)
+    async def _find(self, bootstrap: Attempt | None) -> None:
+        folder, search = self._folder, self._search
+        if folder.has_cluster:
+            address = await search.find_address(LOOKS)
             if not address:
                 log.warning("none of cluster.peers leads to this server: others may not find it")
-            self._note(address)
+            update_note(folder, address=address)
             return
         self.say("Looking for the servers of cluster.peers ...")
-        entered = await self._search.run()
-        self._note(self._search.address)
-        self._folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, dict(entered.addresses))
+        entered = await search.run(None if bootstrap is None else lambda: self._ports.deferred(bootstrap()))
+        if entered is None:
+            folder.adopt_staged()
+            folder.rename_server(name_for(search.standing.name, search.address))
+            update_note(folder, address=search.address, vote=Vote())
+            self.say(f"This server founds the cluster {folder.identity.cluster_id} with the restored data")
+            return
+        update_note(folder, address=search.address)
+        folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, dict(entered.addresses))
         self.say(f"This server is member {entered.member_id}, {entered.name!r}, of the cluster {entered.cluster_id}")
-
-    def _note(self, address: str) -> None:
-        note = Note(address, self._search.standing.vote)
-        self._folder.note_peers(msgspec.json.encode(note).decode())
 
     # -- what a search needs
 
     def ask(self, name: str, question: Question) -> Deferred[Answer | None]:
         """See `Surroundings`."""
-        return Deferred.fromFuture(self._loop.create_task(self._ask(name, question)))
+        return self._ports.deferred(self._ask(name, question))
 
     def keep(self, vote: Vote) -> None:
         """See `Surroundings`."""
-        self._folder.note_peers(msgspec.json.encode(Note(self._search.address, vote)).decode())
+        update_note(self._folder, address=self._search.address, vote=vote)
 
     def rest(self) -> Deferred[None]:
         """See `Surroundings`."""
-        return Deferred.fromFuture(self._loop.create_task(asyncio.sleep(REST_S)))
+        return self._ports.sleep(REST_S)
 
     def new_cluster(self) -> tuple[str, bytes]:
         """See `Surroundings`."""
@@ -223,27 +213,9 @@ class Finder:
 
     # -- what others ask
 
-    def _listen(self) -> None:
-        """Opens the port for other servers, and the web port for probes. Raises RewindError."""
-        cluster, http = self._settings.cluster, self._settings.http
-        no_token = refusal(NO_CLUSTER)
-        listener = JoinListener(
-            _NoLinks(), lambda asked: succeed(no_token), self._reactor, self._refused, Peers(self._key, self._answer)
-        )
-        self._open("other servers", "cluster", cluster, cluster_certificate(cluster.tls), listener)
-        if http.enabled:
-            tls = certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
-            self._open("HTTP", "http", http, tls, _probes(http, self._reactor))
-
-    def _open(self, whom: str, section: str, place: Cluster | Http, tls: Any, factory: Factory) -> None:
-        try:
-            if tls is None:
-                port = self._reactor.listenTCP(place.port, factory, interface=place.address)
-            else:
-                port = self._reactor.listenSSL(place.port, factory, tls, interface=place.address)
-        except CannotListenError as error:
-            raise cannot_listen(whom, section, place.address, place.port, error.socketError) from error
-        self._ports.append(port)
+    def _listener(self) -> Factory:
+        no_token, peers = refusal(NO_CLUSTER), Peers(self._key, self._answer)
+        return JoinListener(_NoLinks(), lambda asked: succeed(no_token), self._ports.reactor, self._refused, peers)
 
     def _answer(self, question: bytes) -> Deferred[bytes]:
         try:
@@ -278,15 +250,3 @@ class _NoLink(Protocol):
 class _NoLinks(Factory):
     noisy = False
     protocol = _NoLink
-
-
-def _probes(http: Http, reactor: Any) -> Factory:
-    """What the web port answers. Twisted's web server takes long to import."""
-    from twisted.web.server import Site
-
-    from rewinddb.proxy.probes import ProbesOnly
-
-    make: Any = Site
-    site: Factory = make(ProbesOnly("".join(f"/{part}" for part in http.path.split("/") if part)), reactor=reactor)
-    site.noisy = False
-    return site

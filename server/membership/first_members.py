@@ -70,14 +70,35 @@ class Vote(msgspec.Struct, array_like=True, frozen=True):
         return Vote(ballot, ballot, cluster) if ballot == self.promised else self
 
 
+class ReplicaState(msgspec.Struct, array_like=True, frozen=True):
+    """A member's log, by its last entry. is_recovering: the member waits at a start with `--as-new-cluster`."""
+
+    member_id: Natural
+    raft_term: Natural
+    last_index: Natural
+    has_leader: bool = False
+    is_recovering: bool = False
+
+    @property
+    def rank(self) -> tuple[int, int, bool]:
+        """Orders logs as an election does."""
+        return self.raft_term, self.last_index, self.is_recovering
+
+
 class Standing(msgspec.Struct, array_like=True, frozen=True, tag="standing"):
-    """What a server says of itself. names: its `cluster.peers`. cluster_id: the cluster that it belongs to, or ""."""
+    """What a server says of itself. names: its `cluster.peers`. cluster_id: the cluster that it belongs to, or "".
+
+    predecessor: the lost cluster that it has founded its own from. bootstraps: it has `bootstrap.vault`.
+    """
 
     server_id: str
     name: str
     names: tuple[str, ...]
     cluster_id: str = ""
     vote: Vote = Vote()
+    replica: ReplicaState | None = None
+    predecessor: str = ""
+    bootstraps: bool = False
 
 
 class Look(msgspec.Struct, array_like=True, frozen=True, tag="look"):
@@ -165,6 +186,7 @@ def next_step(server_id: str, names: tuple[str, ...], standings: Standings) -> W
     known = {name: standing for name, standing in standings.items() if standing is not None}
     own = next((standing for standing in known.values() if standing.server_id == server_id), None)
     clusters = {standing.cluster_id for standing in known.values()} - {""}
+    clusters -= {standing.predecessor for standing in known.values() if standing.predecessor != standing.cluster_id}
     if len(clusters) > 1:
         told = ", ".join(f"{name} to {one.cluster_id}" for name, one in known.items() if one.cluster_id)
         return Wait(f"The servers of cluster.peers belong to different clusters, so it joins none: {told}")
@@ -174,7 +196,7 @@ def next_step(server_id: str, names: tuple[str, ...], standings: Standings) -> W
     if clusters:
         if first is not None and first.cluster_id in clusters and first.id_of(server_id):
             return Begin(first)
-        return AskToEnter(tuple(name for name, standing in known.items() if standing.cluster_id))
+        return AskToEnter(tuple(name for name, standing in known.items() if standing.cluster_id in clusters))
     return _without_cluster(own, names, known)
 
 
@@ -184,6 +206,9 @@ def _without_cluster(own: Standing, names: tuple[str, ...], known: Mapping[str, 
         return Wait(f"Waits for {', '.join(missing)}: a cluster begins once all of cluster.peers answer")
     if others := [name for name in names if set(known[name].names) != set(names)]:
         return Wait(f"cluster.peers has other names on {', '.join(others)}: it has to be the same on all servers")
+    if len({known[name].bootstraps for name in names}) > 1:
+        lacking = ", ".join(name for name in names if not known[name].bootstraps)
+        return Wait(f"bootstrap.vault is not set on {lacking}: it has to be set on all servers or on none")
     by_id: dict[str, str] = {}
     for name in names:
         other = by_id.setdefault(known[name].server_id, name)

@@ -32,6 +32,8 @@ class OtherClusters:
     def tick(self) -> None:
         """Each second."""
         self._wait_s -= 1
+        if any(self.issues()):
+            self._wait_s = min(self._wait_s, FIRST_S)  # during a recovery it is over soon
         if self._wait_s <= 0 and (self._looking is None or self._looking.done()):
             self._wait_s = EVERY_S
             self._looking = asyncio.get_running_loop().create_task(self.look())

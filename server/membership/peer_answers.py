@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import secrets
+from collections.abc import Callable
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, succeed
@@ -21,6 +22,7 @@ from rewinddb.server.membership.first_members import (
     Enter,
     Entered,
     NotEntered,
+    ReplicaState,
     Standing,
     decode_question,
     encode,
@@ -39,8 +41,17 @@ KEY_BYTES: Final = 32
 class PeerAnswers:
     """Answers for one member. names: its `cluster.peers`."""
 
-    def __init__(self, cluster: Cluster, secret: bytes, names: tuple[str, ...]) -> None:
-        """secret: the cluster's own."""
+    def __init__(
+        self,
+        cluster: Cluster,
+        secret: bytes,
+        names: tuple[str, ...],
+        last_entry: Callable[[], tuple[int, int]],
+        predecessor: str,
+    ) -> None:
+        """secret: the cluster's own. last_entry: (raft_term, index) of the log's. predecessor: see `Standing`."""
+        self._last_entry = last_entry
+        self._predecessor = predecessor
         self._cluster = cluster
         self._secret = secret
         self._names = names
@@ -53,7 +64,9 @@ class PeerAnswers:
             return succeed(encode(NotEntered("the versions of the servers do not fit")))
         if not isinstance(asked, Enter):
             me = self._cluster.me
-            return succeed(encode(Standing(me.server_id, me.name, self._names, self._cluster.cluster_id)))
+            replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
+            about = me.server_id, me.name, self._names, me.cluster_id
+            return succeed(encode(Standing(*about, replica=replica, predecessor=self._predecessor)))
         entering: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._let_in(asked))
         return entering.addErrback(self._refused, asked).addCallback(encode)
 
@@ -72,8 +85,8 @@ class PeerAnswers:
             raise JoinRefused("This member has just started.")
         if cluster.leader_id is None:
             raise JoinRefused(
-                "It has no majority at the moment. If most of its members are lost for good, start one with its data "
-                "using --as-new-cluster."
+                "It has no majority at the moment. If most of its members are lost for good, restart all servers with "
+                "--as-new-cluster (docs/disaster-recovery.md)."
             )
         is_learner = False
         for member in list(cluster.members.values()):

@@ -5,7 +5,7 @@ One rule: what it has promised or accepted is on disk before it answers.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -31,6 +31,9 @@ from rewinddb.server.membership.first_members import (
     next_step,
     proposal,
 )
+
+Bootstrap = Callable[[], Awaitable[bool | None]]
+"""One attempt to restore a vault: True if data were restored, False if it is empty, None if the attempt failed."""
 
 
 class Surroundings(Protocol):
@@ -79,14 +82,19 @@ class PeerSearch:
         elif isinstance(question, Accept):
             vote = vote.accept(question.ballot, question.cluster)
         elif isinstance(question, Enter):
-            return NotEntered("This server belongs to no cluster yet.")
+            return NotEntered("It is starting." if self.standing.cluster_id else "It belongs to no cluster yet.")
         if vote is not self.standing.vote:
             self._surroundings.keep(vote)
             self.standing = replace(self.standing, vote=vote)
         return self.standing
 
-    async def run(self) -> Entered:
-        """Returns once this server is a member of a cluster."""
+    async def run(self, bootstrap: Bootstrap | None = None) -> Entered | None:
+        """Returns once this server is a member of a cluster; None if it is to found one with restored data.
+
+        The server whose turn it is to propose an empty cluster calls `bootstrap` first. A restore may take long, so
+        all servers are asked again after it.
+        """
+        is_restored: bool | None = None if bootstrap is not None else False
         while True:
             standings = await self._ask_all(Look())
             self.address = self._own_address(standings)
@@ -94,16 +102,25 @@ class PeerSearch:
             if isinstance(step, Begin):
                 return step.cluster.entered_by(self.standing.server_id)
             if isinstance(step, Propose):
+                if bootstrap is not None and is_restored is None:
+                    is_restored = await bootstrap()
+                    continue
+                if is_restored:
+                    return None
                 if await self._propose(step.ballot):
                     continue
             elif isinstance(step, AskToEnter) and not self.address:
-                self._say(f"Waits until {self._host} leads to this server")
+                self.say_once(f"Waits until {self._host} leads to this server")
             elif isinstance(step, AskToEnter):
                 if (entered := await self._enter(step.names)) is not None:
                     return entered
             else:
-                self._say(step.why)
+                self.say_once(step.why)
             await self._surroundings.rest()
+
+    async def look(self) -> Standings:
+        """What all names answer now."""
+        return await self._ask_all(Look())
 
     async def find_address(self, looks: int) -> str:
         """The name that leads to this server; "" if that many looks find none."""
@@ -134,7 +151,7 @@ class PeerSearch:
             if isinstance(answer, Entered):
                 return answer
             if isinstance(answer, NotEntered):
-                self._say(f"Waits until {name} lets this server into its cluster: {answer.reason}")
+                self.say_once(f"Waits until {name} lets this server into its cluster: {answer.reason}")
         return None
 
     async def _ask_all(self, question: Question) -> Standings:
@@ -142,7 +159,8 @@ class PeerSearch:
         answers = await gatherResults([self._surroundings.ask(name, question) for name in names])
         return {name: one if isinstance(one, Standing) else None for name, one in zip(names, answers, strict=True)}
 
-    def _say(self, text: str) -> None:
+    def say_once(self, text: str) -> None:
+        """Reports what is waited for, unless that is unchanged."""
         if text != self._said:
             self._said = text
             self._surroundings.say(text)

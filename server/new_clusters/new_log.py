@@ -18,7 +18,7 @@ from rewinddb.server.backups.restores.writing import drop_effects
 from rewinddb.server.backups.rows import SCHEDULES, VAULTS
 from rewinddb.server.host.data_folder import FIRST_MEMBER
 from rewinddb.server.membership.members import foreign_effects
-from rewinddb.server.new_clusters.separation import OWN_AFFAIRS
+from rewinddb.server.new_clusters.separation import OWN_AFFAIRS, separation_effects
 from rewinddb.server.system_tables.alert_documents import TARGETS
 
 LEFT_BEHIND: Final = (VAULTS, *OWN_AFFAIRS)
@@ -37,6 +37,12 @@ def first_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = Tru
             for key, document in catalog.documents(collection).items():
                 effects.append((int(Kind.PUT_SYSTEM), collection, key, {**document, "enabled": False}))
     return effects
+
+
+def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
+    """The first entry of a cluster that replaces a lost one: vaults, schedules and alerts go on."""
+    dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
+    return [*dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]
 
 
 def begin_log(folder: Path, log_index: int, raft_term: int, effects: list[Effect], now_ms: int) -> None:

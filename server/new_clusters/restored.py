@@ -27,7 +27,7 @@ from rewinddb.os_calls import sync_path
 from rewinddb.server.backups.restores.request import check_definitions
 from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
-from rewinddb.server.new_clusters.new_log import begin_log, first_effects
+from rewinddb.server.new_clusters.new_log import begin_log, first_effects, successor_effects
 from rewinddb.storage.documents import load_catalog
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -60,10 +60,11 @@ def check_empty(data_dir: Path) -> None:
 
 
 def restore_folder(
-    planned: Planned | Parts, data_dir: Path, progress: Progress, now_ms: Callable[[], int]
+    planned: Planned | Parts, data_dir: Path, progress: Progress, now_ms: Callable[[], int], predecessor: str = ""
 ) -> NewCluster:
     """Makes `data_dir` the data folder of a new cluster that is at the planned moment, or leaves nothing there.
 
+    predecessor: the ID of a lost cluster that the new one replaces, with its vaults, schedules and alerts.
     Raises BadSetting, FolderInUse (another restore into the same folder), UnfitArchive, VaultUnavailable, DiskFull.
     """
     began_s = time.monotonic()
@@ -80,13 +81,12 @@ def restore_folder(
                 rebuilt = rebuild(planned.source, folder.rows, progress, workers=all_workers())
         catalog = _catalog_in(folder.rows)
         check_definitions(_tables_of(catalog))
-        begin_log(
-            folder.log,
-            rebuilt.log_index,
-            rebuilt.raft_term,
-            first_effects(catalog, folder.identity.cluster_id),
-            now_ms(),
-        )
+        cluster_id = folder.identity.cluster_id
+        if predecessor:
+            effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
+        else:
+            effects = first_effects(catalog, cluster_id)
+        begin_log(folder.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
         sync_path(folder.path)
         check_empty(data_dir)
         folder.path.rename(data_dir)

@@ -8,13 +8,15 @@ steps:
 
     identity.json   new ids and a new secret, so that no member of the old cluster is linked to
     log             entries that take every other member out of Raft's configuration, which nobody has to agree to
-    documents       once this server leads: the old cluster's members and jobs go, vaults get places of their own
+    documents       once this server leads: the old cluster's members and jobs go, vaults get locations of their own,
+                    and a backup is queued, without which the log in those locations could not be restored
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.vaults.copy_gaps import COPY_STATES
@@ -34,12 +36,14 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind, time_of
-from rewinddb.server.backups.rows import BACKUPS, RESTORES, TASKS, UNDOS, VAULTS
+from rewinddb.server.backups.rows import BACKUPS, RESTORES, TASKS, UNDOS, VAULTS, backup_document
 from rewinddb.server.following.ownership import OWNERSHIP
 from rewinddb.server.following.schema import COMPARISONS, FOLLOWED, FOLLOWED_USERS, SOURCES
 from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.membership.members import foreign_effects
+from rewinddb.server.membership.peers_note import update_note
 from rewinddb.server.membership.snapshot_files import installed_in
+from rewinddb.server.new_clusters.lineage import own_place
 from rewinddb.server.system_tables.alert_documents import ALERTS
 from rewinddb.server.system_tables.site import SERVERS
 from rewinddb.storage.rocks import RocksEngine
@@ -61,16 +65,20 @@ OWN_AFFAIRS: Final = (
 )
 """Collections of documents that mean nothing outside of the old cluster."""
 READ_BYTES: Final = 8 << 20
-_OWN_PLACE: Final = re.compile(r"/clusters/[0-9a-f]{8}/?\Z")
+FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
 
 
-def separate(folder: DataFolder, say: Callable[[str], None]) -> None:
-    """Makes a folder that of a new cluster, unless it was done there before. Raises Corrupt, DiskFull, SyncFailed."""
-    if folder.is_new or folder.is_own_cluster:
+def separate(folder: DataFolder, say: Callable[[str], None], is_recovery: bool = False) -> None:
+    """Makes a directory that of a new cluster, unless it was done there before. Raises Corrupt, DiskFull, SyncFailed.
+
+    is_recovery: the old cluster is known to have lost its majority. The new one is its successor, also the second time.
+    """
+    if not is_recovery and (folder.is_new or folder.is_own_cluster):
         folder.confirm()
         return
     before = folder.identity
-    folder.separate()
+    update_note(folder, predecessor=before.cluster_id if is_recovery else "")
+    folder.separate(before.name if is_recovery else "")
     last_index, last_ms, others = leave_others(folder)
     say(f"This data folder belongs to a new cluster, {folder.identity.cluster_id}, with this server alone")
     when = f" of {format_time(last_ms)}" if last_ms else ""
@@ -83,14 +91,29 @@ def separate(folder: DataFolder, say: Callable[[str], None]) -> None:
         )
 
 
-def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
-    """Has the log take all others out of the configuration: (last entry before, its time or 0, who the others were)."""
+@dataclass(frozen=True, slots=True)
+class LogState:
+    """The end of a log. conf: with the changes that are not applied yet. last_ms: its time, or 0."""
+
+    conf: ConfState
+    raft_term: int
+    last_index: int
+    last_ms: int
+
+
+def log_state(folder: DataFolder) -> LogState:
+    """Raises Corrupt."""
+    with _opened_log(folder) as (_, state):
+        return state
+
+
+@contextmanager
+def _opened_log(folder: DataFolder) -> Iterator[tuple[LogStore, LogState]]:
     engine = RocksEngine(folder.rows, RocksSettings(cache_bytes=8 << 20))
     applied_index = engine.applied_index
     engine.close()
     store = LogStore(folder.log, applied_index, installed=installed_in(folder.rows))
     try:
-        hard_state, conf = store.initial_state()
         last_index, last_ms = store.last_index(), 0
         changes = []
         for entry in _entries(store, max(min(applied_index, last_index - 100), store.first_index() - 1)):
@@ -98,7 +121,18 @@ def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
                 last_ms = time_of(entry.data) if entry.data else last_ms
             elif entry.index > applied_index:
                 changes.append(decode_conf_change(entry.data))
-        conf = state_after(conf, changes)
+        conf = state_after(store.initial_state()[1], changes)
+        yield store, LogState(conf, store.term(last_index), last_index, last_ms)
+    finally:
+        store.close()
+    if store.failed is not None:
+        raise store.failed
+
+
+def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
+    """Has the log take all others out of the configuration: (last entry before, its time or 0, who the others were)."""
+    with _opened_log(folder) as (store, state):
+        hard_state, conf, last_index = store.initial_state()[0], state.conf, state.last_index
         me, raft_term = folder.identity.member_id, hard_state.raft_term + 1
         steps = [
             Entry(last_index + number, raft_term, EntryKind.CONF_CHANGE_V2, encode_conf_change(change))
@@ -106,12 +140,8 @@ def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
         ]
         if steps:
             store.append(steps, HardState(raft_term, me, steps[-1].index), None)
-    finally:
-        store.close()
-    if store.failed is not None:
-        raise store.failed
     everybody = {*conf.voters, *conf.voters_outgoing, *conf.learners, *conf.learners_next}
-    return last_index, last_ms, sorted(everybody - {me})
+    return last_index, state.last_ms, sorted(everybody - {me})
 
 
 def changes_to(me: int, conf: ConfState) -> Iterator[ConfChange]:
@@ -132,19 +162,29 @@ def _entries(store: LogStore, after: int) -> Iterator[Entry]:
         after = found[-1].index
 
 
-def separation_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
-    """What the new cluster's first entry does. The same again changes nothing."""
+def separation_effects(
+    catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = ""
+) -> list[Effect]:
+    """What the new cluster's first entry does. It may be repeated after a crash.
+
+    predecessor: the ID of the lost cluster that this one succeeds. Its open alarms are resolved at their targets.
+    """
     effects = foreign_effects(catalog, cluster_id)
     for collection in OWN_AFFAIRS:
-        effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
-    for key, vault in catalog.documents(VAULTS).items():
-        place = own_place(vault["url"], cluster_id)
+        for key, document in catalog.documents(collection).items():
+            if collection == ALERTS and predecessor:
+                ended = {"cluster_id": predecessor, **document, "until": document["until"] or now_ms}
+                effects.append((int(Kind.PUT_SYSTEM), ALERTS, key, ended))
+            else:
+                effects.append((int(Kind.DELETE_SYSTEM), collection, key))
+    vaults = catalog.documents(VAULTS)
+    for key, vault in vaults.items():
+        place = own_place(vault["url"], cluster_id, predecessor)
         if place != vault["url"]:
             new = {"url": place, "claimed": False, "missing": None, "since_index": log_index, "noted_index": log_index}
-            effects.append((int(Kind.PUT_SYSTEM), VAULTS, key, {**vault, **new}))
+            effects.append((int(Kind.PUT_SYSTEM), VAULTS, key, {**vault, **new, "label": None}))
+    if active := sorted(vault["name"] for vault in vaults.values() if not vault["pause"]):
+        job, _ = backup_document(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)
+        # As the job of a schedule, it is repeated if a change of leader interrupts it.
+        effects.append((int(Kind.PUT_SYSTEM), BACKUPS, cluster_id, {**job, "schedule": FIRST_BACKUP}))
     return effects
-
-
-def own_place(url: str, cluster_id: str) -> str:
-    """Where a cluster keeps its backups beside those of the one that it comes from: in a folder of that vault."""
-    return f"{_OWN_PLACE.sub('', url).rstrip('/')}/clusters/{cluster_id[:8]}"

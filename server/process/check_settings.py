@@ -18,6 +18,7 @@ from rewinddb.server.host.tls import FileCertificate
 from rewinddb.server.membership.find_cluster import key_in
 from rewinddb.server.membership.founding import check_expected
 from rewinddb.server.membership.join_protocol import decode_token
+from rewinddb.server.new_clusters.bootstrap import access_of
 from rewinddb.server.process.initial_data import initial_password
 from rewinddb.server.process.open_ports import check_first_password
 
@@ -31,6 +32,7 @@ def check_settings(settings: Settings) -> None:
         _check_folder_and_ports,
         _check_certificates,
         _check_password,
+        lambda settings: access_of(settings.bootstrap) if settings.bootstrap.vault else None,
         lambda settings: decode_token(settings.cluster.join) if settings.cluster.join else None,
         lambda settings: key_in(settings.cluster.secret_file) if settings.cluster.secret_file else None,
     ):

@@ -15,6 +15,7 @@ from twisted.internet.error import CannotListenError
 from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.server.host.cpu_alarm import stop_calling
 from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.membership.peers_note import note_in
 from rewinddb.server.new_clusters.separation import separation_effects
 from rewinddb.server.process.assemble import Assembly
 from rewinddb.server.process.initial_data import first_effects, password_in
@@ -96,9 +97,9 @@ class Lifecycle:
         identity = server.folder.identity
         if identity.is_separating:
             await server.wiring.leads()
-            await server.propose(
-                separation_effects(server.machine.catalog, identity.cluster_id, server.machine.applied_index)
-            )
+            machine, predecessor = server.machine, note_in(server.folder).predecessor
+            about = identity.cluster_id, machine.applied_index, server.time.now_ms(), predecessor
+            await server.propose(separation_effects(machine.catalog, *about))
             server.folder.separated()
 
     def refuse_writes(self, why: str) -> None:

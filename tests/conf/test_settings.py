@@ -211,7 +211,7 @@ def test_a_file_below_the_home_folder(monkeypatch, tmp_path, name):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "x").touch()
     section = name.rpartition(".")[0]
-    given = {name: "~/x"}
+    given = {name: "~/x", "bootstrap.vault": "file:///v"}
     if section.endswith("tls"):
         given |= {f"{section}.{other}_file": "~/x" for other in ("certificate", "key")}
     found = load(None, given)

@@ -7,9 +7,10 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, HardState
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.host.data_folder import DataFolder
-from rewinddb.server.membership.find_cluster import Note, first_cluster_of, key_in, own_name
+from rewinddb.server.membership.find_cluster import first_cluster_of, key_in, own_name
 from rewinddb.server.membership.first_log import first_documents, write_first_entries
 from rewinddb.server.membership.first_members import Ballot, FirstCluster, FirstMember, Vote
+from rewinddb.server.membership.peers_note import Note
 
 
 def test_only_the_first_line_of_the_secrets_file_counts(tmp_path):

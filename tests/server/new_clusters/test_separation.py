@@ -83,7 +83,7 @@ def test_vaults_get_a_place_of_their_own():
     vault = {**vault_document("v", {"id": "v", "url": "s3://b/prod/", "pause": True}, 5), "claimed": True}
     catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v", vault))
     for _ in range(2):  # a crash may have come before it was noted that this was done
-        for effect in separation_effects(catalog, CLUSTER, 40):
+        for effect in separation_effects(catalog, CLUSTER, 40, 5000):
             catalog.apply(effect)
     changed = catalog.documents(VAULTS)["v"]
     assert (changed["url"], changed["claimed"], changed["since_index"]) == ("s3://b/prod/clusters/01234567", False, 40)
@@ -95,6 +95,6 @@ def test_a_copy_does_not_follow_what_its_original_follows():
     catalog = Catalog()
     catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {"id": "main"}))
     catalog.apply((int(Kind.PUT_SYSTEM), FOLLOWED, "table", {"source": "main"}))
-    for effect in separation_effects(catalog, CLUSTER, 40):
+    for effect in separation_effects(catalog, CLUSTER, 40, 5000):
         catalog.apply(effect)
     assert not catalog.documents(SOURCES) and not catalog.documents(FOLLOWED)

@@ -1,0 +1,74 @@
+"""What `--as-new-cluster` means for a member with `cluster.peers`, where all servers may have the same command line.
+
+The flag asks for a new cluster only if the old one has lost its majority, and only one server may found it: the
+survivor with the newest log. DESIGN.md has the rules. This module does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from rewinddb.consensus.messages import ConfState
+from rewinddb.server.membership.first_members import Standing, Wait
+
+
+@dataclass(frozen=True, slots=True)
+class Resume:
+    """Start as the member that this server is."""
+
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """Found the new cluster with this server's data."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rejoin:
+    """Another survivor has founded the new cluster: join it as an empty server."""
+
+    founder: str
+
+
+def recovery_step(
+    own: Standing, conf: ConfState, seen: Mapping[str, Standing], has_waited: bool, is_flag_new: bool
+) -> Wait | Resume | Found | Rejoin:
+    """The next step of a member that was started with the flag.
+
+    seen: the last answer of each name that has answered since the start. has_waited: the time for silent servers is
+    over. is_flag_new: the previous start was without the flag, so an operator has just decided that they are lost.
+    """
+    others = {name: one for name, one in seen.items() if one.server_id != own.server_id}
+    survivors = {name: one.replica for name, one in others.items() if one.cluster_id == own.cluster_id}
+    replicas = {name: replica for name, replica in survivors.items() if replica is not None}
+    if len(replicas) < len(survivors) or any(replica.has_leader for replica in replicas.values()):
+        return Resume("its cluster is running")  # or has members of a version that does not say
+    assert own.replica is not None
+    silent = [name for name in own.names if name not in seen]
+    foreign = {name: one for name, one in others.items() if one.cluster_id not in ("", own.cluster_id)}
+    founder = next((name for name, one in foreign.items() if one.predecessor == own.cluster_id), None)
+    present = {own.replica.member_id, *(replica.member_id for replica in replicas.values())}
+    if founder is None and _is_quorum(present, conf):
+        return Resume("a majority of its cluster still has the data")
+    if silent and not has_waited:
+        return Wait(f"Waiting for {', '.join(silent)} to report whether they have data")
+    if founder is not None:
+        return Rejoin(founder)
+    if foreign:
+        return Resume(f"{', '.join(foreign)} of cluster.peers belong to another cluster")
+    if silent and not is_flag_new:
+        return Resume(f"the previous start had the flag too, and {', '.join(silent)} may still have data")
+    mine = (own.replica.rank, own.server_id)
+    ahead = [name for name, replica in replicas.items() if (replica.rank, others[name].server_id) > mine]
+    if not ahead:
+        return Found()
+    best = max(ahead, key=lambda name: (replicas[name].rank, others[name].server_id))
+    if replicas[best].is_recovering:
+        return Wait(f"Waiting for {best}, which founds the new cluster: its log is the newest")
+    return Wait(f"{best} has a newer log than this server. Restart it with --as-new-cluster too")
+
+
+def _is_quorum(members: set[int], conf: ConfState) -> bool:
+    return all(2 * len(members & set(voters)) > len(voters) for voters in (conf.voters, conf.voters_outgoing) if voters)

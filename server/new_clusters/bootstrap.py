@@ -1,0 +1,96 @@
+"""`bootstrap.vault`: a server that would found an empty cluster restores the vault's data instead.
+
+The restore runs in a child process (`bootstrap_job`), so that the server answers probes and signals meanwhile and does
+not keep the memory. Until the vault was restored or found empty, the server stays unready and tries again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rewinddb.backup.vaults.access import VaultAccess, access_to_url
+from rewinddb.backup.vaults.places import url_of
+from rewinddb.conf.settings import Bootstrap
+from rewinddb.server.host.data_folder import STAGING, DataFolder
+
+JOB: Final = "rewinddb.server.new_clusters.bootstrap_job"
+FIRST_PAUSE_S: Final = 5.0
+MAX_PAUSE_S: Final = 60.0
+
+
+class Request(msgspec.Struct, frozen=True):
+    """What the child process is to do."""
+
+    settings: Bootstrap
+    staging: str
+
+
+def access_of(settings: Bootstrap) -> VaultAccess:
+    """Raises BadSetting."""
+    url = settings.vault if "://" in settings.vault else url_of(settings.vault)
+    return access_to_url(url, settings.key_file, settings.passphrase_file, settings.options_file)
+
+
+class Bootstrapper:
+    """Restores into the staging directory of an empty data directory; `DataFolder.adopt_staged` makes it count."""
+
+    def __init__(self, settings: Bootstrap, folder: DataFolder, say: Callable[[str], None]) -> None:
+        """Raises BadSetting."""
+        self._url = access_of(settings).url
+        self._staging = folder.path / STAGING
+        self._request = Request(settings, str(self._staging))
+        self._say = say
+        self._pause_s = FIRST_PAUSE_S
+        self._child: subprocess.Popen[bytes] | None = None
+
+    async def attempt(self) -> bool | None:
+        """True if data are staged, False if the vault is empty; None after a failure and a pause."""
+        self._discard_staged()
+        self._say(f"No server has data. Looking for backups in {self._url} ...")
+        code = await self._run_child()
+        if code == 0:
+            return self._staging.exists()
+        self._say(
+            f"Not ready: the restore from bootstrap.vault failed (exit code {code}), and is tried again in "
+            f"{self._pause_s:.0f} s. To start with an empty database instead, remove the setting"
+        )
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)
+        return None
+
+    def close(self) -> None:
+        """Ends a restore that is running, and removes what was not adopted."""
+        if self._child is not None and self._child.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self._child.pid, signal.SIGKILL)
+            self._child.wait()
+        self._discard_staged()
+
+    def _discard_staged(self) -> None:
+        for path in self._staging.parent.glob(f"{STAGING}*"):
+            shutil.rmtree(path)
+
+    async def _run_child(self) -> int:
+        pipe = subprocess.PIPE
+        child = self._child = subprocess.Popen(
+            [sys.executable, "-m", JOB], stdin=pipe, stdout=pipe, start_new_session=True
+        )
+        assert child.stdin is not None and child.stdout is not None
+        with suppress(BrokenPipeError):  # its exit code reports that
+            os.write(child.stdin.fileno(), msgspec.json.encode(self._request) + b"\n")
+        while line := await asyncio.to_thread(child.stdout.readline):
+            self._say(line.decode("utf-8", "replace").rstrip())
+        code = await asyncio.to_thread(child.wait)
+        child.stdin.close()
+        child.stdout.close()
+        return code
