@@ -6,58 +6,39 @@
 Conflicts are decided by what later writes changed, never by whether the current value happens to match. Every undo
 records in the log which fields of which writes it reverted (`Reverted`), so no write is reverted twice, and a write
 that was reverted does not stand in the way of undoing an older one.
-
-Objects with `$reql_type$` (times, binaries, geometry) are single values.
 """
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from decimal import Decimal
-from enum import IntEnum
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from rewinddb.model import datum as d
+from rewinddb.model.field_changes import (
+    MISSING,
+    REPLACED,
+    Change,
+    How,
+    Path,
+    add_changes,
+    changes_between,
+    combined,
+    holds_old_value,
+    is_plain_object,
+    is_same,
+    keep_positions,
+    merged_array,
+    subtracted,
+)
 
 Row = bytes | None
 """A row's JSON text; None if the row does not exist"""
 
-Path = tuple[str, ...]
-"""The names that lead to a field, with positions for array items; () is the whole row"""
-
-MISSING: Final[Any] = type("Missing", (), {"__repr__": lambda self: "MISSING"})()
-"""Stands for a row or field that does not exist."""
-
 EVERYTHING: Final = "*"  # as a field name: every field, and whole rows
 LATEST: Final = 1 << 63  # a log position after all others
-MAX_PATHS: Final = 10_000  # changed fields that are tracked per run of writes; beyond that, their parents are
-MAX_ITEMS: Final = 1000  # changed items that are tracked per array; beyond that, the array counts as replaced
-MAX_ARRAY: Final = 100_000  # items of a stored array
-MAX_EXACT: Final = 1 << 53  # integers up to here are exact in ReQL
-
-
-class How(IntEnum):
-    """How a field was changed. Of several changes, the highest counts."""
-
-    COUNTED = 0  # from one number to another
-    EDITED = 1  # an array of objects that kept their positions
-    RESHAPED = 2  # any other change from one array to another
-    REPLACED = 3  # anything else, including creation and removal
-
-
-class Change(NamedTuple):
-    """A change of one field. items: the JSON of the array items that were added, removed, changed or moved."""
-
-    how: How
-    items: frozenset[bytes] = frozenset()
-
-
-REPLACED: Final = Change(How.REPLACED)
-COUNTED: Final = Change(How.COUNTED)
 
 
 class Reverted(NamedTuple):
@@ -93,13 +74,13 @@ class RowHistory(msgspec.Struct, array_like=True):
     def replace(self, row: Row, position: int = LATEST) -> None:
         """Accounts for a version that no write to this row explains, such as that of a restored table."""
         if row != self.row:
-            changed = {path: REPLACED for path, _ in _changes(_loaded(self.row), _loaded(row), ())}
+            changed = {path: REPLACED for path, _ in changes_between(_loaded(self.row), _loaded(row), ())}
             self.runs.append(Run(position, position, False, changed=changed))
             self.row = row
 
     def append(self, row: Row, position: int) -> None:
         """Adds a write that is not targeted to the last run."""
-        _add_changes(self.runs[-1].changed, _changes(_loaded(self.row), _loaded(row), ()))
+        add_changes(self.runs[-1].changed, changes_between(_loaded(self.row), _loaded(row), ()))
         self.runs[-1].last = position
         self.row = row
 
@@ -180,7 +161,7 @@ class _LaterWrites:
 
     def add(self, path: Path, change: Change, position: int) -> None:
         """Writes are added newest first."""
-        self.changed[path] = _combined(self.changed.get(path), change)
+        self.changed[path] = combined(self.changed.get(path), change)
         for prefix in _prefixes(path):
             self._within.setdefault(prefix, position)
         if change.how == How.REPLACED:
@@ -257,9 +238,9 @@ class _RowUndo:
 
     def _still_to_revert(self, before: Any, after: Any, path: Path) -> Any:
         """The value before the run, except that fields which need no reverting have their value after it."""
-        if not self._undos or _same(before, after):
+        if not self._undos or is_same(before, after):
             return before
-        if _is_object(after) and (_is_object(before) or (path and before is MISSING and after)):
+        if is_plain_object(after) and (is_plain_object(before) or (path and before is MISSING and after)):
             old = {} if before is MISSING else before
             fields = {
                 name: self._still_to_revert(old.get(name, MISSING), after.get(name, MISSING), (*path, name))
@@ -268,7 +249,7 @@ class _RowUndo:
             return {name: value for name, value in fields.items() if value is not MISSING} or (
                 MISSING if before is MISSING else {}
             )
-        if _keep_positions(before, after):
+        if keep_positions(before, after):
             pairs = enumerate(zip(before, after, strict=True))
             return [self._still_to_revert(old, new, (*path, str(at))) for at, (old, new) in pairs]
         return after if self._is_settled(path) else before
@@ -292,30 +273,30 @@ class _RowUndo:
 
     def _value(self, before: Any, after: Any, now: Any, path: Path) -> Any:
         """What becomes of a field."""
-        if _same(before, after):
+        if is_same(before, after):
             return now
         change = self._later.changed.get(path)
         if path in self._later_undos.changed:
-            change = _combined(change, self._later_undos.changed[path])
+            change = combined(change, self._later_undos.changed[path])
         if path not in self._conflicts and (change is None or change.how != How.REPLACED):
-            if _is_object(before) and _is_object(after) and _is_object(now):
+            if is_plain_object(before) and is_plain_object(after) and is_plain_object(now):
                 return self._object(before, after, now, path)
-            if not self._later.touches(path) and not self._later_undos.touches(path) and _same(after, now):
+            if not self._later.touches(path) and not self._later_undos.touches(path) and is_same(after, now):
                 return self._revert(path, before)
-            if path and before is MISSING and _is_object(after) and _is_object(now):
+            if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 return self._object({}, after, now, path) or self._revert(path, MISSING)
-            if self._is_counter(path) and (number := _subtracted(before, after, now)) is not None:
+            if self._is_counter(path) and (number := subtracted(before, after, now)) is not None:
                 return self._revert(path, number)
-            if (change is None or change.how == How.EDITED) and _keep_positions(before, after, now):
+            if (change is None or change.how == How.EDITED) and keep_positions(before, after, now):
                 items = enumerate(zip(before, after, now, strict=True))
                 return [self._value(*values, (*path, str(at))) for at, values in items]
             if change is not None and not any(_is_prefix(path, other) for other in self._conflicts):
-                merged = _merged_array(before, after, now, change.items)
+                merged = merged_array(before, after, now, change.items)
                 if merged is not None:
                     return self._revert(path, merged)
-        if _holds_old_value(before, after, now):
+        if holds_old_value(before, after, now):
             self._held.append(Reverted(self._run.first, self._run.last, path))
-            if _same(before, now):
+            if is_same(before, now):
                 self._conflicts.pop(path, None)
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
@@ -350,129 +331,6 @@ class _RowUndo:
         return ".".join(path) in self._delta
 
 
-def _changes(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Change]]:
-    """The fields in which two versions differ."""
-    if _is_object(old) and _is_object(new):
-        for name in {**old, **new}:
-            one, other = old.get(name, MISSING), new.get(name, MISSING)
-            if not _same(one, other):
-                yield from _changes(one, other, (*path, name))
-    elif _same(old, new):
-        return
-    elif old.__class__ is new.__class__ is list:
-        begin, old_end, new_end = _changed_part(old, new)
-        items = frozenset(map(d.dumps, (*old[begin:old_end], *new[begin:new_end])))
-        is_edited = _keep_positions(old, new)
-        yield path, Change(How.EDITED if is_edited else How.RESHAPED, items)
-        for at in range(begin, old_end) if is_edited else ():
-            yield from _changes(old[at], new[at], (*path, str(at)))
-    else:
-        yield path, COUNTED if _is_number(old) and _is_number(new) else REPLACED
-
-
-def _add_changes(changed: dict[Path, Change], more: Iterable[tuple[Path, Change]]) -> None:
-    for path, change in more:
-        changed[path] = _combined(changed.get(path), change)
-    while len(changed) > MAX_PATHS:
-        depth = max(map(len, changed))
-        for path in [path for path in changed if len(path) == depth]:
-            del changed[path]
-            changed[path[:-1]] = REPLACED
-
-
-def _combined(one: Change | None, other: Change) -> Change:
-    both = other if one is None else Change(max(one.how, other.how), one.items | other.items)
-    return REPLACED if both.how == How.REPLACED or len(both.items) > MAX_ITEMS else both
-
-
-def _holds_old_value(before: Any, after: Any, now: Any) -> bool:
-    """Whether everything that the write changed is as it was before."""
-    if _same(before, after) or _same(before, now):
-        return True
-    if _is_object(before) and _is_object(after) and _is_object(now):
-        return all(
-            _holds_old_value(before.get(name, MISSING), after.get(name, MISSING), now.get(name, MISSING))
-            for name in {**before, **after}
-        )
-    sides = _distinct_items(before, after, now)
-    if sides is None:
-        return False
-    removed, added = sides[0] - sides[1], sides[1] - sides[0]
-    old_order = [item for item in map(d.dumps, before) if item in sides[2]]
-    order = [item for item in map(d.dumps, now) if item in sides[0]]
-    # If the write put other items in their place, only the exact old array proves that the change is gone.
-    return bool(removed) != bool(added) and removed <= sides[2] and not added & sides[2] and old_order == order
-
-
-def _merged_array(before: Any, after: Any, now: Any, touched: Collection[bytes]) -> list[Any] | None:
-    """The array without the write's change and with the later ones; None unless there is exactly one such array.
-
-    touched: the items that later writes changed. Items that both sides put at the end keep their order in time.
-    """
-    if _distinct_items(before, after, now) is None:
-        return None
-    begin, end, old_end = _changed_part(after, before)
-    later, later_end, new_end = _changed_part(after, now)
-    old, new = before[begin:old_end], now[later:new_end]
-    if any(d.dumps(item) in touched for item in (*old, *after[begin:end])):
-        return None
-    is_same_gap = begin == end == later == later_end
-    if not new and later == later_end:
-        merged: list[Any] = before
-    elif end <= later and (not is_same_gap or end == len(after)):
-        merged = [*after[:begin], *old, *after[end:later], *new, *after[later_end:]]
-    elif later_end <= begin and not is_same_gap:
-        merged = [*after[:later], *new, *after[later_end:begin], *old, *after[end:]]
-    else:
-        return None
-    return merged if len(merged) <= MAX_ARRAY and _distinct_items(merged) is not None else None
-
-
-def _distinct_items(*arrays: Any) -> list[set[bytes]] | None:
-    """The items of each array as JSON; None if one is no array, or has an item twice."""
-    if any(array.__class__ is not list for array in arrays):
-        return None
-    sets = [set(map(d.dumps, array)) for array in arrays]
-    return sets if all(len(items) == len(array) for items, array in zip(sets, arrays, strict=True)) else None
-
-
-def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
-    """(begin, end in `one`, end in `other`) of the part between the common prefix and suffix of two arrays."""
-    most = min(len(one), len(other))
-    front = 0
-    while front < most and _same(one[front], other[front]):
-        front += 1
-    behind = 0
-    while behind < most - front and _same(one[-1 - behind], other[-1 - behind]):
-        behind += 1
-    return front, len(one) - behind, len(other) - behind
-
-
-def _keep_positions(*arrays: Any) -> bool:
-    """Whether these are arrays of the same objects in the same order: some field identifies each, in all arrays."""
-    first = arrays[0]
-    if not all(array.__class__ is list and len(array) == len(first) for array in arrays) or not first:
-        return False
-    if not all(_is_object(item) for array in arrays for item in array):
-        return False
-    for name in first[0]:
-        values, *others = ([item.get(name) for item in array] for array in arrays)
-        is_key = all(value.__class__ in (str, int, float) for value in values) and len(set(values)) == len(values)
-        if is_key and all(_same(values, other) for other in others):
-            return True
-    return False
-
-
-def _subtracted(before: Any, after: Any, now: Any) -> int | float | None:
-    """now - (after - before) in decimal arithmetic, so that cents stay exact; None unless all are finite numbers."""
-    if not (_is_number(before) and _is_number(after) and _is_number(now)):
-        return None
-    number = float(Decimal(repr(now)) - Decimal(repr(after)) + Decimal(repr(before)))
-    if not math.isfinite(number):
-        return None
-    return int(number) if number.is_integer() and abs(number) <= MAX_EXACT else number
-
-
 def _prefixes(path: Path) -> Iterator[Path]:
     return (path[:length] for length in range(len(path) + 1))
 
@@ -487,18 +345,3 @@ def _overlap(one: Path, other: Path) -> bool:
 
 def _loaded(row: Row) -> Any:
     return MISSING if row is None else d.loads(row)
-
-
-def _is_object(value: Any) -> bool:
-    return value.__class__ is dict and d.PTYPE_KEY not in value
-
-
-def _is_number(value: Any) -> bool:
-    return value.__class__ is int or value.__class__ is float
-
-
-def _same(one: Any, other: Any) -> bool:
-    """Whether two values have the same JSON. Python alone would take 1 for True."""
-    if one is other:
-        return True
-    return bool(one == other) and (one.__class__ is str or d.dumps(one) == d.dumps(other))

@@ -9,8 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model import datum as d
-from rewinddb.model import taking_back
-from rewinddb.model.taking_back import MISSING, Conflict, HistoryBuilder, Undone, undo_row
+from rewinddb.model import field_changes
+from rewinddb.model.field_changes import MISSING
+from rewinddb.model.taking_back import Conflict, HistoryBuilder, Undone, undo_row
 from tests.laws.data import data
 
 
@@ -310,7 +311,7 @@ def test_an_undo_of_an_older_write_is_a_later_write():
 
 
 def test_too_many_changed_fields_or_items_make_their_parent_a_conflict(monkeypatch):
-    monkeypatch.setattr(taking_back, "MAX_PATHS", 3)
-    monkeypatch.setattr(taking_back, "MAX_ITEMS", 3)
+    monkeypatch.setattr(field_changes, "MAX_PATHS", 3)
+    monkeypatch.setattr(field_changes, "MAX_ITEMS", 3)
     assert log_of("a", {"b": 1}, {"b": 2}, *({"b": 2, str(at): 0} for at in range(5))).undo(1) == ["a"]
     assert log_of("t", [1, 2], [1], *([at, 1] for at in range(3, 9))).undo(1) == ["t"]

@@ -12,8 +12,9 @@ from typing import Any, Final
 
 from rewinddb.backup.past.diff import changed_fields
 from rewinddb.model import datum as d
+from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.taking_back import MISSING, Conflict
+from rewinddb.model.taking_back import Conflict
 from rewinddb.server.backups.rows import Row
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted

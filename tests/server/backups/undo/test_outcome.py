@@ -1,8 +1,9 @@
 """What the row of an undo tells of its rows: all are counted, and only so many listed that it stays small."""
 
 from rewinddb.model import datum as d
+from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.taking_back import MISSING, Conflict
+from rewinddb.model.taking_back import Conflict
 from rewinddb.server.backups.undo.outcome import (
     MAX_CONFLICTS,
     MAX_FIELDS,

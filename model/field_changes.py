@@ -1,0 +1,183 @@
+"""Compares versions of a row field by field, and merges arrays and counters, for `taking_back`.
+
+Objects with `$reql_type$` (times, binaries, geometry) are single values.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator
+from decimal import Decimal
+from enum import IntEnum
+from typing import Any, Final, NamedTuple
+
+from rewinddb.model import datum as d
+
+Path = tuple[str, ...]
+"""The names that lead to a field, with positions for array items; () is the whole row"""
+
+MISSING: Final[Any] = type("Missing", (), {"__repr__": lambda self: "MISSING"})()
+"""Stands for a row or field that does not exist."""
+
+MAX_PATHS: Final = 10_000  # changed fields that are tracked per run of writes; beyond that, their parents are
+MAX_ITEMS: Final = 1000  # changed items that are tracked per array; beyond that, the array counts as replaced
+MAX_ARRAY: Final = 100_000  # items of a stored array
+MAX_EXACT: Final = 1 << 53  # integers up to here are exact in ReQL
+
+
+class How(IntEnum):
+    """How a field was changed. Of several changes, the highest counts."""
+
+    COUNTED = 0  # from one number to another
+    EDITED = 1  # an array of objects that kept their positions
+    RESHAPED = 2  # any other change from one array to another
+    REPLACED = 3  # anything else, including creation and removal
+
+
+class Change(NamedTuple):
+    """A change of one field. items: the JSON of the array items that were added, removed, changed or moved."""
+
+    how: How
+    items: frozenset[bytes] = frozenset()
+
+
+REPLACED: Final = Change(How.REPLACED)
+COUNTED: Final = Change(How.COUNTED)
+
+
+def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Change]]:
+    """The fields in which two versions differ."""
+    if is_plain_object(old) and is_plain_object(new):
+        for name in {**old, **new}:
+            one, other = old.get(name, MISSING), new.get(name, MISSING)
+            if not is_same(one, other):
+                yield from changes_between(one, other, (*path, name))
+    elif is_same(old, new):
+        return
+    elif old.__class__ is new.__class__ is list:
+        begin, old_end, new_end = _changed_part(old, new)
+        items = frozenset(map(d.dumps, (*old[begin:old_end], *new[begin:new_end])))
+        is_edited = keep_positions(old, new)
+        yield path, Change(How.EDITED if is_edited else How.RESHAPED, items)
+        for at in range(begin, old_end) if is_edited else ():
+            yield from changes_between(old[at], new[at], (*path, str(at)))
+    else:
+        yield path, COUNTED if _is_number(old) and _is_number(new) else REPLACED
+
+
+def add_changes(changed: dict[Path, Change], more: Iterable[tuple[Path, Change]]) -> None:
+    for path, change in more:
+        changed[path] = combined(changed.get(path), change)
+    while len(changed) > MAX_PATHS:
+        depth = max(map(len, changed))
+        for path in [path for path in changed if len(path) == depth]:
+            del changed[path]
+            changed[path[:-1]] = REPLACED
+
+
+def combined(one: Change | None, other: Change) -> Change:
+    both = other if one is None else Change(max(one.how, other.how), one.items | other.items)
+    return REPLACED if both.how == How.REPLACED or len(both.items) > MAX_ITEMS else both
+
+
+def holds_old_value(before: Any, after: Any, now: Any) -> bool:
+    """Whether everything that the write changed is as it was before."""
+    if is_same(before, after) or is_same(before, now):
+        return True
+    if is_plain_object(before) and is_plain_object(after) and is_plain_object(now):
+        return all(
+            holds_old_value(before.get(name, MISSING), after.get(name, MISSING), now.get(name, MISSING))
+            for name in {**before, **after}
+        )
+    sides = _distinct_items(before, after, now)
+    if sides is None:
+        return False
+    removed, added = sides[0] - sides[1], sides[1] - sides[0]
+    old_order = [item for item in map(d.dumps, before) if item in sides[2]]
+    order = [item for item in map(d.dumps, now) if item in sides[0]]
+    # If the write put other items in their place, only the exact old array proves that the change is gone.
+    return bool(removed) != bool(added) and removed <= sides[2] and not added & sides[2] and old_order == order
+
+
+def merged_array(before: Any, after: Any, now: Any, touched: Collection[bytes]) -> list[Any] | None:
+    """The array without the write's change and with the later ones; None unless there is exactly one such array.
+
+    touched: the items that later writes changed. Items that both sides put at the end keep their order in time.
+    """
+    if _distinct_items(before, after, now) is None:
+        return None
+    begin, end, old_end = _changed_part(after, before)
+    later, later_end, new_end = _changed_part(after, now)
+    old, new = before[begin:old_end], now[later:new_end]
+    if any(d.dumps(item) in touched for item in (*old, *after[begin:end])):
+        return None
+    is_same_gap = begin == end == later == later_end
+    if not new and later == later_end:
+        merged: list[Any] = before
+    elif end <= later and (not is_same_gap or end == len(after)):
+        merged = [*after[:begin], *old, *after[end:later], *new, *after[later_end:]]
+    elif later_end <= begin and not is_same_gap:
+        merged = [*after[:later], *new, *after[later_end:begin], *old, *after[end:]]
+    else:
+        return None
+    return merged if len(merged) <= MAX_ARRAY and _distinct_items(merged) is not None else None
+
+
+def _distinct_items(*arrays: Any) -> list[set[bytes]] | None:
+    """The items of each array as JSON; None if one is no array, or has an item twice."""
+    if any(array.__class__ is not list for array in arrays):
+        return None
+    sets = [set(map(d.dumps, array)) for array in arrays]
+    return sets if all(len(items) == len(array) for items, array in zip(sets, arrays, strict=True)) else None
+
+
+def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
+    """(begin, end in `one`, end in `other`) of the part between the common prefix and suffix of two arrays."""
+    most = min(len(one), len(other))
+    front = 0
+    while front < most and is_same(one[front], other[front]):
+        front += 1
+    behind = 0
+    while behind < most - front and is_same(one[-1 - behind], other[-1 - behind]):
+        behind += 1
+    return front, len(one) - behind, len(other) - behind
+
+
+def keep_positions(*arrays: Any) -> bool:
+    """Whether these are arrays of the same objects in the same order: some field identifies each, in all arrays."""
+    first = arrays[0]
+    if not all(array.__class__ is list and len(array) == len(first) for array in arrays) or not first:
+        return False
+    if not all(is_plain_object(item) for array in arrays for item in array):
+        return False
+    for name in first[0]:
+        values, *others = ([item.get(name) for item in array] for array in arrays)
+        is_key = all(value.__class__ in (str, int, float) for value in values) and len(set(values)) == len(values)
+        if is_key and all(is_same(values, other) for other in others):
+            return True
+    return False
+
+
+def subtracted(before: Any, after: Any, now: Any) -> int | float | None:
+    """now - (after - before) in decimal arithmetic, so that cents stay exact; None unless all are finite numbers."""
+    if not (_is_number(before) and _is_number(after) and _is_number(now)):
+        return None
+    number = float(Decimal(repr(now)) - Decimal(repr(after)) + Decimal(repr(before)))
+    if not math.isfinite(number):
+        return None
+    return int(number) if number.is_integer() and abs(number) <= MAX_EXACT else number
+
+
+def is_plain_object(value: Any) -> bool:
+    return value.__class__ is dict and d.PTYPE_KEY not in value
+
+
+def _is_number(value: Any) -> bool:
+    return value.__class__ is int or value.__class__ is float
+
+
+def is_same(one: Any, other: Any) -> bool:
+    """Whether two values have the same JSON. Python alone would take 1 for True."""
+    if one is other:
+        return True
+    return bool(one == other) and (one.__class__ is str or d.dumps(one) == d.dumps(other))
