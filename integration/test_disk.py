@@ -92,6 +92,20 @@ def test_a_full_disk_refuses_writes_until_there_is_space_and_reads_go_on(on_smal
     check_rows(on_small_disk(), acknowledged)
 
 
+def test_retained_history_never_causes_a_refused_write(start, tmp_path):
+    disk = SmallDisk(tmp_path / "larger", 400)
+    try:
+        server = start(data_dir=disk.folder / "data", command=disk.server)
+        conn = server.connect()
+        r.table_create("t").run(conn)
+        r.table("t").insert([{"id": n, "text": token_hex(25_000)} for n in range(100)]).run(conn)
+        for version in range(150):  # 750 MB
+            assert r.table("t").update({"version": version}).run(conn)["replaced"] == 100
+        server.kill()
+    finally:
+        disk.close()
+
+
 def test_a_disk_that_others_fill_to_the_brim_ends_nothing(on_small_disk, small_disk):
     server = on_small_disk()
     conn = server.connect()

@@ -1,7 +1,8 @@
 """Watches the free space on the data folder's disk: what happens while it is short, and how much log may be kept.
 
-One rule: a full disk does not end a running server. Before the disk is full, writes are refused and log is released.
-A write that finds no space all the same waits for it, in the log (`wal.space`) or here for the rows. Reads go on.
+One rule: a full disk does not end a running server. Before the disk is full, retained history is deleted and log is
+released; only if that is not enough are writes refused. A write that finds no space all the same waits for it, in the
+log (`wal.space`) or here for the rows. Reads go on.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from rewinddb.consensus.flushing import DEFAULT_FLUSH_BYTES
 from rewinddb.consensus.logstore import LogStore
@@ -53,6 +54,16 @@ def memtable_bytes(folder: Path) -> int:
     return reserved_bytes(disk_of(folder)[1]) or MAX_RESERVED_BYTES  # some network disks tell no size
 
 
+class RetainedHistory(Protocol):
+    """The checkpoints, and the log that is kept only for them."""
+
+    def reclaim(self) -> bool:
+        """Starts to delete all of it. Returns whether space is being freed."""
+
+    @property
+    def has_just_freed_space(self) -> bool: ...
+
+
 class PatientMachine:
     """The state machine, as the node uses it: once `is_patient`, a full disk is a stall like others.
 
@@ -93,6 +104,7 @@ class Space:
         folder: DataFolder,
         store: LogStore,
         machine: Machine,
+        history: RetainedHistory,
         on_fatal: Callable[[Exception], None],
         disk: Callable[[Path], tuple[int, int]] = disk_of,
         disk_name: str = DISK_NAME,
@@ -100,6 +112,7 @@ class Space:
         self._data_folder = folder
         self._folder = folder.path
         self._store = store
+        self._history = history
         self._on_fatal = on_fatal
         self.machine = PatientMachine(machine)
         self._disk = disk
@@ -120,7 +133,8 @@ class Space:
 
     def log_limit(self) -> int:
         """How many bytes of log may be kept for vaults, for other members and for looking back."""
-        return (self.free_bytes + self._log_bytes()) // LOG_SHARE
+        free_bytes, _ = self._disk(self._folder)  # that of the last tick may be hundreds of megabytes too high
+        return (free_bytes + self._log_bytes()) // LOG_SHARE
 
     def tick(self) -> None:
         """Checks that the folder exists and how much space is free, and reacts to it."""
@@ -141,6 +155,11 @@ class Space:
         was_short = self.is_short
         self.is_short = is_waiting or self.free_bytes < (reserved * ENOUGH if was_short else reserved)
         self._check_engine(reserved)
+        if self.is_short and not was_short and self._is_about_to_recover(reserved):
+            self.is_short = False
+            self._store.drop_spares()
+            flushing.release()
+            flushing.hurry(self._node.applied_index)
         if self.is_short or self._log_bytes() > self.log_limit():
             flushing.release()
         if self.is_short:
@@ -148,6 +167,11 @@ class Space:
         elif was_short:
             log.warning("the disk has free space again (%d MB): rows are written again", self.free_bytes // 1_000_000)
             self._replica.shortage = ""
+
+    def _is_about_to_recover(self, reserved: int) -> bool:
+        """Whether deleting history ends the shortage. Meanwhile writes use the reserve or wait; none is refused."""
+        is_only_retrying = self.free_bytes >= reserved and self._history.has_just_freed_space
+        return is_only_retrying or self._history.reclaim()
 
     def _check_engine(self, reserved: int) -> None:
         """Ends the server if the storage engine does not write although there is space: a new start cures that."""

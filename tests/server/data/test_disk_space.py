@@ -37,7 +37,8 @@ class World:
         self.is_gone, self.fatal = False, []
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply)
         folder = SimpleNamespace(path="/data", check=self.check)
-        self.space = Space(folder, self.store, machine, self.fatal.append, lambda path: (self.free, DISK))
+        self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
+        self.space = Space(folder, self.store, machine, self.history, self.fatal.append, lambda path: (self.free, DISK))
         self.machine = self.space.machine
         self.error = None
         self.space.begin(self.node, self.replica)
@@ -58,6 +59,19 @@ class World:
         self.free = free
         self.calls.clear()
         self.space.tick()
+
+
+def test_no_write_is_refused_while_history_is_being_deleted():
+    world = World()
+    world.history.reclaim = lambda: True
+    world.store.is_out_of_space = True
+    world.tick(0)
+    assert (world.replica.shortage, world.calls[:3]) == ("", ["no spares", "release", "flush"])
+    world.history.reclaim, world.history.has_just_freed_space = lambda: False, True
+    world.tick(200_000_000)  # the log has not retried yet
+    assert world.replica.shortage == "" and ("give up", 3) not in world.calls
+    world.tick(0)  # the history was not what filled the disk
+    assert world.replica.shortage
 
 
 def test_writes_are_refused_before_the_disk_is_full_and_taken_again_when_there_is_clearly_more():
