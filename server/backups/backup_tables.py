@@ -48,6 +48,7 @@ from rewinddb.server.backups.rows import (
 from rewinddb.server.backups.service import BackupService
 from rewinddb.server.backups.undo.outcome import NOT_BEGUN
 from rewinddb.server.backups.undo.request import check_asker, undo_fields, undo_name
+from rewinddb.server.backups.undo.undo_work import without_record
 from rewinddb.server.system_tables import Change, SystemTable
 from rewinddb.server.system_tables.table import RowsOf
 
@@ -99,6 +100,7 @@ def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[Sys
         _job_table(service, TASKS, task),
         _job_table(service, RESTORES, restore),
         _job_table(service, UNDOS, undo, is_open=True),
+        service.undos.conflicts.table(lambda: records.documents(UNDOS)),
         *past_tables(service.restores.past),
         reach_table(service.reach, records.now_ms),
         _table(VAULTS, service.vault_rows, partial(_write_vault, service) if takes_vaults else _take_none),
@@ -114,6 +116,7 @@ def _own(row: Row, env: Env) -> bool:
 
 def _as_seen(row: Row, env: Env) -> Row:
     """An undo without values of tables that its user may not read any more."""
+    row = without_record(row)
     if env.permissions is None or not (row["conflicts"] or row["returned"]):
         return row
     rights, databases = rights_now(env.data.catalog, env.user), env.data.catalog.databases

@@ -114,6 +114,8 @@ def lines_of(row: dict[str, Any]) -> Iterator[str]:
 
 
 def _conflict_hints(row: dict[str, Any]) -> Iterator[str]:
+    if any(one["field"] and one.get("after") == one.get("now") for one in row["conflicts"]):
+        yield "Where NOW equals QUERY, later writes changed the value and changed it back."
     field = next((name for name in row["in_conflict"] if name not in ("", "...")), "*")
     yield f"With `--overwrite {shlex.quote(field)}` that gets its old value, too."
     for one in row["conflicts"]:

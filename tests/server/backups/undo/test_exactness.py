@@ -3,6 +3,8 @@
 import pytest
 from rethinkdb import r
 
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.server.backups.undo import conflict_files
 from tests.server.backups.undo.test_undo import ITEMS, ROWS, begin, shop, states, undo, written  # noqa: F401
 from tests.server.backups.world import SYSTEM
 
@@ -213,3 +215,32 @@ def test_a_cancelled_preview_is_not_logged_and_a_failed_one_is_no_failed_undo(wo
     world.children.hanging.clear()
     undo(world, "99999", dry_run=True)
     assert world.ask(SYSTEM.table("backup_log")["event"]) == ["undo preview failed"]
+
+
+def test_all_conflicts_can_be_read_in_pages_by_their_user_only(world, monkeypatch):
+    monkeypatch.setattr(conflict_files, "PAGE_BYTES", 2000)
+    world.ask(ITEMS.update({"price": "x" * 300}), "bob")
+    done = undo(world, world.wrong, keep_conflicts=True, asker="anna")
+    table, conflicts, offset = SYSTEM.table("undo_conflicts"), [], 0
+    while offset is not None:
+        page = world.ask(table.get([done["id"], offset]), "anna")
+        assert 0 < len(page["conflicts"]) < 10
+        conflicts, offset = conflicts + page["conflicts"], page["next"]
+    same = {"table": "test.items", "field": "price", "after": 0, "now": "x" * 300}
+    assert conflicts == [{**same, "key": key, "before": key + 1} for key in range(ROWS)]
+    first = table.get([done["id"], 0])
+    assert world.ask(first, "bob") is None
+    with pytest.raises(ReqlOpFailedError):
+        world.ask(table.get([done["id"], 3]))
+    world.ask(ITEMS.grant("anna", {"read": False}))
+    with pytest.raises(ReqlPermissionError):
+        world.ask(first, "anna")
+    world.clock.advance(conflict_files.KEEP_S)
+    assert world.ask(first) is None and not list((world.folder.path / "backup").glob("*"))
+
+
+def test_an_incomplete_list_of_conflicts_is_not_served(world):
+    begin(world, world.wrong, keep_conflicts=True)
+    world = world.again()
+    finished(world)
+    assert world.ask(SYSTEM.table("undo_conflicts").get(["u", 0])) is None
