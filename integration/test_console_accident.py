@@ -1,7 +1,9 @@
 """The day of the accident: somebody knows only that prices are wrong since lunch, finds why, and takes it back."""
 
+import json
 import re
 import time
+from urllib.parse import quote
 
 import pytest
 from rethinkdb import r
@@ -115,6 +117,27 @@ def test_a_field_that_was_changed_again_gets_its_old_value_if_one_wants(shop, br
     browser.click(".takes-back button")
     browser.until("#main", "20 rows are as they were")
     assert ITEMS.get(7)["price"].run(conn) == 17
+
+
+def test_a_counter_is_reverted_by_its_difference_under_a_limited_id(shop, browser):
+    server, conn, _ = shop
+    before = ITEMS.get(101)["stock"].run(conn), ITEMS.get(103)["stock"].run(conn)
+    ITEMS.get_all(101, 103).update({"stock": r.row["stock"] + 1}).run(server.connect(user="app"))
+    writes = r.db("rethinkdb").table("writes").get(["-1h", "latest", {"table": "shop.items", "key": 101}])
+    wrong = writes["writes"][0]["query"].run(conn)
+    for change in (-3, 3):
+        ITEMS.get(101).update({"stock": r.row["stock"] + change}).run(conn)
+    open_at(browser, server, f"time/{quote(wrong)}")
+    browser.until(".conflicts", "again, after other changes")
+    browser.js("URL.createObjectURL = blob => { blob.text().then(text => window.saved = text); return 'data:,'; }")
+    browser.click("text=Download all conflicts")
+    until(lambda: browser.js("return window.saved"))
+    assert json.loads(browser.js("return window.saved"))["key"] == 101
+    browser.click(".conflicts input[name=delta]")
+    browser.until(".takes-back button", "Take back 1 row")
+    browser.click(".takes-back button")
+    browser.until("#main", "Done: 1 ")
+    assert (ITEMS.get(101)["stock"].run(conn), ITEMS.get(103)["stock"].run(conn)) == (before[0], before[1] + 1)
 
 
 def test_only_admin_is_offered_what_only_admin_may(shop, browser):

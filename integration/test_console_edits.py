@@ -126,6 +126,18 @@ def test_documents_are_found_by_any_field(conn, people, page):
     browser.until(".content [role=alert]", "cannot hold `Infinity`")
 
 
+def test_a_field_that_was_changed_and_changed_back_stays(conn, people, page):
+    people.get(5).update({"age": 99, "name": "Wrong"}).run(conn)
+    for name in ("Other", "Wrong"):
+        people.get(5).update({"name": name}).run(conn)
+    browser = page("data/test/people?doc=5")
+    browser.until(".versions li:nth-child(3)", "99")
+    browser.click(".versions li:nth-child(3) button.link")
+    browser.click("text=Put it back")
+    browser.until_gone(".dialog")
+    assert people.get(5).run(conn) == {"id": 5, "age": 25, "name": "Wrong"}
+
+
 def test_one_change_of_a_document_is_taken_back(conn, people, page):
     """What was changed later stays, unless just that field is wanted."""
     people.get(4).update({"age": 99, "name": "Wrong", "city": "Oslo"}).run(conn)

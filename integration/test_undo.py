@@ -143,6 +143,26 @@ def test_prices_are_right_again_after_two_commands(start):
         assert ITEMS.filter({"price": 0, "sale": True}).count().run(conn) == WRONG
 
 
+def test_filters_counters_exported_conflicts_and_chosen_drops_on_the_command_line(start, tmp_path):
+    server, table, file = start(), r.table("t"), tmp_path / "conflicts.jsonl"
+    with server.connect() as conn:
+        r.table_create("t").run(conn)
+        table.insert([{"id": number, "n": 10} for number in range(300)]).run(conn)
+        table.update({"n": r.row["n"] + 1}).run(conn)
+        wrong = command(server.port, "writes", "test.t")["writes"][0]["query"]
+        table.update({"n": r.row["n"] - 3}).run(conn)
+        assert command(server.port, "undo", wrong, "--conflicts", file)["changed"] == 0
+        same = {"table": "test.t", "field": "n", "before": 10, "after": 11, "now": 8}
+        assert list(map(json.loads, file.read_text().splitlines())) == [{**same, "key": key} for key in range(300)]
+        limited = ("--table", "test.t", "--key", 1, "--key", 2, "--delta", "n")
+        assert [command(server.port, "undo", wrong, *limited)["changed"] for _ in range(2)] == [2, 0]
+        assert table.filter({"n": 7}).count().run(conn) == 2
+        for query in (r.table_drop("t"), r.table_create("t"), r.table_drop("t")):
+            query.run(conn)
+        _, older = command(server.port, "undrop", "test.t", "--list")["drops"]
+        assert command(server.port, *older["command"].split()[1:])["rows"] == 300
+
+
 def test_what_ends_in_the_middle_goes_on(tmp_path):
     """Ctrl-C, and then the death of the server."""
     port = free_port()

@@ -109,13 +109,13 @@ export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; 
           </div>
           <ul>
             {gone.slice(0, 20).map(drop => (
-              <li key={drop.table} class="row gone">
+              <li key={drop.uuid} class="row gone">
                 <span class="grow cut quiet" title={`dropped ${when(Date.parse(drop.time), true)}`}>
                   {drop.table}
                   <br />
                   <small>{when(Date.parse(drop.time))}</small>
                 </span>
-                <button class="button" onClick={() => void undrop(drop.table, asked.reload)}>
+                <button class="button" onClick={() => void undrop(drop.table, asked.reload, drop.log_index)}>
                   <Icon name="undo" size={16} />
                   Undrop
                 </button>

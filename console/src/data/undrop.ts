@@ -6,10 +6,12 @@ import type { DatabaseName } from '../state/names';
 import { type Drop, span } from '../state/past';
 import { vitals } from '../state/server';
 
-export async function undrop(what: string, reload: () => void): Promise<void> {
+/** logIndex: of the drop; without it, the newest one of that name. */
+export async function undrop(what: string, reload: () => void, logIndex?: number): Promise<void> {
   try {
     tell(`Bringing back ${what} …`);
-    await finished('restores', await begin('restores', { undrop: what }));
+    const order = logIndex === undefined ? { undrop: what } : { to: `before-drop:${what}@${logIndex}`, table: what };
+    await finished('restores', await begin('restores', order));
     tell(`${what} is back.`);
     reload();
   } catch (error) {
@@ -28,14 +30,14 @@ export function keptUntil(): string {
     : 'as long as a vault keeps this moment';
 }
 
-/** The newest drop of each table that is not there now. databases: those of now; none are gone while they are not known. */
+/** The newest drop of each table that is not there now; several may have had one name. databases: those of now; none are gone while they are not known. */
 export function goneTables(databases: DatabaseName[] | undefined): Drop[] {
   if (databases === undefined) return [];
   const there = new Set(databases.flatMap(db => db.tables.flatMap(table => [table.id, `${db.name}.${table.name}`])));
   const gone = new Map(
     (span.value?.activity?.drops ?? [])
       .filter(drop => !there.has(drop.uuid) && !there.has(drop.table))
-      .map(drop => [drop.table, drop]),
+      .map(drop => [drop.uuid, drop]),
   );
   return [...gone.values()].sort((a, b) => b.log_index - a.log_index);
 }

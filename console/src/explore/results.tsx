@@ -1,6 +1,7 @@
 // What a query came to, as a table, a tree, JSON, or the way it was worked out.
 import { useMemo, useState } from 'preact/hooks';
 import { count, many, plain, seconds, when } from '../format';
+import { download } from '../parts/download';
 import { Choice, Empty, tell, tellFailure } from '../parts/controls';
 import { Tree } from '../parts/document';
 import { Grid } from '../parts/grid';
@@ -84,13 +85,7 @@ function* written(value: unknown): Generator<string> {
   yield '\n]';
 }
 
-function save(value: unknown): void {
-  const link = document.createElement('a');
-  link.href = URL.createObjectURL(new Blob([...written(value)], { type: 'application/json' }));
-  link.download = 'result.json';
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 1000);
-}
+const save = (value: unknown): void => download('result.json', [...written(value)], 'application/json');
 
 export function Results({
   result,

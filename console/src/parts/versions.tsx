@@ -34,6 +34,8 @@ const CHANGES: Record<string, string> = {
 export interface Wish {
   version: Version;
   before: Row | null;
+  /** The rows of the versions after it. */
+  later: (Row | null)[];
   field?: string[] | undefined;
 }
 
@@ -50,7 +52,7 @@ function Item({
   isNewest: boolean;
   isChosen: boolean;
   onChoose: () => void;
-  onWish: ((wish: Wish) => void) | undefined;
+  onWish: ((wish: Omit<Wish, 'later'>) => void) | undefined;
 }) {
   const { query, change, user } = version;
   const old = before?.row ?? null;
@@ -125,7 +127,7 @@ export function Versions({
             isNewest={at === 0}
             isChosen={isChosen}
             onChoose={() => onChoose(isChosen ? undefined : version)}
-            onWish={onWish}
+            onWish={onWish && (wish => onWish({ ...wish, later: newestFirst.slice(0, at).map(one => one.row) }))}
           />
         );
       })}
@@ -206,8 +208,8 @@ export const PutBack = ({ version, ...asked }: Asked & { version: Version }) => 
 
 /** Takes back one change, or one field of it, and leaves what came later. */
 export function TakeBack({ wish, ...asked }: Asked & { wish: Wish }) {
-  const { version, before, field } = wish;
-  const { next, kept } = without(before, version.row, asked.now, field);
+  const { version, before, later, field } = wish;
+  const { next, kept } = without(before, version.row, later, asked.now, field);
   const whose = version.user ? `what ${nameOf(version.user)} changed` : 'this change';
   return (
     <Writing

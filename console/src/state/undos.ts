@@ -15,6 +15,11 @@ export interface Conflict {
   now?: unknown;
 }
 
+interface ConflictPage {
+  conflicts: Conflict[];
+  next: number | null;
+}
+
 /** A value that gets its old one; field: "" for the whole row. */
 export interface Returned {
   table: string;
@@ -39,23 +44,28 @@ export interface Undo extends Job {
   in_conflict: Record<string, number>;
   conflicts: Conflict[];
   left_out: Record<string, number>;
+  warnings: string[];
 }
 
 export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);
 
-type Done = Pick<Undo, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'>;
+type Done = Pick<Undo, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'> & {
+  tables?: string[];
+  keys?: unknown[];
+};
 
-/** Those that wrote something, the newest first. */
+/** Those that were not limited to some tables or keys, the newest first. */
 export const done = signal<Done[]>([]);
 
 export async function lookForUndos(): Promise<void> {
-  done.value = await askNow<Done[]>(
+  const found = await askNow<Done[]>(
     system('undos')
       .filter({ state: 'successful', dry_run: false, into: null })
-      .pluck('id', 'queries', 'undo', 'requested_by', 'finished')
+      .pluck('id', 'queries', 'undo', 'requested_by', 'finished', 'tables', 'keys')
       .orderBy(r.desc('finished')),
   );
+  done.value = found.filter(one => !one.tables?.length && !one.keys?.length);
 }
 
 /** The queries that are taken back, by the undo that did it. An undo that was taken back itself counts no more. */
@@ -65,5 +75,19 @@ export const takenBack = computed<Map<string, Done>>(() => {
     if (one.undo === null || !found.has(one.undo)) for (const query of one.queries) found.set(query, one);
   return found;
 });
+
+/** All conflicts of an undo with `keep_conflicts`, as JSON Lines. */
+export async function conflictLines(id: string): Promise<string[]> {
+  const lines: string[] = [];
+  for (let offset: number | null = 0; offset !== null;) {
+    const page: ConflictPage | null = await askNow<ConflictPage | null>(
+      system('undo_conflicts').get(r.expr([id, offset])),
+    );
+    if (page === null) throw new Error('The server has discarded the list of conflicts. Try again.');
+    for (const conflict of page.conflicts) lines.push(`${JSON.stringify(conflict)}\n`);
+    offset = page.next;
+  }
+  return lines;
+}
 
 export const isUndo = (query: string): boolean => done.value.some(one => one.undo === query);

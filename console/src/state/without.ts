@@ -1,7 +1,7 @@
 // A document without one of the changes that were made to it.
 //
-// One rule: what somebody has changed again since stays as it is now, unless just that field is wanted. `rewinddb undo`
-// does the same with whole queries, and looks into arrays, too.
+// A field that any later version changed stays as it is now, unless just that field is requested. `rewinddb undo` does
+// the same with whole queries, and also merges arrays.
 import { type FieldChange, fieldChanges } from '../parts/document';
 import type { Row } from './documents';
 
@@ -25,12 +25,15 @@ export interface Without {
   kept: FieldChange[];
 }
 
-/** before, after: the row before the change and after it; null where there was none. field: only this one. */
-export function without(before: Row | null, after: Row | null, now: Row | null, field?: string[]): Without {
-  if (before === null || after === null || now === null) {
+type Maybe = Row | null;
+
+/** before, after: the row around the change; null if there was none. later: its versions since. field: only this one. */
+export function without(before: Maybe, after: Maybe, later: Maybe[], now: Maybe, field?: string[]): Without {
+  const isUntouched = (path: string[]): boolean => [...later, now].every(row => isSame(at(row, path), at(after, path)));
+  if (before === null || after === null || now === null || (!field && later.includes(null))) {
     // The row came or went as a whole.
-    const isFree = isSame(now, after);
-    return { next: isFree ? before : now, kept: isFree ? [] : [{ path: ['the whole row'], old: before, new: now }] };
+    if (isUntouched([])) return { next: before, kept: [] };
+    return { next: now, kept: isSame(now, before) ? [] : [{ path: ['the whole row'], old: before, new: now }] };
   }
   const kept: FieldChange[] = [];
   let next = now;
@@ -38,7 +41,7 @@ export function without(before: Row | null, after: Row | null, now: Row | null, 
     if (field && !isSame(field, change.path)) continue;
     const value = at(now, change.path);
     if (isSame(value, change.old)) continue;
-    if (field || isSame(value, change.new)) next = put(next, change.path, change.old);
+    if (field || isUntouched(change.path)) next = put(next, change.path, change.old);
     else kept.push({ path: change.path, old: change.old, new: value });
   }
   return { next, kept };

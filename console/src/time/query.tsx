@@ -3,13 +3,14 @@ import { useState } from 'preact/hooks';
 import { count, inLine, many, msOf, when } from '../format';
 import { Meter, Pill, Trouble } from '../parts/controls';
 import { FieldList } from '../parts/document';
+import { download } from '../parts/download';
 import { Drawer } from '../parts/drawer';
 import { Icon } from '../parts/icons';
-import { Progress, begin, planned } from '../parts/jobs';
+import { Progress, begin, finished, planned } from '../parts/jobs';
 import { useAsked } from '../state/asked';
 import { href } from '../state/moment';
 import { closeDocument, openDocument, opened } from '../state/opened';
-import { type Conflict, type Returned, type Undo, sumOf, takenBack } from '../state/undos';
+import { type Conflict, type Returned, type Undo, conflictLines, sumOf, takenBack } from '../state/undos';
 import { addressOf, nameOf } from '../state/writes';
 
 const open = (table: string, key: unknown): void => {
@@ -27,68 +28,94 @@ function RowLink({ table, value }: { table: string; value: unknown }) {
 
 /** What became of a value since the query. */
 function fate({ field, before, after, now }: Conflict) {
-  if (field === '')
-    return now === undefined ? 'was deleted' : before === undefined ? 'was changed' : 'was made anew, or changed';
+  if (field === '') {
+    if (now === undefined) return after === undefined ? 'was inserted and deleted again' : 'was deleted';
+    return before === undefined ? 'was changed' : 'was inserted again';
+  }
   return (
     <>
       was {inLine(before) || 'not there'}, the query made it {inLine(after) || 'nothing'}, now it is{' '}
       <strong>{inLine(now) || 'gone'}</strong>
+      {JSON.stringify(after) === JSON.stringify(now) && ' again, after other changes'}
     </>
   );
 }
 
-/** Fields that were changed again since: they stay, unless one wants the old value there, too. */
+/** The fields that are reverted despite later writes: to their old value, or by their difference. */
+interface Choices {
+  overwrite: string[];
+  delta: string[];
+}
+
+const isCounted = ({ before, after, now }: Conflict): boolean =>
+  [before, after, now].every(value => typeof value === 'number');
+
+/** Fields that later writes changed. They stay, unless the user chooses otherwise. onChoose: not given afterwards. */
 function Conflicts({
   plan,
-  overwritten,
-  onOverwrite,
+  choices,
+  onChoose,
+  onExport,
 }: {
   plan: Undo;
-  overwritten: string[];
-  onOverwrite: (fields: string[]) => void;
+  choices: Choices;
+  onChoose?: (choices: Choices) => void;
+  onExport: () => void;
 }) {
-  const fields = [...new Set([...overwritten, ...Object.keys(plan.in_conflict)])];
+  const chosen = onChoose ? [...choices.overwrite, ...choices.delta] : [];
+  const fields = [...new Set([...chosen, ...Object.keys(plan.in_conflict)])];
   if (!fields.length) return null;
   const of = (field: string): Conflict[] => plan.conflicts.filter(one => one.field === field).slice(0, 5);
+  const choice = (field: string, kind: keyof Choices, label: string) => (
+    <label class="check">
+      <input
+        type="checkbox"
+        name={kind}
+        checked={choices[kind].includes(field)}
+        onChange={event => {
+          const next = {
+            overwrite: choices.overwrite.filter(one => one !== field),
+            delta: choices.delta.filter(one => one !== field),
+          };
+          if (event.currentTarget.checked) next[kind].push(field);
+          onChoose!(next);
+        }}
+      />
+      {label}
+    </label>
+  );
   return (
     <section class="card">
       <header>
         <h2>Changed again since</h2>
+        {sumOf(plan.in_conflict) > 0 && (
+          <button class="link" onClick={onExport}>
+            Download all conflicts
+          </button>
+        )}
       </header>
       <p class="quiet">Somebody has changed these values after the query. They stay as they are now.</p>
       <ul class="list conflicts">
-        {fields.map(field => {
-          const isAll = field === '' || field === '...';
-          return (
-            <li key={field}>
-              <div class="row wrap apart">
-                <strong class="mono">{field || 'the whole row'}</strong>
-                <span class="quiet">{many(plan.in_conflict[field] ?? 0, 'row')}</span>
-                {!isAll && (
-                  <label class="check">
-                    <input
-                      type="checkbox"
-                      checked={overwritten.includes(field)}
-                      onChange={event =>
-                        onOverwrite(
-                          event.currentTarget.checked
-                            ? [...overwritten, field]
-                            : overwritten.filter(one => one !== field),
-                        )
-                      }
-                    />
-                    Old value here, too
-                  </label>
-                )}
-              </div>
-              {of(field).map(one => (
-                <p key={JSON.stringify(one.key)}>
-                  <RowLink table={one.table} value={one.key} /> {fate(one)}
-                </p>
-              ))}
-            </li>
-          );
-        })}
+        {fields.map(field => (
+          <li key={field}>
+            <div class="row wrap apart">
+              <strong class="mono">{field || 'the whole row'}</strong>
+              <span class="quiet">{many(plan.in_conflict[field] ?? 0, 'row')}</span>
+              {onChoose && field !== '' && field !== '...' && (
+                <span class="row wrap">
+                  {choice(field, 'overwrite', 'Old value here, too')}
+                  {(choices.delta.includes(field) || of(field).some(isCounted)) &&
+                    choice(field, 'delta', 'A counter: subtract the change')}
+                </span>
+              )}
+            </div>
+            {of(field).map(one => (
+              <p key={JSON.stringify([one.table, one.key])}>
+                <RowLink table={one.table} value={one.key} /> {fate(one)}
+              </p>
+            ))}
+          </li>
+        ))}
       </ul>
     </section>
   );
@@ -160,12 +187,12 @@ function said({ changed, inserted, deleted, unchanged, left_out: gone }: Undo): 
 
 /** name: of the query, as the server gives it. */
 export function QueryPage({ name }: { name: string }) {
-  const [overwritten, setOverwritten] = useState<string[]>([]);
+  const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
   const [heard, setHeard] = useState<Undo>();
   const [job, setJob] = useState<string>();
   const [done, setDone] = useState<Undo>();
   const [failure, setFailure] = useState<Error>();
-  const order = { queries: [name], overwrite: overwritten };
+  const order = { queries: [name], ...choices };
   const { value, error, isLoading, reload } = useAsked(
     signal => planned<Undo>('undos', order, signal, setHeard),
     [order],
@@ -182,6 +209,17 @@ export function QueryPage({ name }: { name: string }) {
       setFailure(trouble as Error);
     }
   };
+  const exportConflicts = async (): Promise<void> => {
+    setFailure(undefined);
+    try {
+      const id = await begin('undos', { ...order, dry_run: true, keep_conflicts: true });
+      await finished('undos', id);
+      download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
+    } catch (trouble) {
+      setFailure(trouble as Error);
+    }
+  };
+  const onExport = (): void => void exportConflicts();
   return (
     <div class="page">
       <header class="stack tight">
@@ -212,6 +250,11 @@ export function QueryPage({ name }: { name: string }) {
           {earlier.undo && <a href={addressOf(earlier.undo)}>See that, or take it back</a>}
         </p>
       )}
+      {value?.warnings.map(warning => (
+        <p class="note" key={warning}>
+          {warning}
+        </p>
+      ))}
       <Trouble error={error ?? failure} />
       {job === undefined ? (
         <section class="card takes-back" aria-live="polite" aria-busy={isLoading}>
@@ -253,7 +296,8 @@ export function QueryPage({ name }: { name: string }) {
           )}
         </section>
       )}
-      {value && !done && <Conflicts plan={value} overwritten={overwritten} onOverwrite={setOverwritten} />}
+      {value && !done && <Conflicts plan={value} choices={choices} onChoose={setChoices} onExport={onExport} />}
+      {done && <Conflicts plan={done} choices={choices} onExport={onExport} />}
       {value && !done && <Preview plan={value} />}
       {plan?.taken_back.length ? null : !error && !isLoading && <Pill>not found</Pill>}
       {opened.value && <Drawer place={opened.value} onClose={closeDocument} onChanged={reload} />}
