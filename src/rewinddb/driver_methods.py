@@ -152,9 +152,9 @@ def _restore_all(to: Any = "latest", wait: bool = True, **fields: Any) -> Any:
 
 
 def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
-    """Takes back what queries wrote, by name, or with user, address, since and until; the row of `undos` at its end.
+    """Reverts what queries wrote, by ID, or with user, address, since and until; the row of `undos` at its end.
 
-    fields: those of the table `undos`, such as dry_run, into, overwrite.
+    fields: those of the table `undos`, such as dry_run, into, overwrite, delta, table, keys.
     """
     return _insert("undos", _given({"queries": list(queries), "wait": wait, **fields}))
 
