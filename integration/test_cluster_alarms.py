@@ -14,14 +14,12 @@ from integration.backup_kit import SYSTEM, add_vault, shipped, until, vault
 from integration.cluster_kit import Cluster
 from rewinddb.proxy.forward import LEADER_WAIT_S
 
-GAP_S = 15  # more than a new leader takes to hear from a vault, on a busy machine, too
+IDLE_S = 4  # without writes before the failover, which the new leader must not take for archive lag
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    settings = tmp_path / "settings.yaml"
-    settings.write_text(f"backup:\n  alarm_gap_ms: {GAP_S * 1000}\n")
-    cluster = Cluster(tmp_path, "--config", str(settings), has_web=True)
+    cluster = Cluster(tmp_path, "--readers", "0", has_web=True)
     yield cluster
     cluster.close()
 
@@ -56,14 +54,19 @@ def test_a_change_of_leader_makes_no_false_alarm(cluster, tmp_path):
         add_vault(conn, f"file://{tmp_path}/vault")
         r.table_create("t").run(conn)
         shipped(conn)
-    time.sleep(GAP_S + 3)  # nothing is written
+    written_s = time.monotonic()
+    until(lambda: time.monotonic() - written_s > IDLE_S)
+    killed_s = time.monotonic()
     leader.kill()
     with cluster.leader().connect() as conn:
-        seen, ends = set(), time.monotonic() + GAP_S
-        while time.monotonic() < ends:
-            seen |= {row["type"] for row in issues(conn) if row["critical"]}
-        assert seen == set()
-        assert vault(conn)["state"] == "ok"
+
+        def has_taken_over():
+            row = vault(conn)
+            assert (row["gap"] or 0) <= time.monotonic() - killed_s + IDLE_S / 2, "the idle time counts as lag"
+            assert [issue for issue in issues(conn) if issue["critical"]] == []
+            return row["state"] == "ok" and row["gap"] == 0
+
+        until(has_taken_over)
 
 
 def test_a_cluster_that_cannot_write_says_so_everywhere_and_at_once(cluster):

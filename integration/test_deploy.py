@@ -2,12 +2,15 @@
 
 import json
 import re
+import tomllib
 from urllib.request import urlopen
 
 import kubernetes_validate
 import pytest
 import yaml
 from compose_spec import PyCompose
+from fsspec.registry import known_implementations
+from packaging.requirements import Requirement
 from rethinkdb import r
 
 from integration import ROOT
@@ -56,7 +59,7 @@ def test_the_manifest_for_kubernetes_is_valid(version):
     found = list(yaml.safe_load_all(KUBERNETES.read_text()))
     for document in found:
         kubernetes_validate.validate(document, version, strict=True)
-    pods = {one["kind"]: one["spec"]["template"]["spec"] for one in found if "template" in one["spec"]}
+    pods = {one["kind"]: one["spec"]["template"]["spec"] for one in found if "template" in one.get("spec", ())}
     assert pods["StatefulSet"]["terminationGracePeriodSeconds"] > Settings().server.shutdown_timeout_ms / 1000 + END_S
     [server] = pods["StatefulSet"]["containers"]
     asked = {server[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")}
@@ -76,3 +79,14 @@ def test_the_service_gives_the_server_its_time_to_end():
     unit = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "rewinddb.service").read_text(), re.MULTILINE))
     assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + END_S
     assert unit["ExecStart"].startswith("/opt/rewinddb/bin/rewinddb serve --config")
+    assert (unit["KillMode"], unit["OOMPolicy"]) == ("mixed", "continue")
+    for file in re.findall(r"audit_file: (\S+?)`", (ROOT / "docs/operations.md").read_text()):
+        assert file.startswith(f"/var/log/{unit['LogsDirectory']}/")
+
+
+def test_the_default_image_has_the_client_for_the_vault_of_the_manifest():
+    [config] = [one for one in yaml.safe_load_all(KUBERNETES.read_text()) if one["kind"] == "ConfigMap"]
+    client = known_implementations[config["data"]["VAULT"].partition("://")[0]]["class"].partition(".")[0]
+    extras = re.search(r"^ARG EXTRAS=(.*)$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)[1].split(",")
+    optional = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert client in {Requirement(line).name for extra in filter(None, extras) for line in optional[extra]}

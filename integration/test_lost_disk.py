@@ -5,6 +5,7 @@ import shutil
 import pytest
 from rethinkdb import r
 
+from integration.backup_kit import add_vault, shipped
 from integration.cluster_kit import Cluster
 from rewinddb.server.process.server_process import DidNotStart
 
@@ -54,3 +55,22 @@ def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):
     assert not (tmp_path / "empty").exists()
     start(data_dir=tmp_path / "data").kill()
     start("--expect-data", data_dir=tmp_path / "data")
+
+
+def test_a_single_server_with_an_empty_disk_restores_itself_from_its_vault(start, tmp_path):
+    url = f"file://{tmp_path}/vault"
+    server = start("--readers", "0")
+    with server.connect() as conn:
+        r.table_create("t").run(conn)
+        add_vault(conn, url)
+        r.db("rethinkdb").table("backups").insert({"wait": True}).run(conn)
+        r.table("t").insert({"id": 1}).run(conn)
+        shipped(conn)
+    server.kill()
+    shutil.rmtree(server.data_dir)
+    for key in (2, 3):  # the second start has data, and leaves them alone
+        server = start("--readers", "0", "--bootstrap-vault", url, "--as-new-cluster")
+        with server.connect() as conn:
+            r.table("t").insert({"id": key}).run(conn)
+            assert r.table("t").count().run(conn) == key
+        server.kill()

@@ -3,6 +3,7 @@
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.backups.archiver import BROKEN
 from tests.server.backups.world import SYSTEM
 
@@ -127,3 +128,13 @@ def test_a_failed_task_counts_until_it_is_done_well(backed):
     damaged.write_bytes(good)
     assert world.do("backup_tasks", task="verify")["state"] == "successful"
     assert "backup_verify_failed" not in alarms(world)
+
+
+def test_a_cluster_whose_only_vault_was_refused_as_another_ones_has_an_alarm(world):
+    Vault(world.url("old")).claim("lost", 1)
+    world.ask(SYSTEM.table("vaults").insert({"id": "old", "url": world.url("old")}))
+    world.until(lambda: world.vault("old")["state"] == "refused")
+    world.ask(SYSTEM.table("vaults").get("old").delete())
+    world.until(lambda: list(alarms(world)) == ["backup_vault_of_other_cluster"])
+    world.add_vault()
+    world.until(lambda: "backup_vault_of_other_cluster" not in alarms(world))

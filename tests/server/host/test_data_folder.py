@@ -4,11 +4,13 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse
-from rewinddb.server.host.data_folder import DataFolder
+from rewinddb.server.host.data_folder import STAGING, DataFolder
 
 
 def test_a_new_folder_gets_an_identity_that_stays(tmp_path):
@@ -105,3 +107,59 @@ def test_a_name_that_was_asked_for_keeps_no_earlier_version_out(tmp_path):
     again = DataFolder(folder.path)
     assert again.asked_name == "alpha"
     again.close()
+
+
+class Crash(BaseException):
+    """The process is gone."""
+
+
+def with_data(path):
+    folder = DataFolder(path)
+    (folder.log / "segment").write_text("log")
+    (folder.rows / "file").write_text("rows")
+    return folder
+
+
+def crash_in(action, monkeypatch, after_renames):
+    left = [after_renames]
+
+    def counted(rename):
+        def run(*arguments):
+            left[0] -= 1
+            if left[0] < 0:
+                raise Crash
+            return rename(*arguments)
+
+        return run
+
+    with monkeypatch.context() as patch, suppress(Crash):
+        patch.setattr(Path, "rename", counted(Path.rename))
+        patch.setattr(Path, "replace", counted(Path.replace))
+        action()
+
+
+@pytest.mark.parametrize("after_renames", range(1, 7))
+def test_staged_data_are_adopted_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+    folder = DataFolder(tmp_path / "data")
+    staged = with_data(folder.path / STAGING)
+    staged.close()
+    crash_in(folder.adopt_staged, monkeypatch, after_renames)
+    folder.close()
+    folder = DataFolder(tmp_path / "data")
+    assert folder.has_cluster and folder.identity.cluster_id == staged.identity.cluster_id
+    assert ((folder.log / "segment").read_text(), (folder.rows / "file").read_text()) == ("log", "rows")
+    folder.close()
+
+
+@pytest.mark.parametrize("after_renames", range(6))
+def test_data_are_set_aside_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+    folder = with_data(tmp_path / "data")
+    before = folder.identity
+    crash_in(folder.set_aside, monkeypatch, after_renames)
+    folder.close()
+    folder = DataFolder(tmp_path / "data")
+    assert not folder.has_cluster and not any(folder.rows.iterdir()) and folder.identity != before
+    [kept] = map(DataFolder, folder.path.glob("superseded-*"))
+    assert kept.identity == before and (kept.log / "segment").exists() and (kept.rows / "file").exists()
+    for one in (folder, kept):
+        one.close()

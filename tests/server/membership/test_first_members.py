@@ -99,3 +99,12 @@ def test_names_become_addresses():
     assert addresses_of(given, 9) == expected
     assert [name_for("", one) for one in expected[:4]] == ["db1", "db2", "server", "server"]
     assert name_for("own", "db1:9") == "own"
+
+
+def test_no_cluster_begins_while_only_some_servers_have_a_bootstrap_vault():
+    assert isinstance(next_step("a", NAMES, standings(b={"bootstraps": True})), Wait)
+
+
+def test_an_empty_server_joins_the_successor_of_a_lost_cluster():
+    found = standings(b={"cluster_id": "old"}, c={"cluster_id": "new", "predecessor": "old"})
+    assert next_step("a", NAMES, found) == AskToEnter((NAMES[2],))

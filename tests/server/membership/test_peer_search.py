@@ -47,3 +47,16 @@ def test_a_server_takes_no_other_ones_place_while_names_lead_where_they_led_befo
     network.rests.popleft().callback(None)
     assert found == [CLUSTER]
     assert [(asked.server_id, asked.name, asked.address) for asked in network.entered] == [("c", "db3", "db3:1")]
+
+
+def test_restored_data_found_a_cluster_only_if_there_is_still_none():
+    empty = {name: Standing(name, "", NAMES) for name in ("db1", "db2", "db3")}
+    for meanwhile, expected in (({}, None), ({"db2": Standing("db2", "", NAMES, "k")}, CLUSTER)):
+        network, found, attempts = Network(**empty), [], deque([Deferred(), Deferred()])
+        failing, restoring = attempts
+        ensureDeferred(PeerSearch(empty["db1"], network, "1", ()).run(attempts.popleft)).addCallback(found.append)
+        failing.callback(None)
+        assert found == []
+        network.servers.update(meanwhile)
+        restoring.callback(True)
+        assert found == [expected]

@@ -98,3 +98,18 @@ def test_a_copy_does_not_follow_what_its_original_follows():
     for effect in separation_effects(catalog, CLUSTER, 40, 5000):
         catalog.apply(effect)
     assert not catalog.documents(SOURCES) and not catalog.documents(FOLLOWED)
+
+
+@pytest.mark.parametrize("predecessor", ["", "fedcba9876"])
+def test_a_backup_is_queued_and_only_a_successor_resolves_open_alarms(predecessor):
+    catalog = Catalog()
+    for name, is_paused in (("active", False), ("paused", True)):
+        vault = vault_document(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5)
+        catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, vault))
+    catalog.apply((int(Kind.PUT_SYSTEM), "alerts", "a", {"until": None}))
+    for _ in range(2):
+        for effect in separation_effects(catalog, CLUSTER, 40, 5000, predecessor):
+            catalog.apply(effect)
+    assert [(job["state"], job["vaults"]) for job in catalog.documents("backups").values()] == [("queued", ["active"])]
+    resolved = [{"cluster_id": predecessor, "until": 5000}] if predecessor else []
+    assert list(catalog.documents("alerts").values()) == resolved
