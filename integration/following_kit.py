@@ -1,13 +1,12 @@
 """What the tests of following have in common: a source, and looks at how far its copy is."""
 
-import subprocess
-import sys
 from datetime import UTC, datetime
 
 import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
+from integration.cli import run_cli
 from integration.cluster_kit import free_port
 from integration.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.server.process.server_process import ServerProcess
@@ -84,6 +83,5 @@ def odd_documents():
 
 def rewinddb(*arguments, code=0):
     """Runs a verb; what it prints."""
-    ran = subprocess.run([sys.executable, "-m", "rewinddb", *arguments], capture_output=True, text=True, check=False)
-    assert ran.returncode == code, (ran.stdout, ran.stderr)
-    return ran.stdout + ran.stderr * bool(code)
+    result = run_cli(*arguments, expect=code)
+    return result.stdout + result.stderr * bool(code)

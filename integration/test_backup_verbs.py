@@ -2,14 +2,12 @@
 
 import json
 import shutil
-import subprocess
-import sys
 
 import pytest
 from rethinkdb import r
 
-from integration import ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
+from integration.cli import run_cli
 from rewinddb.server.process.server_process import ServerProcess
 
 ROWS = 300
@@ -17,11 +15,8 @@ ROWS = 300
 
 def command(*words, expect=0):
     """Runs a verb: (what it said, what it complained of)."""
-    ended = subprocess.run(
-        [sys.executable, "-m", "rewinddb", *map(str, words)], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    assert ended.returncode == expect, ended.stdout + ended.stderr
-    return ended.stdout, ended.stderr
+    result = run_cli(*words, expect=expect)
+    return result.stdout, result.stderr
 
 
 @pytest.fixture

@@ -1,15 +1,15 @@
 """A server that has no vault goes back in time by itself: with real processes, kills, and a log that was released."""
 
 import json
-import subprocess
 import sys
 import time
 
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S, ROOT
+from integration import DEADLINE_S
 from integration.backup_kit import moment
+from integration.cli import run_cli
 from integration.cluster_kit import Cluster, wait_until
 
 HASTY = [sys.executable, "-m", "integration.altered_server", "hasty"]
@@ -18,10 +18,7 @@ SYSTEM = r.db("rethinkdb")
 
 def rewinddb(server, *arguments, expect=0):
     """What a command prints that asks this server."""
-    command = [sys.executable, "-m", "rewinddb", *map(str, arguments), "-c", f"127.0.0.1:{server.port}"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-    assert done.returncode == expect, (done.returncode, done.stdout, done.stderr)
-    return done.stdout
+    return run_cli(*arguments, "-c", f"127.0.0.1:{server.port}", expect=expect).stdout
 
 
 def test_on_the_first_day_a_wrong_update_is_taken_back_without_a_vault(start):

@@ -3,8 +3,6 @@
 import itertools
 import json
 import random
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from rethinkdb import errors, r
 
-from integration import DEADLINE_S, ROOT
+from integration import DEADLINE_S
+from integration.cli import run_cli
 from integration.cluster_clients import TABLES, prepare, run_clients
 from integration.cluster_kit import Cluster, Faults, wait_until
 from integration.readers_kit import BY_READERS
@@ -136,15 +135,8 @@ def first_segment(member):
 
 def command(member, *arguments, codes=(0,)):
     """What a verb of `rewinddb` says as JSON, or its error."""
-    done = subprocess.run(
-        [sys.executable, "-m", "rewinddb", *arguments, "--json", "-c", f"127.0.0.1:{member.driver_port}"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode in codes, done.stderr
-    return json.loads(done.stdout) if done.stdout else done.stderr
+    result = run_cli(*arguments, "--json", "-c", f"127.0.0.1:{member.driver_port}", expect=codes)
+    return json.loads(result.stdout) if result.stdout else result.stderr
 
 
 def test_a_lost_server_is_replaced_by_a_new_one(cluster_of):

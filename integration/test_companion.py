@@ -20,7 +20,9 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
+from integration.cli import run_cli
 from rewinddb.model.function_blob import encode_index_function, field_function
+from rewinddb.server.process.server_process import COMMAND
 
 BIN = Path(sys.executable).parent
 RAW = {"time_format": "raw", "binary_format": "raw"}
@@ -28,20 +30,16 @@ CITIES = ["Oslo", "Rome", "Bonn"]
 
 
 def command(server, verb, *arguments, cwd, expect=0, data=None, binary=False):
-    """Runs a verb of `rewinddb`; -> standard output, standard error."""
-    done = subprocess.run(
-        [sys.executable, "-m", "rewinddb", verb, "-c", f"127.0.0.1:{server.port}", *map(str, arguments)],
-        cwd=cwd,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-        input=data,
-        capture_output=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
-    said = done.stdout if binary else done.stdout.decode()
-    errors = done.stderr.decode()
-    assert done.returncode == expect, (done.returncode, said, errors)
-    return said, errors
+    """Runs a subcommand and returns its standard output and error. With `data`, it is a process that reads a pipe."""
+    words = [verb, "-c", f"127.0.0.1:{server.port}", *map(str, arguments)]
+    if data is None:
+        result = run_cli(*words, expect=expect, cwd=cwd)
+        output, errors = result.stdout_bytes, result.stderr_bytes
+    else:
+        done = subprocess.run([*COMMAND, *words], cwd=cwd, input=data, capture_output=True, timeout=DEADLINE_S)
+        output, errors = done.stdout, done.stderr
+        assert done.returncode == expect, (done.returncode, output, errors)
+    return output if binary else output.decode(), errors.decode()
 
 
 def official(server, tool, *arguments, cwd):

@@ -1,7 +1,6 @@
 """Moments brought back by real processes: into new folders, into running servers, and served as they were."""
 
 import json
-import os
 import random
 import re
 import signal
@@ -17,6 +16,7 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import moment, stuck
+from integration.cli import run_cli
 from rewinddb.server.process.server_process import ServerProcess
 
 NODES = 20
@@ -25,17 +25,8 @@ MONEY = 100
 
 def command(*arguments, expect=0, cwd=None):
     """Runs a verb of `rewinddb`; -> (standard output, standard error)."""
-    done = subprocess.run(
-        [sys.executable, "-m", "rewinddb", *map(str, arguments)],
-        cwd=cwd or ROOT,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
-    assert done.returncode == expect, (done.returncode, done.stdout, done.stderr)
-    return done.stdout, done.stderr
+    result = run_cli(*arguments, expect=expect, cwd=cwd or ROOT)
+    return result.stdout, result.stderr
 
 
 def wait_for(condition, what, deadline_s=DEADLINE_S):
