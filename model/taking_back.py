@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator, Sequence
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -39,6 +40,8 @@ Row = bytes | None
 
 EVERYTHING: Final = "*"  # as a field name: every field, and whole rows
 LATEST: Final = 1 << 63  # a log position after all others
+
+_FIRST: Final = attrgetter("first")
 
 
 class Reverted(NamedTuple):
@@ -192,8 +195,9 @@ class _RowUndo:
         self._conflicts: dict[Path, Conflict] = {}
         self._reverted: list[Reverted] = []
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
-        self._held: list[Reverted] = []  # fields that already held their old value
-        self._in_effect: dict[Path, list[tuple[Reverted, int]]] = {}
+        self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
+        self._in_effect: dict[Path, dict[int, int]] = {}  # caches `_reverted_at`, by path and first position
+        self._oldest_reverted: dict[tuple[int, Path], int] = {}  # by the position of an undo, and path
 
     def run(self) -> Undone:
         row = _loaded(self._history.row)
@@ -215,14 +219,21 @@ class _RowUndo:
         """The position of the newest undo that reverted this field of the run and was not undone itself; else 0."""
         if not self._undos:
             return 0
-        in_effect = self._in_effect.get(path)
-        if in_effect is None:
-            in_effect = [(one, LATEST) for one in self._reverted_undos if _is_prefix(one.path, path)]
-            for undo in self._undos:
-                if not any(one.first <= undo.first <= one.last for one, _ in in_effect):
-                    in_effect += [(one, undo.first) for one in undo.reverts if _is_prefix(one.path, path)]
-            self._in_effect[path] = in_effect
-        return next((position for one, position in in_effect if one.first <= run.first <= one.last), 0)
+        positions = self._in_effect.get(path)
+        if positions is None:
+            self._in_effect[path] = positions = {}
+            for position, reverts in (
+                (LATEST, self._reverted_undos),
+                *((one.first, one.reverts) for one in self._undos),
+            ):
+                for one in () if position in positions else reverts:
+                    for reverted in self._runs_of(one) if _is_prefix(one.path, path) else ():
+                        positions.setdefault(reverted.first, position)
+        return positions.get(run.first, 0)
+
+    def _runs_of(self, writes: Reverted) -> list[Run]:
+        runs = self._history.runs
+        return runs[bisect_left(runs, writes.first, key=_FIRST) : bisect_right(runs, writes.last, key=_FIRST)]
 
     def _undos_that_count(self) -> _LaterWrites:
         """The changes of later undos, except where they only cancel writes that are later, too."""
@@ -231,8 +242,10 @@ class _RowUndo:
             if undo.first <= run.last:
                 break
             for path, change in undo.changed.items():
-                firsts = [one.first for one in undo.reverts if _overlap(one.path, path)]
-                if min(firsts, default=0) <= run.last and not self._reverted_at(undo, path):
+                if (undo.first, path) not in self._oldest_reverted:
+                    firsts = (one.first for one in undo.reverts if _overlap(one.path, path))
+                    self._oldest_reverted[undo.first, path] = min(firsts, default=0)
+                if self._oldest_reverted[undo.first, path] <= run.last and not self._reverted_at(undo, path):
                     found.add(path, change, undo.first)
         return found
 
@@ -264,10 +277,7 @@ class _RowUndo:
         return position > changed
 
     def _is_targeted(self, writes: Reverted) -> bool:
-        runs = self._history.runs
-        begin = bisect_left(runs, writes.first, key=lambda run: run.first)
-        end = bisect_right(runs, writes.last, key=lambda run: run.first)
-        return writes.first >= runs[0].first and all(run.is_target for run in runs[begin:end])
+        return writes.first >= self._history.runs[0].first and all(run.is_target for run in self._runs_of(writes))
 
     # -- one run
 
@@ -295,7 +305,7 @@ class _RowUndo:
                 if merged is not None:
                     return self._revert(path, merged)
         if holds_old_value(before, after, now):
-            self._held.append(Reverted(self._run.first, self._run.last, path))
+            self._held.setdefault(path, []).append(Reverted(self._run.first, self._run.last, path))
             if is_same(before, now):
                 self._conflicts.pop(path, None)
             return now
@@ -320,8 +330,9 @@ class _RowUndo:
         """Records that the field of the run is reverted, and returns `value`."""
         reverted = Reverted(self._run.first, self._run.last, path)
         # A newer write whose field held its old value must not be reverted by a repeated undo once that value is gone.
-        self._reverted += [reverted, *(one for one in self._held if _overlap(one.path, path))]
-        self._held = [one for one in self._held if not _overlap(one.path, path)]
+        for held in [held for held in self._held if _overlap(held, path)]:
+            self._reverted += self._held.pop(held)
+        self._reverted.append(reverted)
         if self._run.reverts:
             self._reverted_undos.append(reverted)
             self._in_effect.clear()

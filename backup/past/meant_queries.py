@@ -5,6 +5,7 @@ A query is known by its origin mark (model/origin). Writes without one are found
 
 from __future__ import annotations
 
+import mmap
 from array import array
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -79,7 +80,7 @@ class Touched:
     """The rows that were touched, and some others: it takes the same memory for any number of rows."""
 
     def __init__(self) -> None:
-        self._marks = bytearray(MARKS)
+        self._marks = mmap.mmap(-1, MARKS)  # zeroed page by page, as it is used
 
     def add(self, key: bytes) -> None:
         self._marks[hash(key) % MARKS] = 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 from typing import Any
 
 import pytest
@@ -308,6 +309,18 @@ def test_an_undo_of_an_older_write_is_a_later_write():
     log = log_of("a", 1, 2, 3)
     log.undo(1, overwrite=["a"])
     assert log.undo(2) == ["a"] and log.row == {"a": 1}
+
+
+def test_the_cost_of_a_repeated_undo_grows_with_the_number_of_writes():
+    def calls(writes):
+        log, targets = log_of("n", *range(2 * writes + 1)), range(1, 2 * writes, 2)
+        log.undo(*targets, delta=["n"])
+        assert log.row == {"n": writes}
+        with cProfile.Profile() as profile:
+            log.undo(*targets, delta=["n"])
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert calls(400) < 5 * calls(100)
 
 
 def test_too_many_changed_fields_or_items_make_their_parent_a_conflict(monkeypatch):
