@@ -16,6 +16,7 @@ import click
 from rewinddb.backup.command_form import GENERAL, SERVER, FileName, Flag
 from rewinddb.backup.selection import TableName, parse_name
 from rewinddb.control_groups import core_count
+from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 
@@ -106,9 +107,9 @@ def target_of(flags: dict[str, Any]) -> Any:
         host, colon, port_text = connect.strip().rpartition(":")
         if not colon:
             host, port_text = connect.strip(), str(port)
-        if not port_text.isdigit() or not 0 < int(port_text) < 65536:
+        port = parse_port(port_text)
+        if port is None:
             raise click.UsageError(f"Invalid 'host:port' format: {connect}")
-        port = int(port_text)
         host = host.strip("[]") or "localhost"
     password_file = flags.pop("password_file")
     password = re.sub(r"[\r\n]\s*\Z", "", read_text(password_file)) if password_file else None

@@ -12,6 +12,8 @@ from rewinddb.conf.loader import say_found
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 
+NUMBER_CHARACTERS_MAX = 100
+
 
 def read_yaml(path: Path) -> dict[str, Any]:
     """The mapping in a YAML file (empty if the file is empty); raises BadSetting naming file and line."""
@@ -39,15 +41,23 @@ class _StrictLoader(yaml.SafeLoader):
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:
+            if node.tag.endswith((":int", ":float")) and len(node.value) > NUMBER_CHARACTERS_MAX:
+                raise ValueError("the number is too long")
             return super().construct_object(node, deep=deep)
-        except (ValueError, OverflowError, AttributeError) as error:  # a date such as 2024-02-30
+        except (
+            ValueError,
+            OverflowError,
+            AttributeError,
+            LookupError,
+            TypeError,
+        ) as error:  # a date such as 2024-02-30
             shown = f"{node.value[:40]!r}: " if isinstance(node, yaml.ScalarNode) else ""
             said = f"{shown}{error}; put a text between quotes"
             raise yaml.constructor.ConstructorError(None, None, said, node.start_mark) from error
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
         seen: set[Any] = set()
-        for key_node, _ in node.value:
+        for key_node, _ in node.value if isinstance(node, yaml.MappingNode) else ():
             key = self.construct_object(key_node, deep=True)
             if not isinstance(key, Hashable):
                 said = "a section or list stands in the place of a name; if this is a template, fill it in"

@@ -64,6 +64,23 @@ class Batch(NamedTuple):
     effects: list[Effect]
 
 
+_ITEM_TYPES: Final[dict[int | None, tuple[Any, ...]]] = {
+    Kind.PUT_ROW: (int, bytes, bytes),
+    Kind.DELETE_ROW: (int, bytes),
+    Kind.PUT_ROWS: (int, bytes),
+    Kind.CREATE_DATABASE: (str, str),
+    Kind.DROP_DATABASE: (str,),
+    Kind.RENAME_DATABASE: (str, str),
+    Kind.CREATE_TABLE: (int, str, str, str, str, dict),
+    Kind.DROP_TABLE: (int,),
+    Kind.ALTER_TABLE: (int, dict),
+    Kind.SET_WRITE_HOOK: (int, dict | None),
+    Kind.CREATE_INDEX: (int, int, str, dict),
+    Kind.DROP_INDEX: (int, int),
+    Kind.RENAME_INDEX: (int, int, str),
+    Kind.PUT_SYSTEM: (str, str | int, dict),
+    Kind.DELETE_SYSTEM: (str, str | int),
+}
 _STORED_ITEMS: Final = 3  # of a PUT_ROWS effect
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -125,7 +142,23 @@ def decode_stored(payload: bytes) -> Batch:
             f"a log entry has batch format {version}; this version reads up to {PACKED_FORMAT_VERSION}",
             "Start a newer RewindDB on this data folder.",
         )
+    for effect in effects:
+        is_put = len(effect) > 3 and effect[0] == PUT_ROW  # nearly all, so they are checked without a call
+        if is_put and effect[1].__class__ is int and effect[2].__class__ is effect[3].__class__ is bytes:
+            continue
+        _check_effect(effect, version)
     return Batch(time_ms, effects)
+
+
+def _check_effect(effect: Effect, version: int) -> None:
+    """Raises Corrupt unless an effect begins with the items of its kind. Further items, such as marks, may follow."""
+    kind = effect[0] if effect and effect[0].__class__ is int else None
+    types = _ITEM_TYPES.get(kind)
+    if types is None:
+        raise Corrupt(f"a log entry has an effect of the unknown kind {kind}", "A newer RewindDB may have written it.")
+    is_in_place = kind != PUT_ROWS or version == PACKED_FORMAT_VERSION
+    if not is_in_place or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types)):
+        raise Corrupt(f"a log entry has a malformed effect {Kind(effect[0]).name}")
 
 
 def is_packed(payload: bytes) -> bool:

@@ -28,6 +28,17 @@ Path = tuple[Frame, ...]
 
 THE_TERM: Final = -1
 NO_LEADER: Final = "No server leads at the moment: a majority cannot be reached."
+MAX_REQL_MESSAGE: Final = (1 << 20) + 4096  # characters: one value of 1 MiB, and the text around it
+MAX_MESSAGE: Final = 64 << 10  # characters of any other error
+_KEPT_CHARACTERS: Final = 300
+
+
+def shortened(message: str, limit: int) -> str:
+    """Returns only the start and the end of a message over the limit, which echoes some very long input."""
+    if len(message) <= limit:
+        return message
+    left_out = len(message) - 2 * _KEPT_CHARACTERS
+    return f"{message[:_KEPT_CHARACTERS]} [{left_out:,} characters left out] {message[-_KEPT_CHARACTERS:]}"
 
 
 class ReqlError(Exception):
@@ -41,6 +52,8 @@ class ReqlError(Exception):
     error_type: ClassVar[int | None] = None
 
     def __init__(self, message: str, path: Path | None = None, at: Frame | None = None) -> None:
+        if len(message) > MAX_REQL_MESSAGE and not isinstance(self, ReqlUserError):  # `r.error` gives its own text
+            message = shortened(message, MAX_REQL_MESSAGE)
         super().__init__(message)
         self.message = message
         self.path = path
@@ -108,9 +121,9 @@ class RewindError(Exception):
     is_of_source = False
 
     def __init__(self, message: str, hint: str = "") -> None:
-        super().__init__(message)
-        self.message = message
-        self.hint = hint
+        self.message = shortened(message, MAX_MESSAGE)
+        self.hint = shortened(hint, MAX_MESSAGE)
+        super().__init__(self.message)
 
     def __str__(self) -> str:
         return f"{self.message} {self.hint}".strip()

@@ -320,8 +320,11 @@ def _with_constants(term: Any, captured: Mapping[int, Any], implicit: Any) -> An
 
 
 def _variable(term: list[Any]) -> Any:
-    number = term[1][0]
-    return number[1] if isinstance(number, list) else number
+    """Returns the number of a VAR term, or None if it is malformed, which the compiler reports."""
+    match term:
+        case [_, [int() | float() as number], *_] | [_, [[_, int() | float() as number]], *_]:
+            return number
+    return None
 
 
 def _constant(value: Any) -> Any:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
-from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import Corrupt, ReqlError, ReqlQueryLogicError
 from rewinddb.model.kinds import (
     BINARY,
     GEOMETRY,
@@ -312,5 +312,14 @@ def _decode(raw: bytes, at: int) -> tuple[Datum, int]:
 
 
 def key_from_bytes(raw: bytes) -> Datum:
-    """The datum at the beginning of `raw`, equal to what was encoded; zones of times and the sign of 0 are not kept."""
-    return _decode(raw, 0)[0]
+    """The datum at the beginning of `raw`, equal to what was encoded; zones of times and the sign of 0 are not kept.
+
+    Raises Corrupt.
+    """
+    try:
+        datum, end = _decode(raw, 0)
+        if end > len(raw):
+            raise ValueError("it is cut off")
+        return datum
+    except (IndexError, ValueError, OverflowError, RecursionError, ReqlError, struct.error) as error:
+        raise Corrupt(f"{raw[:40]!r} is not the key of a row: {error}") from error

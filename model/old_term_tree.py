@@ -28,7 +28,7 @@ _INTEGER_MAX: Final = 2**53
 Message = dict[int, list[Any]]  # field number -> its values, in order
 
 
-def read_term(data: bytes, depth: int = 0) -> list[Any]:
+def read_term(data: bytes | memoryview, depth: int = 0) -> list[Any]:
     """The term as `[type, arguments, options, backtrace]`. Raises UnfitArchive."""
     if depth > DEPTH_MAX:
         raise UnfitArchive(f"The function is nested deeper than {DEPTH_MAX} terms.")
@@ -37,18 +37,18 @@ def read_term(data: bytes, depth: int = 0) -> list[Any]:
     term: list[Any] = [kind]
     options = {key: read_term(value, depth + 1) for key, value in _pairs(message, 4)}
     if kind == _DATUM:
-        term.append(_datum(_one(message, 2, bytes), depth + 1))
+        term.append(_datum(_one(message, 2, memoryview), depth + 1))
     elif kind == _MAKE_OBJ:
         term.append(options)
     else:
         if 3 in message:
-            term.append([read_term(_typed(value, bytes), depth + 1) for value in message[3]])
+            term.append([read_term(_typed(value, memoryview), depth + 1) for value in message[3]])
         if options:
             term.append(options)
     return [*term, 0]
 
 
-def _datum(data: bytes, depth: int) -> Any:
+def _datum(data: memoryview, depth: int) -> Any:
     if depth > DEPTH_MAX:
         raise UnfitArchive(f"A value in the function is nested deeper than {DEPTH_MAX} levels.")
     message = _fields(data)
@@ -63,25 +63,27 @@ def _datum(data: bytes, depth: int) -> Any:
             raise UnfitArchive("A number in the function is not finite.")
         return int(number) if number and number.is_integer() and abs(number) <= _INTEGER_MAX else number
     if kind == _STRING:
-        return _text(_one(message, 4, bytes))
+        return _text(_one(message, 4, memoryview))
     if kind == _ARRAY:
-        return [_datum(_typed(value, bytes), depth + 1) for value in message.get(5, [])]
+        return [_datum(_typed(value, memoryview), depth + 1) for value in message.get(5, [])]
     if kind == _OBJECT:
         return {key: _datum(value, depth + 1) for key, value in _pairs(message, 6)}
     if kind == _JSON:
         try:
-            return orjson.loads(_one(message, 4, bytes))
+            return orjson.loads(_one(message, 4, memoryview))
         except orjson.JSONDecodeError as error:
             raise UnfitArchive(f"A value in the function is not JSON: {error}.") from error
     raise UnfitArchive(f"A value in the function has the unknown type {kind}.")
 
 
-def _pairs(message: Message, number: int) -> list[tuple[str, bytes]]:
-    pairs = [_fields(_typed(value, bytes)) for value in message.get(number, [])]
-    return [(_text(_one(pair, 1, bytes)), _one(pair, 2, bytes)) for pair in pairs]
+def _pairs(message: Message, number: int) -> list[tuple[str, memoryview]]:
+    pairs = [_fields(_typed(value, memoryview)) for value in message.get(number, [])]
+    return [(_text(_one(pair, 1, memoryview)), _one(pair, 2, memoryview)) for pair in pairs]
 
 
-def _fields(data: bytes) -> Message:
+def _fields(data: bytes | memoryview) -> Message:
+    """Nested messages are views: a copy at each level would multiply the memory by the depth."""
+    view = memoryview(data)
     reader = SerialReader(data)
     message: Message = {}
     while reader.remaining:
@@ -93,7 +95,9 @@ def _fields(data: bytes) -> Message:
         elif kind == _EIGHT_BYTES:
             value = struct.unpack("<d", reader.read_bytes(8))[0]
         elif kind == _BYTES:
-            value = reader.string()
+            size = reader.count()
+            value = view[reader.offset : reader.offset + size]
+            reader.offset += size
         elif kind == _FOUR_BYTES:
             value = reader.read_bytes(4)
         else:
@@ -115,8 +119,8 @@ def _typed(value: Any, kind: type) -> Any:
     return value
 
 
-def _text(data: bytes) -> str:
+def _text(data: memoryview) -> str:
     try:
-        return data.decode("utf-8")
+        return str(data, "utf-8")
     except UnicodeDecodeError as error:
         raise UnfitArchive("A text in the function is not UTF-8.") from error

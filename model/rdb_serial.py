@@ -48,7 +48,7 @@ _VARINT_SHIFT_MAX = 63
 class SerialReader:
     """Takes values off the front of `data`; every method raises UnfitArchive where bytes are missing or senseless."""
 
-    def __init__(self, data: bytes, offset: int = 0) -> None:
+    def __init__(self, data: bytes | memoryview, offset: int = 0) -> None:
         self.data = data
         self.offset = offset
 
@@ -62,7 +62,7 @@ class SerialReader:
             raise UnfitArchive(f"{size} bytes expected at offset {self.offset}, {self.remaining} are left.")
         start = self.offset
         self.offset += size
-        return self.data[start : self.offset]
+        return bytes(self.data[start : self.offset])
 
     def byte(self, low: int, high: int, what: str) -> int:
         """One byte that must lie in [low, high]; `what` names it in the error."""

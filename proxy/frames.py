@@ -14,12 +14,13 @@ from __future__ import annotations
 import json
 import struct
 from collections.abc import Callable, Iterator
+from itertools import takewhile
 from typing import Any, Final
 
 import msgspec
 import orjson
 
-from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlResourceLimitError
+from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.proxy.answers import ARRAY, ATOM, PARTIAL, Answer
 from rewinddb.proxy.large_queries import LARGE_QUERY_BYTES, loads_large, run_on
@@ -377,7 +378,7 @@ def error_frame(token: int, error: ReqlError) -> bytes:
     if error.error_type is not None:
         response["e"] = error.error_type
     response["r"] = [error.message]
-    response["b"] = list(error.path or ())
+    response["b"] = list(takewhile(lambda frame: len(str(frame)) <= MAX_MESSAGE, error.path or ()))  # keys are input
     try:
         body = orjson.dumps(response)
     except TypeError:  # a lone surrogate in the message

@@ -27,7 +27,7 @@ _SPACE = b" \t\r\n"
 _PLACE = re.compile(r"\(byte (\d+)\)")  # in the parser's messages
 _NO_VALUES = (b"NaN", b"Infinity", b"None", b"undefined", b"NULL", b"nan", b"NA")  # of other languages
 # Escapes in a string: a whole pair of surrogates, one half of a pair alone, any other.
-_ESCAPES = re.compile(rb"\\u[dD][89abAB]..\\u[dD][c-fC-F]..|(\\u[dD][89a-fA-F]..)|\\.")
+_ESCAPES = re.compile(rb"\\u[dD][89abAB]..\\u[dD][c-fC-F]..|(\\u[dD][89a-fA-F][0-9a-fA-F]{2})|\\.")
 _WORD = re.compile(rb"[^\s,:\]}]{1,30}")
 # A whole string, or one character that opens or closes something or starts a string. The quantifiers give nothing back:
 # for that, a string would take 120 times its length in memory.

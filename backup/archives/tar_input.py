@@ -7,6 +7,7 @@ UnfitArchive. Understood: ustar, GNU (long names, sizes beyond 8 GiB) and pax.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import IO
 
@@ -17,6 +18,7 @@ _BLOCK = 512
 _PLAIN_FILES = b"0\0" + b"7"
 _LONG_NAME_MAX = 64 << 10
 _PAX_MAX = 1 << 20
+_PAX_LENGTH = re.compile(rb"(\d{1,7}) ")
 _SIZE_MAX = 1 << 60
 _TRAILER_MAX = 64 << 20
 
@@ -169,16 +171,16 @@ def _text(data: bytes) -> str:
 def _pax(data: bytes) -> dict[str, str]:
     """The records `<length> <key>=<value>\\n` of a pax header that matter here."""
     found = {}
-    while data.strip(b"\0"):
-        length_text, _, _ = data.partition(b" ")
-        if not length_text.isdigit() or len(length_text) > 7:
+    start, size = 0, len(data.rstrip(b"\0"))
+    while start < size:
+        length = _PAX_LENGTH.match(data, start)
+        if length is None:
             raise UnfitArchive("A pax header is malformed.")
-        length = int(length_text)
-        record = data[len(length_text) + 1 : length]
-        key, equals, value = record.partition(b"=")
-        if not equals or not value.endswith(b"\n") or length > len(data):
+        end = start + int(length[1])
+        key, equals, value = data[length.end() : end].partition(b"=")
+        if not equals or not value.endswith(b"\n") or end > size:
             raise UnfitArchive("A pax header is malformed.")
         if key in (b"path", b"size"):
             found[key.decode()] = _text(value[:-1])
-        data = data[length:]
+        start = end
     return found

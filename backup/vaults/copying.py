@@ -33,7 +33,7 @@ def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collect
     label = source.label()
     if label is None:
         raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
-    target.claim(label["cluster_id"], label["created_ms"])
+    target.claim(label["cluster_id"], label.get("created_ms", 0))
     with staying(target):
         return _copy(source, target, progress, images)
 

@@ -115,6 +115,9 @@ def decode(text: bytes, name: str) -> ImageManifest:
         raise UnfitArchive(f"The manifest {name} is not one: {error}.") from error
     if manifest.format != FORMAT:
         raise UnfitArchive(f"The manifest {name} has format {manifest.format}; this version reads {FORMAT}.")
+    numbers = (manifest.log_index, manifest.raft_term, manifest.time_ms, manifest.began_ms, manifest.ended_ms)
+    if any(abs(number) >= 1 << 64 for number in (*numbers, manifest.rows, manifest.row_bytes, manifest.stored_bytes)):
+        raise UnfitArchive(f"The manifest {name} holds a number that is out of range.")
     return manifest
 
 
@@ -179,7 +182,8 @@ def decode_slice(content: bytes, name: SliceName) -> LogSlice:
     if body.format != FORMAT:
         raise UnfitArchive(f"The log slice {name.name} has format {body.format}; this version reads {FORMAT}.")
     indexes = [entry[0] for entry in body.entries]
-    if indexes != list(range(name.first_index, name.last_index + 1)):
+    has_count = len(indexes) == name.last_index - name.first_index + 1  # first: a name may claim any number
+    if not has_count or indexes != list(range(name.first_index, name.last_index + 1)):
         raise UnfitArchive(f"The log slice {name.name} does not hold the entries that its name says.")
     return LogSlice(body.cluster_id, body.entries)
 

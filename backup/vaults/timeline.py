@@ -19,6 +19,7 @@ from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import NEWEST, LogGap, Plan, ReadEntries, Stop, plan_restore
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.digits import parse_digits
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, decode_stored
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.near_names import did_you_mean
@@ -29,11 +30,11 @@ FORMS: Final = (
     "latest, index:N, image:NAME, before-drop:DB.TABLE[@N], a time such as 2026-03-01T12:00:00Z or "
     '"2026-03-01 12:00 Europe/Berlin", or a time ago such as -10m or -1h30m.'
 )
-_AGO: Final = re.compile(r"-((?:\d+[smhdw])+)\Z")
+_AGO: Final = re.compile(r"-((?:\d{1,20}[smhdw])+)\Z")
 _UNITS_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 LAST_MS: Final = 253_402_300_799_999  # of the year 9999
 _DAY_IN_ZONE: Final = re.compile(r"^(\d{4}-?\d\d-?\d\d)(Z|[+-]\d\d:?\d\d)$")
-_NAMED_ZONE: Final = re.compile(r"(.+?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
+_NAMED_ZONE: Final = re.compile(r"(.{1,100}?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
 _ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
 _FILLING_KINDS: Final = (*_ROW_KINDS, Kind.CREATE_TABLE, Kind.ALTER_TABLE)
 EMPTYING_MS: Final = 60_000  # the longest pause between table drops that empty a database together
@@ -71,9 +72,10 @@ def parse_moment(text: str, now_ms: int) -> Moment:
         return Moment(NEWEST, newest=True)
     kind, colon, rest = words.partition(":")
     if colon and kind == "index":
-        if not rest.isdecimal():
+        index = parse_digits(rest)
+        if index is None:
             raise BadSetting(f"{words!r} has no log index behind `index:`.")
-        return Moment(words, index=int(rest))
+        return Moment(words, index=index)
     if colon and kind == "image":
         return Moment(words, image=rest)
     if colon and kind == "before-drop":

@@ -208,7 +208,10 @@ class Vault:
             label = json.loads(raw)
             if label["format"] != FORMAT:
                 raise UnfitArchive(f"{self.url} has vault format {label['format']}; this version reads {FORMAT}.")
-        except (ValueError, KeyError, TypeError) as error:
+            fields = (label["cluster_id"], label.get("id", ""), label.get("created_ms", 0))
+            if tuple(map(type, fields)) != (str, str, int):
+                raise TypeError("a field has the wrong type")
+        except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise DamagedLabel(
                 f"{LABEL} in {self.url} is damaged.",
                 "What the vault holds can still be restored (--vault URL); give the server a new vault.",

@@ -19,6 +19,7 @@ from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLim
 from rewinddb.proxy.reql.calling import call_runner
 from rewinddb.proxy.reql.env import NO_ENV, Env
 from rewinddb.proxy.reql.ids import Term
+from rewinddb.proxy.reql.large_trees import LARGE_TERMS, LargeTree, free_nodes
 from rewinddb.proxy.reql.literals import has_terms, literal, mixed_containers
 from rewinddb.proxy.reql.nodes import MISSING, At, Captures, Node, Parameter, Run, constant_node, located, taken
 from rewinddb.proxy.reql.profile import put_clock
@@ -35,6 +36,7 @@ from rewinddb.proxy.reql.values import PLAIN, Func, as_datum
 
 MAX_TERMS: Final = 1_000_000  # of one query, literals that are not part of a larger one among them
 TERMS_A_BREATH: Final = 64
+TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
 
 _T = TypeVar("_T")
@@ -75,6 +77,7 @@ class Compiler:
         self.function_count = 0
         self.write_count = 0  # of terms that write or change anything
         self.global_optargs: dict[str, Node] = {}
+        self.large_tree: LargeTree | None = None
         self._maybe_yield = maybe_yield
         self._term_count = 0
         self._seen: set[int | None] = set()  # the variables that the present function and those in it use
@@ -114,6 +117,9 @@ class Compiler:
             if count > MAX_TERMS:
                 raise ReqlResourceLimitError(f"The query has more than {MAX_TERMS} terms.", ())
             self._maybe_yield()
+            if count >= LARGE_TERMS:
+                self.large_tree = self.large_tree or LargeTree()
+                free_nodes(2 * TERMS_A_BREATH)  # faster than they are made, so that they cannot pile up
         if raw.__class__ is not list:
             if raw.__class__ is Parameter:
                 return self._compile_parameter(raw, path)
@@ -190,6 +196,10 @@ class Compiler:
         node = self._inside(term, first, literal_ok, self.compile, raw, path)
         if self.is_profiled and not self.scope.variables:
             put_clock(node)
+        if self.large_tree is not None:
+            self.large_tree.nodes.append(node)
+            if not len(self.large_tree.nodes) % TERMS_PER_YIELD:
+                node.run = _yielding(node.run)
         return node
 
     def _inside(
@@ -322,6 +332,14 @@ class Compiler:
         seen_outside |= seen
         variables = {name: outer.variables[name] for name in seen if name is not ROW}
         return slots, body, Captures(variables, outer.implicit_depth, outer.implicit_slot if ROW in seen else -1)
+
+
+def _yielding(run: Run) -> Run:
+    def yield_and_run(env: Env) -> Any:
+        env.maybe_yield()
+        return run(env)
+
+    return yield_and_run
 
 
 def _is_sequence(arguments: list[Node]) -> bool:

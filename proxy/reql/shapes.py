@@ -41,15 +41,22 @@ Key = tuple[int, bytes]
 
 MAX_KEY_BYTES: Final = 4096
 MAX_SHAPES: Final = 2000
+MAX_ITEMS: Final = MAX_KEY_BYTES // 2  # terms, or arguments of one; each takes at least two bytes of a key
 
 
 class Unshaped(Exception):
     """The query is not worth keeping, or must not be."""
 
 
+class _Lifted(list[Any]):
+    """The literals lifted so far. Lifting never yields, so it stops once the key is certain to be too long."""
+
+    term_count = 0
+
+
 def lift(query: list[Any]) -> tuple[Key | None, list[Any]]:
     """Lifts literals out of a parsed query, in place. Gives the key (None: compile it anew) and the literals."""
-    parameters: list[Any] = []
+    parameters = _Lifted()
     try:
         _lift_inside(query, 1, True, parameters, {})
         text = orjson.dumps(query)
@@ -57,7 +64,7 @@ def lift(query: list[Any]) -> tuple[Key | None, list[Any]]:
         return None, parameters
     if len(text) > MAX_KEY_BYTES or (b'"array_limit"' in text and _is_over_array_limit(query, parameters)):
         return None, parameters
-    return (len(parameters), text), parameters
+    return (len(parameters), text), list(parameters)
 
 
 def _is_over_array_limit(query: list[Any], parameters: list[Any]) -> bool:
@@ -75,7 +82,7 @@ def _has_longer_array(value: Any, limit: int) -> bool:
     return value.__class__ is dict and any(_has_longer_array(item, limit) for item in value.values())
 
 
-def _lift_members(raw: dict[str, Any], parameters: list[Any], names: dict[int, int]) -> None:
+def _lift_members(raw: dict[str, Any], parameters: _Lifted, names: dict[int, int]) -> None:
     """Lifts out of the terms in optargs, or in an object that says what it is."""
     for value in raw.values():
         if value.__class__ is list:
@@ -84,7 +91,10 @@ def _lift_members(raw: dict[str, Any], parameters: list[Any], names: dict[int, i
             _lift_members(value, parameters, names)
 
 
-def _lift_term(raw: list[Any], parameters: list[Any], names: dict[int, int]) -> None:
+def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> None:
+    parameters.term_count += 1
+    if parameters.term_count > MAX_ITEMS:
+        raise Unshaped
     if len(raw) < 2:
         return
     term, arguments = raw[0], raw[1]
@@ -103,6 +113,8 @@ def _lift_term(raw: list[Any], parameters: list[Any], names: dict[int, int]) -> 
         _lift_inside(arguments, 1, True, parameters, _rename(arguments, names))
         return
     if arguments.__class__ is list:
+        if len(arguments) > MAX_ITEMS:
+            raise Unshaped
         at = 0
         for argument in arguments:
             if at in rule:
@@ -131,7 +143,7 @@ def _lift_term(raw: list[Any], parameters: list[Any], names: dict[int, int]) -> 
             _lift_term(optargs, parameters, names)
 
 
-def _lift_inside(inside: Any, place: Any, is_lifted: bool, parameters: list[Any], names: dict[int, int]) -> None:
+def _lift_inside(inside: Any, place: Any, is_lifted: bool, parameters: _Lifted, names: dict[int, int]) -> None:
     """Lifts out of one argument. is_lifted: all of it, if it is an array or object without terms."""
     raw = inside[place]
     if raw.__class__ is dict or (raw.__class__ is list and _is_plain_array(raw)):
@@ -148,7 +160,7 @@ def _is_name(raw: list[Any]) -> bool:
     return not raw[1] or (len(raw[1]) == 1 and raw[1][0].__class__ is str)
 
 
-def _lift_mixed(raw: Any, parameters: list[Any], names: dict[int, int]) -> bool:
+def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
     """Lifts what is literal out of an object or a written-out array that has terms in it, too; False if it has none:
     it may name fields, which have to be known when the query is compiled.
 
@@ -178,12 +190,14 @@ def _lift_mixed(raw: Any, parameters: list[Any], names: dict[int, int]) -> bool:
             _lift_term(value, parameters, names)
             has_terms = True
     if has_terms:
+        if len(literals) > MAX_ITEMS:
+            raise Unshaped
         for place in literals:
             _lift(inside, place, parameters)
     return has_terms
 
 
-def _lift(inside: Any, place: Any, parameters: list[Any]) -> None:
+def _lift(inside: Any, place: Any, parameters: _Lifted) -> None:
     """Lifts one value out of an array or object, if it is a literal."""
     value = literal(inside[place])
     if value is not MISSING:

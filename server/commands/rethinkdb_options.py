@@ -16,6 +16,7 @@ import click
 
 from rewinddb.backup.command_form import FileName, Verb
 from rewinddb.conf.settings import check_data_dir_name, holds_data
+from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.file_names import with_home
 from rewinddb.model.near_names import did_you_mean
@@ -80,9 +81,10 @@ def _no_effect(started: Started, name: str, values: list[str]) -> None:
 
 
 def _number(name: str, text: str, low: int = 0) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) < low:
+    number = parse_digits(text) if text.isascii() else None
+    if number is None or number < low:
         raise BadSetting(f"{name}: found {text!r}; allowed: a whole number from {low} on")
-    return int(text)
+    return number
 
 
 def _port(section: str) -> Take:

@@ -24,6 +24,7 @@ from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
 from rewinddb.proxy.query_guard import EVERY_S, Memory, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.reql.feeds.hub import FeedHub
+from rewinddb.proxy.reql.large_trees import free_nodes
 from rewinddb.proxy.reql.permissions import USERS, may_change_rights
 from rewinddb.server.data.world import QueryDefaults
 from rewinddb.server.following.logins import SourceLogins
@@ -38,6 +39,8 @@ from rewinddb.server.system_tables.site import SERVERS, configured
 
 SPOKEN_VERSION = "2.4.4"  # of RethinkDB: what tools and drivers look at
 UNAUTHENTICATED = 500  # connections that are still logging in, at most
+
+NODES_PER_SLICE = 2000
 
 
 def limits_of(settings: Settings) -> Limits:
@@ -102,8 +105,18 @@ class DriverService:
             feeds_go=feeds_go,
         )
         self.slices = Slices()
-        self.tasks = self.clients.users.end_long_queries, self.slices.look, FreeMemory(memory.used_bytes).tick
+        self.tasks = (
+            self.clients.users.end_long_queries,
+            self.slices.look,
+            FreeMemory(memory.used_bytes).tick,
+            self._free_large_queries,
+        )
         """To be called about each second"""
+
+    def _free_large_queries(self) -> None:
+        """Frees a slice of their nodes in each iteration of the event loop, until none is left."""
+        if free_nodes(NODES_PER_SLICE):
+            self.clients.timers.callLater(0.001, self._free_large_queries)
 
     def guard_queries(
         self, memory: Memory, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]

@@ -1,0 +1,447 @@
+"""The fuzz targets. Each gives bytes to one parser, and lists valid seeds and the errors that the parser documents.
+
+A target imports its parser when it is created, so that a fuzzing process instruments only what it needs.
+"""
+
+import base64
+import gzip
+import io
+import json
+import struct
+import tarfile
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+
+from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError, UnfitArchive
+
+ROW = {"id": 1, "name": "Zoë", "tags": ["a", 2.5, None, True], "at": {"x": -1e30}}
+FUNCTION = [69, [[2, [1]], [24, [[170, [[10, [1]], "a"]], [10, [7]], [2, [1.5, "x"]], {"k": [13, []]}]]]]
+
+
+@dataclass(frozen=True)
+class Target:
+    """parsers: each is called with the input, and may return or raise one of `errors`."""
+
+    parsers: list[Callable[[bytes], object]]
+    seeds: list[bytes]
+    errors: tuple[type[Exception], ...] = ()
+
+    def run(self, data):
+        for parse in self.parsers:
+            with suppress(*self.errors):
+                parse(data)
+
+
+TARGETS: dict[str, Callable[[Path], Target]] = {}
+"""By name. The argument is an empty directory for parsers that read files."""
+
+
+def target(make):
+    TARGETS[make.__name__] = make
+    return make
+
+
+def dumps(value):
+    return json.dumps(value, ensure_ascii=False).encode()
+
+
+def on_text(*parsers):
+    return [lambda data, parse=parse: parse(data.decode("utf-8", "replace")) for parse in parsers]
+
+
+def on_file(path, *parsers):
+    def through_file(data, parse):
+        path.write_bytes(data)
+        return parse(path)
+
+    return [lambda data, parse=parse: through_file(data, parse) for parse in parsers]
+
+
+def halves(data):
+    return data[: len(data) // 2], data[len(data) // 2 :]
+
+
+@target
+def tar(directory):
+    from rewinddb.backup.archives.codec import opened
+    from rewinddb.backup.archives.tar_input import TarInput
+
+    def read(data):
+        for member in TarInput(opened(io.BytesIO(data))):
+            member.read(1 << 16)
+
+    def with_checksums(data):
+        """Mutations would otherwise end at the checksum of their header."""
+        blocks = [bytearray(data[at : at + 512]) for at in range(0, len(data), 512)]
+        for block in blocks:
+            if block[257:262] == b"ustar":
+                block[148:156] = b" " * 8
+                block[148:156] = b"%06o\0 " % sum(block)
+        return b"".join(blocks)
+
+    seeds = []
+    for form in (tarfile.USTAR_FORMAT, tarfile.GNU_FORMAT, tarfile.PAX_FORMAT):
+        with tarfile.open(fileobj=(out := io.BytesIO()), mode="w", format=form) as archive:
+            member = tarfile.TarInfo("dump/" + "é" * 45 + "/database/table.json")
+            member.size = 2
+            archive.addfile(member, io.BytesIO(b"[]"))
+        seeds.append(out.getvalue()[:3072])
+    return Target([lambda data: read(with_checksums(data))], [*seeds, gzip.compress(seeds[0])], (UnfitArchive,))
+
+
+@target
+def dump_metadata(directory):
+    from rewinddb.backup.archives import layout
+    from rewinddb.backup.selection import TableName
+    from rewinddb.model.function_blob import encode_index_function, field_function
+
+    name = TableName("d", "t")
+    blob = {"$reql_type$": "BINARY", "data": base64.b64encode(encode_index_function(field_function("a"))).decode()}
+    index = {"index": "a", "function": blob, "multi": False, "geo": False, "query": "indexCreate('a')"}
+    table = {"rows": 1, "bytes": 2, "sha256": "00"}
+    seeds = [
+        layout.info_bytes({"primary_key": "id"}, [index], {"function": blob}, {"shards": 1}),
+        dumps({"format": 1, "created": "", "server": "", "view": True, "rows": {"d.t": 1}, "log_index": 1}),
+        dumps({"format": 1, "tables": {"d.t": table}, "users": [ROW], "permissions": [], "finished": ""}),
+    ]
+    parsers = [lambda data: layout.parse_info(data, name).check(name), layout.parse_contents, layout.parse_manifest]
+    return Target(parsers, seeds, (UnfitArchive,))
+
+
+@target
+def json_import(directory):
+    from rewinddb.backup.archives.chosen_fields import document_of
+    from rewinddb.backup.archives.pandas_json import refuse_pandas_table
+    from rewinddb.backup.archives.row_text import json_rows
+    from rewinddb.backup.archives.wrapped_rows import unwrap_rows
+
+    def read(data):
+        chunks = filter(None, halves(data))
+        rows = [row for batch in json_rows(lambda size: next(chunks, b""), "t.json") for row in batch]
+        refuse_pandas_table(rows, "t.json")
+        if len(rows) == 1:
+            unwrap_rows(document_of(rows[0]), "key", "t.json", len)
+
+    values = [[ROW, ROW], {"type": "FeatureCollection", "features": [ROW]}, {"a": {"-NxA0kq3Zt0bWc8yHd0e": ROW}}]
+    seeds = [*map(dumps, values), b"[\n%b,\n%b\n]\n" % (dumps(ROW), dumps(ROW)), b'{"a":"\\ud83d\\ude00"}\n{}\n']
+    return Target([read], seeds, (UnfitArchive,))
+
+
+@target
+def csv_import(directory):
+    from rewinddb.backup.archives.csv_rows import csv_rows
+    from rewinddb.backup.archives.text_input import TextInput
+
+    def read(data):
+        chunks = filter(None, halves(data))
+        text = TextInput(lambda size: next(chunks, b""), "t.csv", note=len)
+        return list(csv_rows(text.read, "t.csv", delimiter=None))
+
+    table = 'Title\r\n\r\nid;name, first\r\n1;"Zoë ""Z""\nMüller"\r\n2;a@b.org\r\n'
+    seeds = [table.encode(encoding) for encoding in ("utf-8-sig", "utf-16", "cp1252")]
+    return Target([read], [*seeds, b"sep=,\na,b\n--,--\n1,2024-01-01\n", "a\n東京\n".encode("cp932")], (UnfitArchive,))
+
+
+@target
+def function_blob(directory):
+    from dataclasses import replace
+
+    from rewinddb.model import function_blob as blobs
+    from rewinddb.model.pretty_query import function_text
+    from rewinddb.proxy.reql.ids import Term
+
+    def use(function):
+        function.func_term()
+        blobs.encode_index_function(function)
+        function_text(function, lambda number: Term(number).name if number in set(Term) else f"TERM_{number}")
+
+    def field(number, value):
+        return bytes((number << 3, value)) if isinstance(value, int) else bytes((number << 3 | 2, len(value))) + value
+
+    function = replace(blobs.from_func_term(FUNCTION), captured={7: ROW}, implicit_depth=1, implicit=[1])
+    datum = field(1, 1) + field(2, field(1, 5) + field(5, field(1, 4) + field(4, b"a")))
+    old = field(1, 31) + field(3, datum) + field(4, field(1, b"k") + field(2, datum))
+    seeds = [
+        blobs.encode_index_function(function),
+        blobs.encode_index_function(blobs.FunctionBlob(js_source="1", js_timeout_ms=5)),
+        blobs.encode_write_hook(function),
+        blobs.INDEX_PREFIX + b"\6\2\2\2" + bytes(7) + struct.pack("<i", len(old)) + old + bytes(6),
+    ]
+    parsers = [lambda data: use(blobs.decode_index_function(data)), lambda data: use(blobs.decode_write_hook(data))]
+    return Target(parsers, seeds, (UnfitArchive,))
+
+
+@target
+def log_payload(directory):
+    from rewinddb.model import effect
+    from rewinddb.model.packed_rows import pack_rows, plain_rows, rows_in
+
+    batches = [
+        [(effect.PUT_ROW, 1, b"Sa\0", dumps(ROW)), (effect.DELETE_ROW, 1, b"Sb\0")],
+        [(effect.PUT_ROWS, 1, pack_rows([b"Sa\0"], [dumps(ROW)]))],
+        [(int(effect.Kind.CREATE_TABLE), 1, "u", "d", "t", "id", {"shards": 1})],
+    ]
+    parsers = [effect.decode, effect.holds_rows, effect.time_of, lambda data: effect.decode_of(data, {1}), rows_in]
+    return Target(parsers, [*(effect.encode(batch, 5) for batch in batches), plain_rows([b"k"], [b"r"])], (Corrupt,))
+
+
+@target
+def wal_segment(directory):
+    from rewinddb.wal import record
+    from rewinddb.wal.segment import SegmentHead, decode_head, parse_name
+
+    head = SegmentHead(b"log", 1, 0).encode()
+    records = [record.Record(record.Kind.SEGMENT, 1, 0, head), record.Record(record.Kind.ENTRY, 1, 1, b"payload")]
+    first = record.encode_all(records, 1, 0)
+    seeds = [first + record.encode(records[1], 1, len(first)) + bytes(40), head]
+    parsers = [
+        lambda data: record.decode(data, 1),
+        lambda data: decode_head(records[0]._replace(payload=data), "file"),
+        *on_text(parse_name),
+    ]
+    return Target(parsers, seeds, (Corrupt,))
+
+
+@target
+def vault_objects(directory):
+    from rewinddb.backup.past.checkpoints import parse_name
+    from rewinddb.backup.vaults import manifest, sealing
+    from rewinddb.backup.vaults.fence import parse_sign
+    from rewinddb.backup.vaults.vault import LABEL, Vault
+
+    vault, keyring = Vault(f"file://{directory}"), sealing.Keyring([bytes(32)])
+    table = manifest.TableImage(1, "u", "d", "t", 1, 2, "", (manifest.Block("b", 1, 2, 3, "00"),))
+    image = manifest.ImageManifest("i", "c", 1, 1, 1, 1, 2, "v", (), ((10, "u", "d"),), (table,))
+    name = manifest.SliceName(1, 1, 5, 5)
+    seeds = [
+        manifest.encode(image),
+        manifest.encode_slice(manifest.LogSlice("c", [(1, 1, 0, b"data")])),
+        name.name.encode(),
+        dumps({"format": 1, "id": "00", "cluster_id": "c", "created_ms": 1}),
+        *(sealing.seal("o", b"content" * 9, keys).stored for keys in (keyring, sealing.Keyring())),
+    ]
+
+    def decode_named_slice(text):
+        if (named := manifest.parse_slice_name(text)) is not None:
+            manifest.decode_slice(seeds[1], named)
+
+    parsers = [
+        lambda data: manifest.as_plain(manifest.decode(data, "manifest")),
+        lambda data: manifest.decode_slice(data, name),
+        lambda data: sealing.unseal("o", data, keyring, is_known=True),
+        *on_text(decode_named_slice, parse_sign, parse_name),
+        *on_file(directory / LABEL, lambda path: vault.claim("c", 0)),
+    ]
+    return Target(parsers, seeds, (UnfitArchive,))
+
+
+@target
+def driver_frames(directory):
+    from rewinddb.proxy import frames
+    from rewinddb.proxy.upstream.streams import AnswerStream, QueryStream
+
+    def read_queries(data):
+        reader = frames.FrameReader(1 << 20)
+        for part in halves(data):
+            for _, body in reader.feed(part):
+                frames.is_noreply(body)
+                frames.query_type(body)
+
+    def relay(data):
+        for stream in (QueryStream(lambda token, body: token % 2 == 0, inspected_bytes=64), AnswerStream()):
+            for part in halves(data):
+                stream.feed(part)
+
+    bodies = [b'[1,[15,["t"]],{"noreply":true}]', b"[2]", b" [3.0]"]
+    seeds = [*bodies, b"".join(frames.frame(token, body) for token, body in enumerate(bodies))]
+    return Target([read_queries, relay, frames.is_noreply, frames.query_type], seeds, (ReqlError,))
+
+
+@target
+def handshake(directory):
+    from rewinddb.proxy.auth import UserDirectory, make_credential
+    from rewinddb.proxy.handshake import CheckKey, Handshake, Ready, Refuse
+
+    users = {"admin": make_credential("", 1)}
+
+    def connect(data):
+        login = UserDirectory(users.get, b"secret", lambda: 0.0)
+        handshake = Handshake(login, lambda size: b"n" * size, "127.0.0.1")
+        for part in halves(data):
+            events = handshake.receive(part)
+            if any(isinstance(event, CheckKey) for event in events):
+                events = handshake.key_checked(True)
+            if any(isinstance(event, Ready | Refuse) for event in events):
+                return
+
+    first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": "n,,n=admin,r=abc"}
+    nonce, proof = base64.b64encode(b"n" * 18).decode(), base64.b64encode(bytes(32)).decode()
+    final = {"authentication": f"c=biws,r=abc{nonce},p={proof}"}
+    seeds = [
+        struct.pack("<I", 0x34C2BDC3) + dumps(first) + b"\0" + dumps(final) + b"\0",
+        struct.pack("<II", 0x400C2D20, 3) + b"key" + struct.pack("<I", 0x7E6970C7),
+    ]
+    return Target([connect], seeds)
+
+
+@target
+def query(directory):
+    from rethinkdb import r
+    from rethinkdb.ast import ReQLEncoder
+
+    from rewinddb.proxy.forward_terms import for_anybody, is_repair, may_write
+    from rewinddb.proxy.frames import START, parse_query
+    from rewinddb.proxy.read_mode import accepts_outdated
+    from rewinddb.proxy.reql.compiler import Compiler
+    from rewinddb.proxy.reql.shapes import lift
+
+    def compile_query(body):
+        """Compiles but does not run it: what a query may compute is bounded by other limits."""
+        if parse_query(body)[0] == START:
+            for route in (may_write, for_anybody, is_repair, accepts_outdated):
+                route(body)
+            lift(parse_query(body))
+            Compiler().compile_query(parse_query(body)[1])
+
+    table = r.db("d").table("t", read_mode="outdated")
+    queries = [
+        table.get(1).update({"a": r.literal(ROW)}, durability="soft"),
+        table.filter(r.row["a"].gt(1) & r.row["b"].match("x")).order_by(r.desc("a")).pluck("a", {"b": True}),
+        table.group("a").map(lambda row: r.branch(row["x"], r.args([1, 2]), r.now())).reduce(lambda a, b: a + b),
+        r.do(1, lambda x: table.get_all(x, index="i").changes(squash=True)).default(r.error()),
+    ]
+    seeds = [ReQLEncoder().encode([1, one, {"db": r.db("d")}]).encode() for one in queries]
+    return Target([compile_query], seeds, (ReqlError,))
+
+
+@target
+def reql_json(directory):
+    from rewinddb.model import rapidjson
+
+    values = [
+        ROW,
+        {"$reql_type$": "TIME", "epoch_time": 1.5, "timezone": "+01:00"},
+        {"$reql_type$": "BINARY", "data": "YQ=="},
+        {"$reql_type$": "GEOMETRY", "type": "Point", "coordinates": [1, 2]},
+    ]
+    seeds = [*map(dumps, values), b'["\\ud83d\\ude00\\n", 12345678901234567890123, 1e-400]']
+    return Target(on_text(rapidjson.parse), seeds, (rapidjson.BadJson, ReqlError))
+
+
+@target
+def reql_strings(directory):
+    from rewinddb.model import iso8601
+    from rewinddb.proxy.reql.feeds.resume import parse_position
+
+    parsers = on_text(lambda text: iso8601.parse(text, "Z"), lambda text: parse_position(text, "00"))
+    seeds = [b"2020-02-29T12:30:59.123+01:00", b"2020123T1230Z", b"2020-W05-3", b"00:1f-2"]
+    return Target(parsers, seeds, (ReqlError,))
+
+
+@target
+def row_keys(directory):
+    from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+
+    time = {"$reql_type$": "TIME", "epoch_time": 1, "timezone": "+00:00"}
+    keys = ["é\1", -1.5, True, [1, ["a", False], time], {"$reql_type$": "BINARY", "data": "AAE="}]
+    return Target([key_from_bytes], list(map(primary_key_bytes, keys)), (Corrupt,))
+
+
+@target
+def cluster_messages(directory):
+    from rewinddb.consensus import messages
+    from rewinddb.consensus.links import Channel, Frames
+    from rewinddb.consensus.snapshot_transfer import Offer, decode_transfer_message, encode_transfer_message
+
+    frame = Frames().pack(next(iter(Channel)), b"payload")
+    message = messages.Message(next(iter(messages.Kind)), 1, 2, 3, entries=[messages.Entry(1, 1, data=b"data")])
+    seeds = [
+        frame * 2,
+        messages.encode_message(message),
+        messages.encode_conf_state(messages.ConfState(voters=(1, 2))),
+        messages.encode_conf_change(messages.ConfChange(context=b"a:1")),
+        encode_transfer_message(Offer(b"id", message, 5)),
+    ]
+    parsers = [
+        lambda data: list(Frames().feed(data)),
+        messages.decode_message,
+        messages.decode_conf_change,
+        messages.decode_conf_state,
+        decode_transfer_message,
+    ]
+    return Target(parsers, seeds, (RewindError,))
+
+
+@target
+def settings_files(directory):
+    from rewinddb.backup.vaults.sealing import read_key_file
+    from rewinddb.conf.settings import load
+    from rewinddb.server.commands.rethinkdb_options import read_conf
+
+    seeds = [
+        b"server: {name: a, readers: auto}\ndriver:\n  port: 0x10\nhttp:\n  hosts: [a.org]\n  path: /a\n",
+        b"---\nlog: &a {retain_bytes: 1_000}\ncluster: {peers: ['a:1'], enabled: true}\nx: !!int '2020-01-01'\n",
+        b"# comment\ndriver-port=28015\nbind = all\nno-http-admin\n",
+        base64.b64encode(bytes(32)) + b" # key\n",
+    ]
+    return Target(on_file(directory / "settings", load, read_conf, read_key_file), seeds, (BadSetting,))
+
+
+@target
+def arguments(directory):
+    from rewinddb.backup.following.address import parse_address
+    from rewinddb.backup.selection import Renames, parse_name
+    from rewinddb.backup.vaults.timeline import parse_moment
+    from rewinddb.model.origin import QueryName
+    from rewinddb.server.branches.preparing.statements import read_statements, steps_of
+    from rewinddb.server.membership.join_protocol import Invitation, decode_token, encode_token
+
+    parsers = on_text(
+        lambda text: parse_moment(text, 1_700_000_000_000).lasting,
+        lambda text: Renames.parse([text]),
+        lambda text: list(steps_of(read_statements(text))),
+        *(parse_name, parse_address, QueryName.parse, decode_token),
+    )
+    seeds = [
+        *("index:12", "-1h30m", "before-drop:a.b", "2026-03-01 12:00 Europe/Berlin", "2026-03-01T12:00:00+01:00"),
+        *("a.b=c.d", "rethinkdb://ann@a:1,[::1]:2/", "a:28015,b", "48210.3", "10..14"),
+        encode_token(Invitation(("a:1",), "c", "i", b"secret")),
+        json.dumps([["mask.py:1", [53, [[39, [[15, [[14, ["d"]], "t"]], {"a": 1}]], {"a": 2}], {}]]]),
+    ]
+    return Target(parsers, [seed.encode() for seed in seeds], (BadSetting,))
+
+
+@target
+def http_headers(directory):
+    from rewinddb.proxy.auth import UserDirectory, make_credential
+    from rewinddb.proxy.web_login import Refused, WebLogin, WebRequest
+    from rewinddb.proxy.web_place import header
+
+    users = {"admin": make_credential("secret", 1)}
+
+    def admit(data):
+        """Twisted cuts the lines; their values are parsed here."""
+        headers = {}
+        for name, _, value in (line.partition(b":") for line in data.split(b"\n")):
+            headers.setdefault(name.lower(), []).append(value)
+        address = SimpleNamespace(host="127.0.0.1", port=8080)
+        request = SimpleNamespace(
+            requestHeaders=SimpleNamespace(getRawHeaders=headers.get, getAllRawHeaders=headers.items),
+            clientproto=b"HTTP/1.1",
+            getHost=lambda: address,
+            getClientAddress=lambda: address,
+            isSecure=bool,
+        )
+        login = UserDirectory(users.get, b"secret", lambda: 0.0)
+        clients = SimpleNamespace(login=login, timers=None, random_bytes=bytes, seconds=float)
+        gate = WebLogin(clients, frozenset({"db"}), True, frozenset({"*.example.org"}))
+        gate.user(WebRequest(gate.place(request), header(request, "authorization"), None, None, True))
+
+    seeds = [
+        b"host:[::1]:8080\norigin:http://[::1]:8080\nauthorization:Basic " + base64.b64encode(b"admin:secret"),
+        b'host:db\norigin:https://a.example.org\nforwarded:for="[::1]";host=a;proto=https\nx-forwarded-for:1.2.3.4',
+    ]
+    return Target([admit], seeds, (Refused,))
