@@ -157,10 +157,15 @@ def test_filters_counters_exported_conflicts_and_chosen_drops_on_the_command_lin
         limited = ("--table", "test.t", "--key", 1, "--key", 2, "--delta", "n")
         assert [command(server.port, "undo", wrong, *limited)["changed"] for _ in range(2)] == [2, 0]
         assert table.filter({"n": 7}).count().run(conn) == 2
+        table.insert([{"id": "a"}, {"id": "b"}]).run(conn)
+        (tmp_path / "rows.json").write_text('[{"id": "c"}, {"id": "d"}]')
+        command(server.port, "import", "-f", tmp_path / "rows.json", "--table", "test.t", "--force")
+        imported = next(line for line in command(server.port, "writes", "test.t")["writes"] if line["inserted"])
+        assert command(server.port, "undo", imported["query"])["deleted"] == 2
         for query in (r.table_drop("t"), r.table_create("t"), r.table_drop("t")):
             query.run(conn)
         _, older = command(server.port, "undrop", "test.t", "--list")["drops"]
-        assert command(server.port, *older["command"].split()[1:])["rows"] == 300
+        assert command(server.port, *older["command"].split()[1:])["rows"] == 302
 
 
 def test_what_ends_in_the_middle_goes_on(tmp_path):
@@ -176,14 +181,17 @@ def test_what_ends_in_the_middle_goes_on(tmp_path):
         running.send_signal(signal.SIGINT)
         _, why = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 1 and "The same command reverts the rest" in why
-        running = begin(port, "undo", name)
         with shop.connect() as conn:
+            ITEMS.get(WRONG - 1).update({"price": 1}).run(conn)
+            shop.prices[WRONG - 1] = 1
+            running = begin(port, "undo", name, "--conflicts", tmp_path / "conflicts")
             assert 0 < rows_done(conn) < WRONG
         server.kill()
     with ServerProcess(tmp_path / "data", "--driver-port", str(port)):
         row = document(running)
         assert row["changed"] + row["unchanged"] == WRONG and row["unchanged"] > 0
         shop.check(sold=0)
+        assert json.loads((tmp_path / "conflicts").read_text())["key"] == WRONG - 1
 
 
 @pytest.fixture

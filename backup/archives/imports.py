@@ -186,7 +186,7 @@ def _load(
     bar: Bar,
     note: Callable[[str], None],
 ) -> None:
-    loader = Loader(options, bar)
+    loader = Loader(options, bar, "import")
     try:
         for file in files:
             fields, table = _chosen(options), tables[file.table]

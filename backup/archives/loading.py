@@ -7,13 +7,14 @@ server said so, and what is tried again after a lost connection can neither doub
 from __future__ import annotations
 
 import queue
+import secrets
 import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import orjson
-from rethinkdb.errors import ReqlError
+from rethinkdb.errors import ReqlCompileError, ReqlError
 
 from rewinddb.backup.archives.row_text import ROW_BYTES_MAX
 from rewinddb.backup.driver_link import LOST, TRIES, Session, Target, r, run_with_rows
@@ -22,6 +23,7 @@ from rewinddb.backup.selection import Selection, TableName
 from rewinddb.model.errors import RewindError, ToolFailed
 
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
+LABEL = "query_label"
 
 
 class DuplicateKey(ToolFailed):
@@ -70,8 +72,10 @@ class LoadedTable:
 class Loader:
     """Writers over several connections. Use: `put` batches, then `finish`; on an error `stop`."""
 
-    def __init__(self, options: LoadingOptions, bar: Bar) -> None:
+    def __init__(self, options: LoadingOptions, bar: Bar, job: str | None = None) -> None:
+        """job: with a random number, it labels the queries, so that `writes` shows them apart from all others."""
         clients = options.clients
+        self._label = {} if job is None else {LABEL: f"{job} {secrets.token_hex(3)}"}
         self._options = options
         self._bar = bar
         self._queue: queue.Queue[tuple[LoadedTable, list[bytes]] | None] = queue.Queue(2 * clients)
@@ -173,7 +177,14 @@ class Loader:
         if table.has_hook:
             options["ignore_write_hook"] = True
         into = r.db(table.name.database).table(table.name.table)
-        return run_with_rows(session.connection, lambda mark: into.insert(mark, **options), rows)
+        label = self._label
+        try:
+            return run_with_rows(session.connection, lambda mark: into.insert(mark, **options), rows, **label)
+        except ReqlCompileError as error:
+            if not label or LABEL not in error.message:
+                raise
+            self._label = {}  # RethinkDB and earlier versions do not know the option, and have written nothing
+            return self._insert(session, table, rows, conflict)
 
     def _conflict_when_repeated(self, table: LoadedTable, rows: list[bytes]) -> Any:
         """Some of the rows may be there already from the first try: those are fine, other ones are not."""

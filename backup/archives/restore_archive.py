@@ -135,7 +135,7 @@ class _Restore:
         self._tables: dict[TableName, LoadedTable] = {}
         self._sums: dict[TableName, TableSum] = {}
         self._early: dict[TableName, tuple[ArchivePath, IO[bytes]]] = {}
-        self._loader = Loader(options, bar)
+        self._loader = Loader(options, bar, "restore")
 
     def read(self) -> None:
         """All members of the archive; rows go to the writers as they are met."""

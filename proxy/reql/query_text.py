@@ -15,6 +15,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
+from rewinddb.model.errors import ReqlCompileError
 from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.nodes import Parameter
 from rewinddb.proxy.reql.registry import has
@@ -29,6 +30,7 @@ MAX_CHARACTERS: Final = 300  # of each
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
+_LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 _FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
 
 Show = Callable[[Any], str]
@@ -50,13 +52,20 @@ def query_text(term: Any, show: Show = hide, parameters: Sequence[Any] = ()) -> 
 class ShapeTexts:
     """The texts of the queries of one shape (`shapes`). They differ in the fields that a query picks or changes.
 
-    raw: the shape's term. Texts are kept, since nearly every write needs one.
+    raw: the shape's term. label: the run option `query_label`, which precedes them.
+    Texts are kept, since nearly every write needs one.
     """
 
-    __slots__ = ("_known", "_picked", "_raw")
+    __slots__ = ("_known", "_label", "_picked", "_raw")
 
-    def __init__(self, raw: Any) -> None:
+    def __init__(self, raw: Any, label: Any = None) -> None:
+        """Raises ReqlCompileError for a label that is not allowed."""
+        if label is not None and not (label.__class__ is str and _LABEL.fullmatch(label)):
+            raise ReqlCompileError(
+                "`query_label` must be a constant of 1 to 60 letters, digits, spaces and `_-/#`.", ()
+            )
         self._raw = raw
+        self._label = "" if label is None else f"{label}: "
         self._known: dict[Any, str] = {}
         self._picked: list[int] | None = None  # the parameters whose fields are told
 
@@ -83,7 +92,7 @@ class ShapeTexts:
     def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
         text = ""
         with suppress(LookupError, TypeError):
-            text = _shortened(query_text(self._raw, hide, parameters))
+            text = _shortened(self._label + query_text(self._raw, hide, parameters))
         if len(self._known) >= MAX_KNOWN:
             self._known.clear()
         self._known[fields] = text

@@ -4,7 +4,7 @@ import threading
 
 import orjson
 import pytest
-from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
+from rethinkdb.errors import ReqlCompileError, ReqlDriverError, ReqlOpFailedError
 
 from rewinddb.backup.archives import loading
 from rewinddb.backup.archives.loading import LoadedTable, Loader, LoadingOptions
@@ -23,9 +23,9 @@ def server():
     assert set(threading.enumerate()) <= threads and not any(link.is_open() for link in server.links)
 
 
-def load(server, *batches, has_hook=False, **options):
+def load(server, *batches, has_hook=False, job=None, **options):
     table, bar = LoadedTable(TableName("test", "t"), "id", is_new=True, has_hook=has_hook), Bar("", None, show=False)
-    loader = Loader(LoadingOptions(target=server.target, **{"clients": 1, **options}), bar)
+    loader = Loader(LoadingOptions(target=server.target, **{"clients": 1, **options}), bar, job)
     try:
         for batch in batches:
             loader.put(table, [row if isinstance(row, bytes) else orjson.dumps(row) for row in batch])
@@ -39,6 +39,17 @@ def load(server, *batches, has_hook=False, **options):
 def sent(server):
     """The keys of the rows in each query."""
     return [[row["id"] for _, row in asked.term[1][1][1]] for asked in server.asked]
+
+
+def test_each_load_has_a_label_of_its_own_where_the_server_knows_labels(server):
+    for number in range(2):
+        load(server, [{"id": number}], [{"id": number + 2}], job="import")
+    labels = [asked.options["query_label"] for asked in server.asked]
+    assert labels[0] == labels[1] != labels[2] == labels[3]
+    server.asked.clear()
+    server.before = fails_at(0, ReqlCompileError("Unrecognized global optional argument `query_label`."))
+    assert load(server, [{"id": 5}], [{"id": 6}], job="import").rows_written == 2
+    assert ["query_label" in asked.options for asked in server.asked] == [True, False, False]
 
 
 def test_a_batch_is_bounded_in_rows_and_in_bytes_and_no_smaller(server, monkeypatch):

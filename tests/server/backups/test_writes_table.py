@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlOpFailedError
 from rewinddb.server.backups.writes_table import writes_table
 from tests.server.backups.world import SYSTEM
 
@@ -82,6 +82,17 @@ def test_others_see_writes_to_tables_that_they_may_read_and_nothing_else(written
     assert writes(written, user="bob") == []
     written.ask(T.grant("ann", {"read": False}))
     assert writes(written, user="ann") == []
+
+
+def test_a_label_keeps_queries_of_the_same_form_apart(written):
+    for number, label in enumerate((None, "import 1", "import 1", "import 2")):
+        written.ask(T.insert({"id": 100 + number}), **({"query_label": label} if label else {}))
+    text = 'r.table("t").insert({...})'
+    lines = [(line["text"], line["inserted"]) for line in writes(written, limit=3)]
+    assert lines == [(f"import 2: {text}", 1), (f"import 1: {text}", 2), (text, 1)]
+    for label in ("", "a\nb", "x" * 61, 5, r.uuid()):
+        with pytest.raises(ReqlCompileError):
+            written.ask(T.insert({}), query_label=label)
 
 
 def test_what_was_dropped_comes_with_what_brings_it_back(written):
