@@ -9,6 +9,7 @@ FAULTS_S ?= 60
 SOAK_S ?= 600
 SEEDS ?= 200
 START ?= 1
+FUZZ_S ?= 300
 JOBS ?= 1
 COUNT ?= 20
 SEED ?= 1
@@ -25,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 FOLDERS := backup conf consensus model proxy server storage wal src/rewinddb
 
 .PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
-	integration-extended conformance conformance-readers explore crash starts soak sim mutants console console-check \
+	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
 	pictures docs clean
 .NOTPARALLEL:
 
@@ -88,6 +89,10 @@ soak: .venv/.tools  ## ten minutes of every kind of load, and what of the memory
 
 sim: .venv/.tools  ## a simulated cluster: SEEDS=20000 histories, JOBS=2 processes
 	$(BIN)/python -m tests.sim --start $(START) --seeds $(SEEDS) --jobs $(JOBS)
+
+fuzz: .venv/.tools  ## every parser for FUZZ_S=300 seconds, or only IN="tar query"; needs Linux on x86-64
+	@$(INSTALL) '.[fuzz]'
+	$(BIN)/python -m tests.fuzz $(IN) --seconds $(FUZZ_S)
 
 mutants: .venv/.tools  ## would the tests notice a mistake? IN=wal SEED=2 COUNT=50, JOBS=2 processes, WITH="tests/wal tests/sim"
 	$(BIN)/python -m tests.mutants $(IN) --count $(COUNT) --seed $(SEED) --jobs $(JOBS) $(if $(WITH),--tests $(WITH))

@@ -79,10 +79,11 @@ def parse_moment(text: str, now_ms: int) -> Moment:
     if colon and kind == "image":
         return Moment(words, image=rest)
     if colon and kind == "before-drop":
-        name, at, index = rest.partition("@")
-        if at and not index.isdecimal():
+        name, at, digits = rest.partition("@")
+        index = parse_digits(digits)
+        if at and index is None:
             raise BadSetting(f"{words!r} has no log index behind `@`.", "`rewinddb undrop NAME --list` shows them.")
-        return Moment(words, before_drop=parse_name(name), drop_index=int(index) if at else None)
+        return Moment(words, before_drop=parse_name(name), drop_index=index)
     found = _AGO.match(words.removeprefix("now"))
     if found is not None:
         return Moment(words, time_ms=in_reach(now_ms - _ago_ms(found[1])), is_ago=True)

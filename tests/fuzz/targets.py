@@ -406,7 +406,7 @@ def arguments(directory):
         *(parse_name, parse_address, QueryName.parse, decode_token),
     )
     seeds = [
-        *("index:12", "-1h30m", "before-drop:a.b", "2026-03-01 12:00 Europe/Berlin", "2026-03-01T12:00:00+01:00"),
+        *("index:12", "-1h30m", "before-drop:a.b@5", "2026-03-01 12:00 Europe/Berlin", "2026-03-01T12:00:00+01:00"),
         *("a.b=c.d", "rethinkdb://ann@a:1,[::1]:2/", "a:28015,b", "48210.3", "10..14"),
         encode_token(Invitation(("a:1",), "c", "i", b"secret")),
         json.dumps([["mask.py:1", [53, [[39, [[15, [[14, ["d"]], "t"]], {"a": 1}]], {"a": 2}], {}]]]),

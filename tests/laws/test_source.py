@@ -194,7 +194,9 @@ def imported(module):
             yield node.module.split(".")[0]
 
 
-@pytest.mark.parametrize(("files", "extras"), [(SOURCES, ("sftp",)), (TESTS, ("dev",))], ids=["sources", "tests"])
+@pytest.mark.parametrize(
+    ("files", "extras"), [(SOURCES, ("sftp",)), (TESTS, ("dev", "fuzz"))], ids=["sources", "tests"]
+)
 def test_what_is_imported_is_declared(files, extras):
     """A package that happens to be there may be missing on the next machine."""
     lines = PROJECT["project"]["dependencies"] + [
