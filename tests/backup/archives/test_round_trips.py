@@ -217,8 +217,8 @@ def broken_once(monkeypatch, after=lambda: None):
     """The connection breaks after the first rows were written, before the answer comes."""
     run, answers = loading.run_with_rows, []
 
-    def run_and_break(*arguments):
-        answers.append(run(*arguments))
+    def run_and_break(*arguments, **options):
+        answers.append(run(*arguments, **options))
         if len(answers) == 1:
             after()
             raise ReqlDriverError("Connection is closed.")
@@ -258,8 +258,8 @@ def test_a_table_that_lacks_rows_once_all_are_written_is_told_of(server, tmp_pat
     server.ask(r.db_drop("shop"))
     run = loading.run_with_rows
 
-    def run_and_lose(*arguments):
-        answer = run(*arguments)
+    def run_and_lose(*arguments, **options):
+        answer = run(*arguments, **options)
         server.ask(ORDERS.get(7).delete())
         return answer
 
@@ -677,7 +677,7 @@ def test_what_goes_wrong_behind_the_rows_takes_none_of_them_back(server, tmp_pat
     command(server, commands.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(r.db_drop("shop"))
 
-    def fail(*arguments):
+    def fail(*arguments, **options):
         raise ToolFailed("The connection was lost.")
 
     with monkeypatch.context() as patched:
@@ -695,13 +695,13 @@ def test_a_server_that_takes_fewer_rows_or_none_is_told_of(server, tmp_path, mon
     command(server, commands.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     run = loading.run_with_rows
 
-    def run_and_forget_one(*arguments):
-        answer = run(*arguments)
+    def run_and_forget_one(*arguments, **options):
+        answer = run(*arguments, **options)
         return {**answer, "inserted": answer["inserted"] - 1}
 
-    def run_without_the_table(*arguments):
+    def run_without_the_table(*arguments, **options):
         server.ask(SHOP.table_drop("orders"))
-        return run(*arguments)
+        return run(*arguments, **options)
 
     for run_wrongly, why in (
         (run_and_forget_one, "The server took 30 of 31 rows for table 'shop.orders'"),
@@ -756,7 +756,7 @@ def test_whatever_ends_a_writer_or_a_reader_ends_the_command(server, tmp_path, m
     fill(server)
     command(server, commands.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
 
-    def fail(*arguments):
+    def fail(*arguments, **options):
         raise ZeroDivisionError("This never happens.")
 
     for place, name, verb, arguments in (
@@ -777,7 +777,7 @@ def test_a_server_that_stays_away_ends_a_restore(server, tmp_path, monkeypatch):
     server.ask(SHOP.table_drop("orders"))
     tried = []
 
-    def lose(*arguments):
+    def lose(*arguments, **options):
         tried.append(arguments)
         raise ReqlDriverError("Connection is closed.")
 
