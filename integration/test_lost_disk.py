@@ -1,10 +1,14 @@
 """A member whose disk is not mounted: it must not serve an empty database in the place of its data."""
 
+import os
 import shutil
+from functools import partial
 
 import pytest
+import requests
 from rethinkdb import r
 
+from integration import DEADLINE_S
 from integration.backup_kit import add_vault, shipped
 from integration.cluster_kit import Cluster
 from rewinddb.server.process.server_process import DidNotStart
@@ -57,9 +61,28 @@ def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):
     start("--expect-data", data_dir=tmp_path / "data")
 
 
-def test_a_single_server_with_an_empty_disk_restores_itself_from_its_vault(start, tmp_path):
-    url = f"file://{tmp_path}/vault"
-    server = start("--readers", "0")
+@pytest.fixture(params=["file", pytest.param("s3", marks=pytest.mark.extended)])
+def vault_url(request, tmp_path):
+    """(URL, the environment of a server that reaches it). S3 is configured as in the manifest, by variables."""
+    if request.param == "file":
+        (tmp_path / "vault").mkdir(mode=0o700)
+        yield f"file://{tmp_path}/vault", os.environ
+        return
+    from moto.server import ThreadedMotoServer
+
+    s3 = ThreadedMotoServer("127.0.0.1", 0)
+    s3.start()
+    endpoint = f"http://127.0.0.1:{s3.get_host_and_port()[1]}"
+    requests.put(f"{endpoint}/my-bucket", timeout=DEADLINE_S).raise_for_status()
+    variables = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key", "AWS_EC2_METADATA_DISABLED": "true"}
+    yield "s3://my-bucket/rewinddb", os.environ | variables | {"AWS_ENDPOINT_URL": endpoint}
+    s3.stop()
+
+
+def test_a_single_server_with_an_empty_disk_restores_itself_from_its_vault(start, vault_url):
+    url, environment = vault_url
+    start = partial(start, "--readers", "0", "--bootstrap-vault", url, environment=environment)
+    server = start()
     with server.connect() as conn:
         r.table_create("t").run(conn)
         add_vault(conn, url)
@@ -69,7 +92,7 @@ def test_a_single_server_with_an_empty_disk_restores_itself_from_its_vault(start
     server.kill()
     shutil.rmtree(server.data_dir)
     for key in (2, 3):  # the second start has data, and leaves them alone
-        server = start("--readers", "0", "--bootstrap-vault", url, "--as-new-cluster")
+        server = start("--as-new-cluster")
         with server.connect() as conn:
             r.table("t").insert({"id": key}).run(conn)
             assert r.table("t").count().run(conn) == key

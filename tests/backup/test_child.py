@@ -58,7 +58,7 @@ def test_who_is_waited_for_stands_back_less(run, job, expected):
     assert niceness[0] == expected and ("in batches" in niceness) == (expected == child.NICENESS)
 
 
-def test_the_disk_goes_to_the_server_and_ctrl_c_is_not_heard(run, monkeypatch):
+def test_the_disk_goes_to_the_server_and_signals_are_left_to_it(run, monkeypatch):
     """Also where the system refuses to lower it, or has no batches."""
     called, heard = [], {}
 
@@ -73,7 +73,7 @@ def test_the_disk_goes_to_the_server_and_ctrl_c_is_not_heard(run, monkeypatch):
     monkeypatch.setattr(vault_jobs, "look", lambda job, line: {"of": job["job"]})
     assert run(job="look")[:2] == (0, [("done", {"result": {"of": "look"}})])
     assert called == [["/bin/ionice", "-c", "2", "-n", "7", "-p", str(os.getpid())]]
-    assert heard == {signal.SIGINT: signal.SIG_IGN}
+    assert heard == dict.fromkeys((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), signal.SIG_IGN)
 
 
 def test_where_an_unforeseen_error_arose_is_printed_for_the_log(run, monkeypatch, capsys):

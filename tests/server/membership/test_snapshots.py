@@ -4,6 +4,8 @@ import errno
 import os
 import random
 from contextlib import suppress
+from queue import Queue
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import maybeDeferred
@@ -17,7 +19,7 @@ from rewinddb.model.effect import Kind as Effects
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.server.host.data_folder import DataFolder
 from rewinddb.server.membership.snapshot_files import Contents, Incoming, Outgoing, installed_in, list_files
-from rewinddb.server.membership.snapshots import KEEP_S, Snapshots
+from rewinddb.server.membership.snapshots import KEEP_S, Snapshots, in_low_priority_thread
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -330,3 +332,16 @@ def test_a_file_that_could_not_be_synced_has_to_come_again(tmp_path, monkeypatch
     again.write(data)
     again.seal(tmp_path / "whole")
     assert (tmp_path / "whole" / "rows").read_bytes() == b"rows" * 1000
+
+
+def test_work_is_done_where_the_priority_of_a_thread_cannot_be_lowered(monkeypatch):
+    def refuse(*_):
+        raise ProcessLookupError
+
+    monkeypatch.setattr("os.setpriority", refuse)
+    calls, results = Queue(), []
+    done = in_low_priority_thread(SimpleNamespace(callFromThread=lambda *call: calls.put(call)))(lambda: "checked")
+    done.addBoth(results.append)
+    callback, value = calls.get()
+    callback(value)
+    assert results == ["checked"]
