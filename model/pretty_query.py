@@ -65,7 +65,10 @@ def function_text(function: FunctionBlob, names: Names) -> str:
     if function.captured:
         return "non-printable function (captured scope not empty)"
     arguments = ", ".join(_variable_name(arg_id) for arg_id in function.arg_ids)
-    return f"function({arguments}) {{ return {term_text(function.body, names)}; }}"
+    try:
+        return f"function({arguments}) {{ return {term_text(function.body, names)}; }}"
+    except (IndexError, TypeError):  # a term lacks the arguments of its form, as with `r.args` in their place
+        return "non-printable function (unexpected arguments)"
 
 
 def term_text(term: Any, names: Names, width: int = _WIDTH) -> str:

@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_digits
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, decode_stored
-from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
+from rewinddb.model.errors import BadSetting, Corrupt, RewindError, UnfitArchive
 from rewinddb.model.near_names import did_you_mean
 from rewinddb.model.origin import OriginReader, QueryName
 from rewinddb.storage.documents import is_obsolete
@@ -226,12 +226,12 @@ class Walk:
 
     def __iter__(self) -> Iterator[Step]:
         for log_index, raft_term, time_ms, payload in self._entries:
-            effects = self._decode(payload).effects if payload else []
             try:
+                effects = self._decode(payload).effects if payload else []
                 changing = [
                     effect for effect in effects if effect[0] not in _ROW_KINDS and self._take(log_index, effect)
                 ]
-            except (LookupError, TypeError, ValueError, AttributeError) as error:
+            except (Corrupt, LookupError, TypeError, ValueError, AttributeError) as error:
                 raise UnfitArchive(f"Log entry {log_index} holds an effect that cannot be: {error!r}.") from error
             if changing:
                 self.copy_gaps.note(time_ms, changing)

@@ -19,6 +19,7 @@ from rewinddb.backup.flags import archive_flags, exported_flag, target_flags, ta
 from rewinddb.backup.progress import Bar, plural
 from rewinddb.backup.selection import parse_name
 from rewinddb.backup.vaults.copy_gaps import in_words, noted
+from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.server.commands.catalog import catalog_lines, catalog_of, size, unreachable
 from rewinddb.server.commands.output import (
@@ -216,10 +217,11 @@ def verify(depth: str, part: str | None, **flags: Any) -> None:
 def _part(text: str | None) -> list[int] | None:
     if text is None:
         return None
-    k, _, n = text.partition("/")
-    if not k.isdigit() or not n.isdigit() or not 1 <= int(k) <= int(n):
+    first, _, second = text.partition("/")
+    k, n = parse_digits(first), parse_digits(second)
+    if k is None or n is None or not 1 <= k <= n:
         raise BadSetting(f"--part takes K/N with 1 <= K <= N, not {text}.")
-    return [int(k), int(n)]
+    return [k, n]
 
 
 def _verified(name: str, result: Any) -> list[str]:

@@ -20,8 +20,10 @@ from rewinddb.model.errors import BadSetting, Corrupt, ReqlQueryLogicError, Reql
 from rewinddb.model.function_blob import FunctionBlob
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.old_term_tree import read_term
+from rewinddb.model.pretty_query import function_text
 from rewinddb.model.rdb_serial import string_bytes
 from rewinddb.proxy.frames import error_frame
+from rewinddb.proxy.reql.ids import Term
 
 LONG = "x" * 5_000_000
 
@@ -59,6 +61,11 @@ def test_old_function_is_not_copied_at_each_level():
 @pytest.mark.parametrize("body", [[10], [10, []], [10, {}], [10, [{}]], [10, [[2]]], [10, [[1, []]]]])
 def test_malformed_variable_of_a_function_is_left_to_the_compiler(body):
     assert FunctionBlob(body=body, captured={1: 2}).func_term() == [69, [[2, []], body]]
+
+
+@pytest.mark.parametrize("body", [[10, []], [69, []], [69, [1, 1]], [170, [[154, [[2, [{}, "a"]]]]]]])
+def test_function_with_unexpected_arguments_has_a_text(body):
+    assert function_text(FunctionBlob(body=body), lambda number: Term(number).name)
 
 
 @pytest.mark.parametrize(
