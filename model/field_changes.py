@@ -1,4 +1,4 @@
-"""Compares versions of a row field by field, and merges arrays and counters, for `taking_back`.
+"""Compares versions of a row field by field, and merges arrays and counters, for `undo_rules`.
 
 Objects with `$reql_type$` (times, binaries, geometry) are single values.
 """

@@ -1,6 +1,6 @@
 """Reads from the log the history of each row that an undo targets.
 
-    meant_queries   which writes are targeted, and which rows they touch
+    undo_targets    which writes are targeted, and which rows they touch
     table_lineage   which tables replaced theirs in restores
     key_sorter      all writes to these rows, by key
     here            the rows before these writes, and the histories, in key order
@@ -24,12 +24,12 @@ from rewinddb.backup.past.handover import hand_over
 from rewinddb.backup.past.history import KnownSpan, all_spans
 from rewinddb.backup.past.joined_log import mended
 from rewinddb.backup.past.key_sorter import ITEM_BYTES, Item, KeySorter
-from rewinddb.backup.past.meant_queries import ROW_KINDS, TOLD_EVERY, MeantQueries, NotInLog, UndoFilter, place_of
 from rewinddb.backup.past.own_log import LogPlace, own_past
 from rewinddb.backup.past.restore_plan import naming_damaged_images
 from rewinddb.backup.past.row_chunks import RowChunk
 from rewinddb.backup.past.sources import vault_past
 from rewinddb.backup.past.table_lineage import Family
+from rewinddb.backup.past.undo_targets import PROGRESS_EVERY, ROW_KINDS, NotInLog, UndoFilter, UndoTargets, place_of
 from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.backup.vaults.plan import Stop
 from rewinddb.backup.vaults.timeline import format_time
@@ -38,7 +38,7 @@ from rewinddb.model.clock_steps import wrong_times
 from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_of
 from rewinddb.model.origin import CHAPTER_ENTRIES
 from rewinddb.model.packed_rows import plain_rows
-from rewinddb.model.taking_back import HistoryBuilder, Reverted, RowHistory
+from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
 
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
@@ -61,23 +61,23 @@ def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
     Fields: those of `UndoFilter`; successors: UUID of a present or replaced table -> ID of the present one; done:
     (table, key in hexadecimal) of the last row that is not needed any more, or None; scratch, vault or None, log.
-    Sends {"event": "surveyed", "log_index", ...} with `MeantQueries.as_plain` before the first row. Tables that
+    Sends {"event": "surveyed", "log_index", ...} with `UndoTargets.as_plain` before the first row. Tables that
     replaced each other are handed over as one, under the lowest ID that the queries wrote to.
     """
-    wanted = UndoFilter.parse(job)
-    spans = _known_past(job, wanted)
+    criteria = UndoFilter.parse(job)
+    spans = _known_past(job, criteria)
     last_index = spans[-1].plan.last_index
-    meant = MeantQueries(wanted, wrong_times(LogPlace.parse(job["log"]).clock_steps))
-    meant.read(spans, last_index, line.step)
-    line.send_event("surveyed", log_index=last_index, **meant.as_plain())
-    if not meant.places:
+    targets = UndoTargets(criteria, wrong_times(LogPlace.parse(job["log"]).clock_steps))
+    targets.read(spans, last_index, line.step)
+    line.send_event("surveyed", log_index=last_index, **targets.as_plain())
+    if not targets.places:
         return {"log_index": last_index}
     scratch = Path(job["scratch"])
     scratch.mkdir(parents=True, exist_ok=True)
-    spans = _with_rows_before(spans, meant)
-    families = meant.lineage.families(meant.tables, job.get("successors", {}))
+    spans = _with_rows_before(spans, targets)
+    families = targets.lineage.families(targets.tables, job.get("successors", {}))
     sorter = KeySorter(scratch)
-    _sort(spans, meant, families, sorter, line.step)
+    _sort(spans, targets, families, sorter, line.step)
     done = None if job["done"] is None else (job["done"][0], bytes.fromhex(job["done"][1]))
     rows = (row for row in sorter.rows() if done is None or row[:2] > done)
     with sound_effects(), naming_damaged_images():
@@ -106,17 +106,17 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
 
 
-def _known_past(job: Mapping[str, Any], wanted: UndoFilter) -> list[KnownSpan]:
-    """The log since a chapter before the queries, so that it tells whose they are.
+def _known_past(job: Mapping[str, Any], criteria: UndoFilter) -> list[KnownSpan]:
+    """The log since a chapter before the queries, so that their origins are known.
 
-    Raises NotInLog if it does not have all since the time from which on everything is meant.
+    Raises NotInLog if it does not have all since the time from which on everything is targeted.
     """
-    first = wanted.first_index
-    if not wanted.names:
-        spans = _spans(job, Stop(time_ms=wanted.from_ms))
+    first = criteria.first_index
+    if not criteria.names:
+        spans = _spans(job, Stop(time_ms=criteria.from_ms))
         first = spans[0].plan.image.log_index
         begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_joined)][-1].plan.image.time_ms
-        if begin_ms > wanted.from_ms:
+        if begin_ms > criteria.from_ms:
             raise NotInLog(
                 f"Not all that was written before {format_time(begin_ms)} is known, so it cannot be undone.",
                 "Undo what was written since then, or single queries by their IDs.",
@@ -129,9 +129,9 @@ def _spans(job: Mapping[str, Any], since: Stop) -> list[KnownSpan]:
     return all_spans(mended(vault_past(job), place), own_past(place), since)
 
 
-def _with_rows_before(spans: list[KnownSpan], meant: MeantQueries) -> list[KnownSpan]:
+def _with_rows_before(spans: list[KnownSpan], targets: UndoTargets) -> list[KnownSpan]:
     """The spans from the last one on that begins before the first of the changes. Raises NotInLog behind a gap."""
-    first = meant.places[0]
+    first = targets.places[0]
     begin = max(
         (at for at, span in enumerate(spans) if place_of(span.plan.image.log_index + 1, 0) <= first), default=None
     )
@@ -145,7 +145,7 @@ def _with_rows_before(spans: list[KnownSpan], meant: MeantQueries) -> list[Known
 
 def _sort(
     spans: Sequence[KnownSpan],
-    meant: MeantQueries,
+    targets: UndoTargets,
     families: Mapping[int, Family],
     sorter: KeySorter,
     progress: Progress,
@@ -153,7 +153,7 @@ def _sort(
     """Sorts all writes to the touched rows. What an undo reverted goes before them, under the negated position."""
     first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
     family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
-    places = iter(meant.places)
+    places = iter(targets.places)
     following = next(places)
     for span in spans:
         with sound_effects():
@@ -167,13 +167,13 @@ def _sort(
                     if is_target:
                         following = next(places, 0)
                     table_id, key = effect[1], effect[2]
-                    if table_id in family_of and meant.touched.may_have(key):
+                    if table_id in family_of and targets.touched.may_have(key):
                         row = effect[3] if effect[0] == PUT_ROW else None
                         sorter.add((family_of[table_id], key, position, row, table_id, is_target))
                         if reverted:
                             record = d.dumps(reverted[position - begin])
                             sorter.add((family_of[table_id], key, -position, record, table_id, False))
-                if log_index % TOLD_EVERY == 0:
+                if log_index % PROGRESS_EVERY == 0:
                     progress("rows", log_index - first, last - first)
 
 

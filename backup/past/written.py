@@ -29,10 +29,10 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import CHAPTER_BYTES, CHAPTER_ENTRIES, UNKNOWN, Origin, OriginReader, QueryEffects, QueryName
 from rewinddb.model.scratch import is_scratch
 
-TOLD_EVERY: Final = 1000  # entries
+PROGRESS_EVERY: Final = 1000  # entries
 LOOK_AHEAD_ENTRIES: Final = 4096  # after the requested time, to see which queries went on
 
-UNDOS: Final = "undos"  # the rows that an undo writes tell of it; a dry run writes none
+UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
 
 INSERTED, CHANGED, DELETED = range(3)
 
@@ -89,18 +89,20 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
     -> {"since": from when on all are known, if that is later than asked; "writes": the lines, "more": how
     many were left out}
     """
-    wanted = WritesFilter.parse(job)
+    criteria = WritesFilter.parse(job)
     place = LogPlace.parse(job["log"])
     vault = mended(vault_past(job), place)
     own = own_past(place)
-    spans = all_spans(vault, own, Stop(time_ms=wanted.from_ms))
+    spans = all_spans(vault, own, Stop(time_ms=criteria.from_ms))
     first = spans[0].plan.image.log_index
     if first:  # the log of a chapter earlier says whose queries they are
         spans = all_spans(vault, own, Stop(index=max(first - CHAPTER_ENTRIES, 0)))
-    found = FindWrites(wanted, wrong_times(place.clock_steps))
+    found = FindWrites(criteria, wrong_times(place.clock_steps))
     found.read(spans, line)
     if renamed := found.renamed_tables():  # and dropped since, so that the server does not know them
-        found = FindWrites(replace(wanted, table_uuids=wanted.table_uuids | renamed), wrong_times(place.clock_steps))
+        found = FindWrites(
+            replace(criteria, table_uuids=criteria.table_uuids | renamed), wrong_times(place.clock_steps)
+        )
         found.read(spans, line)
     if lacks_tables(spans[0].plan.image) and (unknown := found.unknown_table()):
         raise NoBaseImage(f"This server's log does not tell which writes were to {unknown}: the table may be older.")
@@ -108,18 +110,18 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 class FindWrites:
-    """Reads the log, and keeps what is wanted."""
+    """Reads the log, and keeps what matches the filter."""
 
-    def __init__(self, wanted: WritesFilter, wrong: Sequence[Wrong] = ()) -> None:
-        self._wanted = wanted
+    def __init__(self, criteria: WritesFilter, wrong: Sequence[Wrong] = ()) -> None:
+        self._criteria = criteria
         self._wrong = wrong
         self._origins = OriginReader()
-        self._lines = Lines(wanted.limit, wanted.largest)
+        self._lines = Lines(criteria.limit, criteria.largest)
         self._since_index = 0  # the first entry of the requested time
         self._known_ms = 0  # from when on the log was known without a gap
         self._names: dict[int, TableName] = {}  # as they are at the end, or were when they were dropped
         self._uuids: dict[int, str] = {}
-        self._told_tables: dict[int, bool] = {}
+        self._listed_tables: dict[int, bool] = {}
         self._passed_over: set[int] = set()  # tables whose writes were hidden because of their name
         self._bulk: dict[int, tuple[QueryName | None, Origin]] = {}  # who writes packed rows, which have no marks
 
@@ -127,7 +129,7 @@ class FindWrites:
         """Reads the log of the spans, which are in order."""
         spans = list(spans)
         first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
-        for span in reversed(spans):  # where a server's own log begins late, only later images tell the names
+        for span in reversed(spans):  # where a server's own log begins late, only later base backups have the names
             self._learn(image_catalog(span.plan.image))
         is_over, ended = False, Catalog()
         for span in spans:
@@ -156,20 +158,20 @@ class FindWrites:
                         is_over = True
                         break
                     changes.clear()
-                    if step.log_index % TOLD_EVERY == 0:
+                    if step.log_index % PROGRESS_EVERY == 0:
                         line.step("log", step.log_index - first, last - first)
             ended = walk.catalog
 
     def as_plain(self) -> dict[str, Any]:
         """What was found."""
         lines, more = self._lines.ranked()
-        since = format_time(self._known_ms) if self._known_ms > self._wanted.from_ms else None
+        since = format_time(self._known_ms) if self._known_ms > self._criteria.from_ms else None
         return {"since": since, "writes": list(map(self._plain_line, lines)), "more": more}
 
     def _plain_line(self, line: Line) -> dict[str, Any]:
         counts = [sum(of_table[kind] for of_table in line.tables.values()) for kind in range(3)]
         return {
-            "query": str(line.query_id(self._wanted.key)),
+            "query": str(line.query_id(self._criteria.key)),
             "time": format_time(line.first_ms),
             "until": format_time(line.last_ms),
             **line.origin._asdict(),
@@ -183,23 +185,23 @@ class FindWrites:
 
     def renamed_tables(self) -> set[str]:
         """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""
-        names, wanted = self._names, self._wanted
-        return {self._uuids[one] for one in self._passed_over if one in names and wanted.has_table(names[one])}
+        names, criteria = self._names, self._criteria
+        return {self._uuids[one] for one in self._passed_over if one in names and criteria.has_table(names[one])}
 
     def unknown_table(self) -> TableName | None:
         """One of the tables that are asked for and of which nothing was found, not even the name."""
         known = set(self._names.values())
-        return next((name for name in self._wanted.tables if name.table and name not in known), None)
+        return next((name for name in self._criteria.tables if name.table and name not in known), None)
 
     def _needed(self, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
-        """The entries without the rows of those that are too old to tell even whose later queries are."""
+        """The entries without the rows of those that are too old to describe the origins of later queries."""
         chapter: deque[LogEntry] = deque()
         size = 0
         entries = iter(entries)
         for entry in entries:
             chapter.append(entry)
             size += len(entry[3])
-            if right_ms(self._wrong, entry[0], entry[2]) >= self._wanted.from_ms and entry[3]:
+            if right_ms(self._wrong, entry[0], entry[2]) >= self._criteria.from_ms and entry[3]:
                 break
             while len(chapter) > CHAPTER_ENTRIES or (size > CHAPTER_BYTES and len(chapter) > 1):
                 log_index, raft_term, time_ms, payload = chapter.popleft()
@@ -214,15 +216,15 @@ class FindWrites:
             if not is_scratch(database):
                 self._names[table_id] = TableName(database.name, table.name)
             self._uuids[table_id] = table.uuid
-        self._told_tables.clear()
+        self._listed_tables.clear()
 
     def _take(self, step: Step, changes: Sequence[CatalogChange]) -> bool:
         """Notes what an entry did; False if it is too new."""
-        wanted = self._wanted
+        criteria = self._criteria
         time_ms = right_ms(self._wrong, step.log_index, step.time_ms) if self._wrong else step.time_ms
-        if time_ms > wanted.to_ms:
+        if time_ms > criteria.to_ms:
             return False
-        is_within = time_ms >= wanted.from_ms
+        is_within = time_ms >= criteria.from_ms
         if is_within and not self._since_index:
             self._since_index = step.log_index
         for part in self._origins.read(step.log_index, step.effects):
@@ -233,10 +235,10 @@ class FindWrites:
                 form = Form.PACKED if query is None else Form.ALONE
             elif not part.origin.user or step.catalog_effects:
                 self._note_bulk(part)
-            if is_within and self._is_wanted(part.origin):
-                is_alone = wanted.is_each or step.catalog_effects or part.origin == UNKNOWN
-                told = changes if step.catalog_effects else ()
-                self._note(part, time_ms, step.log_index, told, Form.ALONE if is_alone else form)
+            if is_within and self._has_origin(part.origin):
+                is_alone = criteria.is_each or step.catalog_effects or part.origin == UNKNOWN
+                listed = changes if step.catalog_effects else ()
+                self._note(part, time_ms, step.log_index, listed, Form.ALONE if is_alone else form)
         self._lines.trim()
         return True
 
@@ -259,35 +261,35 @@ class FindWrites:
             elif effect[0] < Kind.CREATE_DATABASE and part.origin != UNKNOWN:
                 self._bulk[effect[1]] = None, part.origin
 
-    def _is_wanted(self, origin: Origin) -> bool:
-        wanted = self._wanted
-        return wanted.user in (None, origin.user) and wanted.address in (None, origin.address)
+    def _has_origin(self, origin: Origin) -> bool:
+        criteria = self._criteria
+        return criteria.user in (None, origin.user) and criteria.address in (None, origin.address)
 
     def _note(
         self, part: QueryEffects, time_ms: int, log_index: int, changes: Sequence[CatalogChange], form: Form
     ) -> None:
         """Counts what a query did in an entry."""
-        wanted = self._wanted
-        counts = {} if wanted.only_drops else self._counts(part)
-        told = [change for change in changes if self._is_told(change, part.origin)]
-        if counts or told:
+        criteria = self._criteria
+        counts = {} if criteria.only_drops else self._counts(part)
+        listed = [change for change in changes if self._is_listed(change, part.origin)]
+        if counts or listed:
             line = self._lines.line_for(part.query, part.origin, form, log_index, time_ms)
-            line.count(log_index, time_ms, counts, told)
+            line.count(log_index, time_ms, counts, listed)
             line.is_cut |= part.query.entry < self._since_index
-        if wanted.tables or wanted.key is not None or wanted.readable is not None:
+        if criteria.tables or criteria.key is not None or criteria.readable is not None:
             rows = sum(effect[0] < PUT_ROWS for effect in part.effects)
             if sum(map(sum, counts.values())) < rows:
-                self._lines.hide(part.query, part.origin, part.query.entry == log_index and not counts and not told)
+                self._lines.hide(part.query, part.origin, part.query.entry == log_index and not counts and not listed)
 
     def _counts(self, part: QueryEffects) -> dict[int, list[int]]:
         """The rows that a query inserted, changed and deleted in an entry, by table. New ones are of the first."""
         counts: dict[int, list[int]] = {}
-        new, key, told = part.new, self._wanted.key, self._told_tables
+        new, key, listed = part.new, self._criteria.key, self._listed_tables
         for effect in part.effects:
             kind, table_id = effect[0], effect[1]
             if kind >= Kind.CREATE_DATABASE:
                 continue
-            if not (told[table_id] if table_id in told else self._has_table(table_id)):
+            if not (listed[table_id] if table_id in listed else self._has_table(table_id)):
                 continue
             if kind == PUT_ROWS:
                 keys = unpacked(effect)[0]
@@ -301,24 +303,26 @@ class FindWrites:
         return counts
 
     def _has_table(self, table_id: int) -> bool:
-        wanted, name, uuid = self._wanted, self._names.get(table_id), self._uuids.get(table_id)
-        is_named = not wanted.tables or uuid in wanted.table_uuids or (name is not None and wanted.has_table(name))
+        criteria, name, uuid = self._criteria, self._names.get(table_id), self._uuids.get(table_id)
+        is_named = (
+            not criteria.tables or uuid in criteria.table_uuids or (name is not None and criteria.has_table(name))
+        )
         if not is_named and name is not None:
             self._passed_over.add(table_id)
-        self._told_tables[table_id] = has = is_named and (wanted.readable is None or uuid in wanted.readable)
+        self._listed_tables[table_id] = has = is_named and (criteria.readable is None or uuid in criteria.readable)
         return has
 
-    def _is_told(self, change: CatalogChange, origin: Origin) -> bool:
+    def _is_listed(self, change: CatalogChange, origin: Origin) -> bool:
         """Whether a change of the catalog is listed. Of those that no user made, only drops are."""
-        wanted = self._wanted
-        if wanted.readable is not None or wanted.key is not None or change.what == UNDOS:
+        criteria = self._criteria
+        if criteria.readable is not None or criteria.key is not None or change.what == UNDOS:
             return False
         if not origin.user and (change.change != DROPPED or change.what not in (DATABASE, TABLE, INDEX)):
             return False
         parts = change.name.split(".")
         name = TableName(parts[0], parts[1] if len(parts) > 1 else None)
-        if wanted.only_drops:
-            return change.change == DROPPED and change.what in (DATABASE, TABLE) and wanted.has_table(name)
-        return wanted.has_table(name) or any(
-            known == name and self._uuids[table_id] in wanted.table_uuids for table_id, known in self._names.items()
+        if criteria.only_drops:
+            return change.change == DROPPED and change.what in (DATABASE, TABLE) and criteria.has_table(name)
+        return criteria.has_table(name) or any(
+            known == name and self._uuids[table_id] in criteria.table_uuids for table_id, known in self._names.items()
         )

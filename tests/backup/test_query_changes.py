@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.past import meant_queries, query_changes
+from rewinddb.backup.past import query_changes, undo_targets
 from rewinddb.backup.past.checkpoints import Checkpoint
 from rewinddb.backup.past.handover import file_of
 from rewinddb.backup.past.image_rows import VaultRows
 from rewinddb.backup.past.key_sorter import ITEM_BYTES, KeySorter
-from rewinddb.backup.past.meant_queries import NotInLog
 from rewinddb.backup.past.own_log import LogMoved
 from rewinddb.backup.past.query_changes import history_of, read_changes
 from rewinddb.backup.past.restore_plan import DamagedImage
+from rewinddb.backup.past.undo_targets import NotInLog
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
@@ -25,7 +25,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows, rows_in
-from rewinddb.model.taking_back import HistoryBuilder, RowHistory
+from rewinddb.model.undo_rules import HistoryBuilder, RowHistory
 from tests.backup.past_history import CLUSTER, History
 from tests.backup.small_past import Listener, SmallPast, delete_row, put_row, row_of
 
@@ -301,7 +301,7 @@ def test_where_nobody_wrote_there_is_nothing_to_take_back(server, tmp_path):
 
 
 def test_more_queries_than_are_listed_are_counted_and_taken_back_all_the_same(server, tmp_path, monkeypatch):
-    monkeypatch.setattr(meant_queries, "MOST_KNOWN", 3)
+    monkeypatch.setattr(undo_targets, "MOST_KNOWN", 3)
     queries = [WritingQuery(*BOB, f"query {number}") for number in range(8)]
     for number, query in enumerate(queries):
         server.entry((query, [put(number, 9)]))
@@ -480,7 +480,7 @@ def test_only_so_many_rows_are_in_hand_at_once(small, monkeypatch):
 
 def test_only_rows_that_the_queries_touched_are_sorted_and_it_is_told_how_far_that_is(small, monkeypatch):
     monkeypatch.setattr(query_changes, "KeySorter", lambda folder: KeySorter(folder, 0))  # a file for each
-    monkeypatch.setattr(query_changes, "TOLD_EVERY", 2)
+    monkeypatch.setattr(query_changes, "PROGRESS_EVERY", 2)
     small.image(small.write())
     index = small.by(WritingQuery(*ANNA, "insert"), put_row(1, 1))
     small.write(put_row(1, 1, 5), put_row(2, 1), *(put_row(1, number) for number in range(2, 40)))

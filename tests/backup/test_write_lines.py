@@ -8,8 +8,8 @@ import pytest
 
 from rewinddb.backup.past import write_lines, written
 from rewinddb.backup.past.history import known_spans
-from rewinddb.backup.past.meant_queries import MeantQueries, UndoFilter, place_of
 from rewinddb.backup.past.sources import past_of
+from rewinddb.backup.past.undo_targets import UndoFilter, UndoTargets, place_of
 from rewinddb.backup.past.written import FindWrites, WritesFilter
 from rewinddb.backup.selection import TableName
 from rewinddb.model.keys import primary_key_bytes
@@ -66,11 +66,11 @@ def test_an_id_stands_for_the_writes_on_its_line(tmp_path, monkeypatch, seed):
         listing.read(spans, Listener())
         found, targeted = listing.as_plain(), []
         for line in found["writes"]:
-            meant = MeantQueries(UndoFilter((QueryName.parse(line["query"]),)), ())
-            meant.read(spans, past.last_index, unheard)
-            assert len(meant.places) == line["changed"], line
-            assert {writes[place][3] for place in meant.places} == {line["user"]}
-            targeted += meant.places
+            targets = UndoTargets(UndoFilter((QueryName.parse(line["query"]),)), ())
+            targets.read(spans, past.last_index, unheard)
+            assert len(targets.places) == line["changed"], line
+            assert {writes[place][3] for place in targets.places} == {line["user"]}
+            targeted += targets.places
         shown = [
             place
             for place, (time_ms, table_id, row, _) in writes.items()

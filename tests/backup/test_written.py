@@ -471,7 +471,7 @@ def test_rows_that_are_more_than_a_chapter_too_old_are_not_unpacked(
 def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(written, "TOLD_EVERY", 2)
+    monkeypatch.setattr(written, "PROGRESS_EVERY", 2)
     line = Listener()
     assert names(asked(small.fill(9), line=line, to_ms=6500)) == list("65432")
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]

@@ -15,7 +15,7 @@ import msgspec
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_of
 from rewinddb.model.errors import RewindError
-from rewinddb.model.taking_back import LATEST, Row, RowHistory, Run
+from rewinddb.model.undo_rules import LATEST, Row, RowHistory, Run
 
 READ_BYTES: Final = 128 << 10  # of the log between two yields
 

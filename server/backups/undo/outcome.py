@@ -14,7 +14,7 @@ from rewinddb.backup.past.diff import changed_fields
 from rewinddb.model import datum as d
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.taking_back import Conflict
+from rewinddb.model.undo_rules import Conflict
 from rewinddb.server.backups.rows import Row
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
@@ -42,7 +42,7 @@ NOT_BEGUN: Final[Row] = {
     "done": None,
     "attempt": 1,
 }
-"""The fields of an undo that has not begun. undo: its own name as a query. taken_back: the queries that it takes back.
+"""The fields of an undo that has not begun. undo: its own query ID. taken_back: the queries that it reverts.
 opened: see `restores/grants.opened_by`. done: the last row that was looked at."""
 
 

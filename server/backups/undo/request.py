@@ -17,7 +17,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.kinds import TIME
 from rewinddb.model.origin import QueryName
-from rewinddb.model.taking_back import EVERYTHING
+from rewinddb.model.undo_rules import EVERYTHING
 from rewinddb.proxy.reql.dropped_rights import rights_now
 from rewinddb.proxy.reql.permissions import ADMIN
 from rewinddb.server.backups.rows import ACTIVE, UNDOS, Fields, Row, refuse, time_at

@@ -19,7 +19,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryName, WritingQuery
-from rewinddb.model.taking_back import Reverted, undo_row
+from rewinddb.model.undo_rules import Reverted, undo_row
 from rewinddb.proxy.answers import Fibers, WaitTimeout
 from rewinddb.proxy.reql.env import Data
 from rewinddb.server.backups.job_queue import Job

@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from rewinddb.model.effect import PUT_ROW
-from rewinddb.model.taking_back import HistoryBuilder, undo_row
+from rewinddb.model.undo_rules import HistoryBuilder, undo_row
 from rewinddb.server.backups.undo.later_writes import LaterWrites
 from tests.server.data.replica_world import Run, make_world
 

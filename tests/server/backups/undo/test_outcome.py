@@ -3,7 +3,7 @@
 from rewinddb.model import datum as d
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.taking_back import Conflict
+from rewinddb.model.undo_rules import Conflict
 from rewinddb.server.backups.undo.outcome import (
     MAX_CONFLICTS,
     MAX_FIELDS,

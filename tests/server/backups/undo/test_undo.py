@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.past import meant_queries, query_changes
+from rewinddb.backup.past import query_changes, undo_targets
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import Overloaded, ReqlPermissionError, RewindError
 from rewinddb.model.keys import primary_key_bytes
@@ -294,8 +294,8 @@ def test_a_log_that_takes_nothing_for_a_moment_is_waited_for(shop):
 
 def test_it_shows_what_it_does_and_leaves_others_their_turns(shop, monkeypatch):
     """After each few rows, however many are in an entry."""
-    for module in (meant_queries, query_changes):
-        monkeypatch.setattr(module, "TOLD_EVERY", 1)
+    for module in (undo_targets, query_changes):
+        monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
     monkeypatch.setattr(writing, "LOOK_ROWS", 3)
     monkeypatch.setattr(writing, "TURN_S", -1.0)
     shown, update = [], Job.update

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.past import meant_queries
+from rewinddb.backup.past import undo_targets
 from rewinddb.backup.past.history import known_spans
-from rewinddb.backup.past.meant_queries import MeantQueries, NotInLog, Touched, UndoFilter, place_of
 from rewinddb.backup.past.sources import past_of
+from rewinddb.backup.past.undo_targets import NotInLog, Touched, UndoFilter, UndoTargets, place_of
 from rewinddb.model.clock_steps import Wrong
 from rewinddb.model.effect import Kind
 from rewinddb.model.origin import QueryName, WritingQuery, catalog_mark
@@ -34,13 +34,13 @@ def past(tmp_path: Path) -> SmallPast:
     return past
 
 
-def meant(past: SmallPast, *names: str, wrong: Any = (), progress: Any = unheard, **who: Any) -> MeantQueries:
-    found = MeantQueries(UndoFilter(tuple(map(QueryName.parse, names)), **who), wrong)
+def meant(past: SmallPast, *names: str, wrong: Any = (), progress: Any = unheard, **who: Any) -> UndoTargets:
+    found = UndoTargets(UndoFilter(tuple(map(QueryName.parse, names)), **who), wrong)
     found.read(known_spans(past_of(past.vault)), past.last_index, progress)
     return found
 
 
-def brief(found: MeantQueries) -> list[tuple[Any, ...]]:
+def brief(found: UndoTargets) -> list[tuple[Any, ...]]:
     return [(one["query"], one["queries"], one["rows"]) for one in found.as_plain()["queries"]]
 
 
@@ -83,10 +83,10 @@ def test_times_are_those_that_the_log_knows_by_now(past: SmallPast) -> None:
 
 
 def test_queries_that_are_not_described_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(meant_queries, "MOST_KNOWN", 1)
+    monkeypatch.setattr(undo_targets, "MOST_KNOWN", 1)
     told = meant(past, to_ms=9000).as_plain()
     assert (len(told["queries"]), told["more_queries"]) == (1, 2)
-    monkeypatch.setattr(meant_queries, "MOST_TOLD", 2)
+    monkeypatch.setattr(undo_targets, "MOST_LISTED", 2)
     told = meant(past, "2", "3", "4", "7").as_plain()
     assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
 
@@ -95,11 +95,11 @@ def test_the_log_is_looked_at_from_a_chapter_before_the_oldest_query_on(
     past: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Entry 2 describes anna, and the others refer to that."""
-    monkeypatch.setattr(meant_queries, "CHAPTER_ENTRIES", 5)
+    monkeypatch.setattr(undo_targets, "CHAPTER_ENTRIES", 5)
     assert meant(past, "7", owner="anna").places
-    monkeypatch.setattr(meant_queries, "CHAPTER_ENTRIES", 1)
+    monkeypatch.setattr(undo_targets, "CHAPTER_ENTRIES", 1)
     assert brief(meant(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
-    monkeypatch.setattr(meant_queries, "TOLD_EVERY", 2)
+    monkeypatch.setattr(undo_targets, "PROGRESS_EVERY", 2)
     line = Listener()
     assert meant(past, "3", progress=line.step, owner="bob").places
     assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]

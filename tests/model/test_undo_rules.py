@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from rewinddb.model import datum as d
 from rewinddb.model import field_changes
 from rewinddb.model.field_changes import MISSING
-from rewinddb.model.taking_back import Conflict, HistoryBuilder, Undone, undo_row
+from rewinddb.model.undo_rules import Conflict, HistoryBuilder, Undone, undo_row
 from tests.laws.data import data
 
 

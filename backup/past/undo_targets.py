@@ -26,9 +26,9 @@ from rewinddb.model.origin import CHAPTER_ENTRIES, UNKNOWN, Origin, OriginReader
 ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 MARKS: Final = 1 << 24  # places in the table of marks; a million rows take 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
-MOST_KNOWN: Final = 1000  # origins of which people can be told
-MOST_TOLD: Final = 20  # queries that are described one by one
-TOLD_EVERY: Final = 1000  # entries
+MOST_KNOWN: Final = 1000  # origins that are summarized
+MOST_LISTED: Final = 20  # queries that are described one by one
+PROGRESS_EVERY: Final = 1000  # entries
 
 
 class NotInLog(RewindError):
@@ -72,7 +72,7 @@ class UndoFilter:
 
     @property
     def first_index(self) -> int:
-        """The first entry that can be meant; 0 if only times say that."""
+        """The first entry that can be targeted; 0 if only times say that."""
         return min((name.entry for name in self.names), default=0)
 
 
@@ -91,8 +91,8 @@ class Touched:
 
 
 @dataclass(slots=True)
-class Told:
-    """What people are told of one of the names, or of all queries of one origin."""
+class Summary:
+    """The summary of one query ID, or of all queries of one origin."""
 
     query: str
     origin: Origin
@@ -116,23 +116,23 @@ class Told:
         }
 
 
-class MeantQueries:
+class UndoTargets:
     """The targeted writes. places: their positions, as `place_of` numbers them, in log order."""
 
-    def __init__(self, wanted: UndoFilter, wrong: Sequence[Wrong]) -> None:
+    def __init__(self, criteria: UndoFilter, wrong: Sequence[Wrong]) -> None:
         self.places = array("Q")
         self.touched = Touched()
         self.tables: dict[int, dict[str, Any]] = {}  # as they were when they were written
         self.lineage = TableLineage()
-        self._told: dict[Hashable, Told] = {}
+        self._summaries: dict[Hashable, Summary] = {}
         self._more_queries = 0  # that are only counted
-        self._wanted = wanted
+        self._criteria = criteria
         self._wrong = wrong
         self._singles: dict[QueryName, list[QueryName]] = {}  # query -> the IDs that name it
-        for name in wanted.names:
+        for name in criteria.names:
             if not name.last:
                 self._singles.setdefault(QueryName(name.entry, name.place), []).append(name)
-        self._ranges = [name for name in wanted.names if name.last]
+        self._ranges = [name for name in criteria.names if name.last]
         self._origins: dict[QueryName, Origin] = {}  # of the first query of each range
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
         self._with_rows: set[Hashable] = set()  # those that wrote rows, whether or not the filter has them
@@ -141,7 +141,7 @@ class MeantQueries:
 
     def read(self, spans: Iterable[KnownSpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless each query ID stands for writes to rows."""
-        origins, first = OriginReader(), max(self._wanted.first_index - CHAPTER_ENTRIES, 0)
+        origins, first = OriginReader(), max(self._criteria.first_index - CHAPTER_ENTRIES, 0)
         for span in spans:
             walk = Walk(span.plan, span.read(span.plan), unpacks=False)
             self.lineage.note_tables(walk.catalog)
@@ -152,35 +152,35 @@ class MeantQueries:
                         self._selected.clear()
                     if step.log_index >= first:
                         self._look(step, origins.read(step.log_index, step.effects), walk.catalog)
-                    if step.log_index % TOLD_EVERY == 0:
+                    if step.log_index % PROGRESS_EVERY == 0:
                         progress("log", step.log_index - first, last_index - first)
-        for name in self._wanted.names:
+        for name in self._criteria.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
 
     def as_plain(self) -> dict[str, Any]:
         """The summary for the server."""
-        known = list(self._told.values())
+        known = list(self._summaries.values())
         return {
-            "queries": [told.as_plain() for told in known[:MOST_TOLD]],
-            "more_queries": self._more_queries + sum(told.queries for told in known[MOST_TOLD:]),
+            "queries": [summary.as_plain() for summary in known[:MOST_LISTED]],
+            "more_queries": self._more_queries + sum(summary.queries for summary in known[MOST_LISTED:]),
             "tables": self.tables,
             "changes": len(self.places),
-            "unattributed": [told.query for told in known if told.origin == UNKNOWN][:MOST_TOLD],
+            "unattributed": [summary.query for summary in known if summary.origin == UNKNOWN][:MOST_LISTED],
         }
 
     def _look(self, step: Step, parts: Sequence[QueryEffects], catalog: Catalog) -> None:
         time_ms = right_ms(self._wrong, step.log_index, step.time_ms) if self._wrong else step.time_ms
-        meant = [self._names_of(part, time_ms) for part in parts]
-        if not any(meant):
+        matches = [self._names_of(part, time_ms) for part in parts]
+        if not any(matches):
             return
         position = place_of(step.log_index, 0)
-        for part, names in zip(parts, meant, strict=True):
+        for part, names in zip(parts, matches, strict=True):
             rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
             position += len(rows)
-            if names and self._wanted.owner not in (None, part.origin.user):
+            if names and self._criteria.owner not in (None, part.origin.user):
                 raise BadSetting("Only `admin` may undo queries of others.")
-            if self._wanted.names:
+            if self._criteria.names:
                 self._seen.update(names)
                 if part.effects and part.effects[0][0] == PUT_ROWS:
                     self._packed.update(names)
@@ -188,15 +188,15 @@ class MeantQueries:
             for name in names:
                 found = self._rows_of(name, rows, step.log_index, catalog)
                 if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
-                    self._tell(name, part, time_ms, len(new), step.log_index)
+                    self._summarize(name, part, time_ms, len(new), step.log_index)
                     targeted.update(new)
             self.places.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
 
     def _names_of(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
         """The IDs that cover a query; its origin if the filter is by user or address and has it."""
-        wanted = self._wanted
-        if wanted.names:
+        criteria = self._criteria
+        if criteria.names:
             names = self._singles.get(part.query, [])
             for name in self._ranges:
                 if part.query[:2] == name[:2]:
@@ -205,50 +205,50 @@ class MeantQueries:
                     names = [*names, name]
             return names
         origin = part.origin
-        is_meant = (
-            wanted.from_ms <= time_ms <= wanted.to_ms
-            and wanted.user in (None, origin.user)
-            and wanted.address in (None, origin.address)
+        is_match = (
+            criteria.from_ms <= time_ms <= criteria.to_ms
+            and criteria.user in (None, origin.user)
+            and criteria.address in (None, origin.address)
         )
-        return (origin,) if is_meant and origin.user else ()
+        return (origin,) if is_match and origin.user else ()
 
     def _rows_of(
         self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog
     ) -> list[tuple[int, Effect]]:
         """Those of a query's (position, effect) that are within the limits of its ID and of the filter."""
-        wanted = self._wanted
+        criteria = self._criteria
         if isinstance(name, QueryName):
             if name.tables or name.key or name.entries:
                 rows = [row for row in rows if name.includes(log_index, row[1][1], row[1][2])]
             if rows:
                 self._with_rows.add(name)
-        if wanted.keys:
-            rows = [row for row in rows if row[1][2] in wanted.keys]
-        return [row for row in rows if self._has_table(row[1][1], catalog)] if wanted.tables else rows
+        if criteria.keys:
+            rows = [row for row in rows if row[1][2] in criteria.keys]
+        return [row for row in rows if self._has_table(row[1][1], catalog)] if criteria.tables else rows
 
     def _has_table(self, table_id: int, catalog: Catalog) -> bool:
         if table_id not in self._selected:
             table = catalog.tables.get(table_id)
             self._selected[table_id] = (
                 table is None  # it may be the one; `_touch` reports that its rows are not known
-                or table.uuid in self._wanted.table_uuids
-                or any(name in self._wanted.tables for name in _names_of_table(catalog, table))
+                or table.uuid in self._criteria.table_uuids
+                or any(name in self._criteria.tables for name in _names_of_table(catalog, table))
             )
         return self._selected[table_id]
 
-    def _tell(self, name: Hashable, part: QueryEffects, time_ms: int, rows: int, log_index: int) -> None:
-        told = self._told.get(name)
-        is_new = told is None or part.query.entry == log_index or part.query > told.newest
-        if told is None:
-            if len(self._told) >= MOST_KNOWN and not self._wanted.names:
+    def _summarize(self, name: Hashable, part: QueryEffects, time_ms: int, rows: int, log_index: int) -> None:
+        summary = self._summaries.get(name)
+        is_new = summary is None or part.query.entry == log_index or part.query > summary.newest
+        if summary is None:
+            if len(self._summaries) >= MOST_KNOWN and not self._criteria.names:
                 self._more_queries += 1
                 return
             query = str(name if isinstance(name, QueryName) else part.query)
-            told = self._told[name] = Told(query, part.origin, time_ms, part.query)
-        told.last_ms = time_ms
-        told.newest = max(told.newest, part.query)
-        told.queries += is_new
-        told.rows += rows
+            summary = self._summaries[name] = Summary(query, part.origin, time_ms, part.query)
+        summary.last_ms = time_ms
+        summary.newest = max(summary.newest, part.query)
+        summary.queries += is_new
+        summary.rows += rows
 
     def _touch(self, rows: Iterable[Effect], catalog: Catalog, query: QueryName) -> None:
         for effect in rows:
