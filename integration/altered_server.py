@@ -95,7 +95,7 @@ def kill_at(order: Path) -> None:
     import psutil
 
     from rewinddb.server.backups.job_queue import Job
-    from rewinddb.server.cut_over.taking_over import Ports
+    from rewinddb.server.cut_over.steps import Ports
     from rewinddb.server.following.ownership import ownership
 
     def kill(here: Any) -> None:

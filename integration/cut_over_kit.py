@@ -53,9 +53,11 @@ class Writers:
     """Applications that insert rows and count, each over one connection. Every acknowledged write is noted.
 
     are_patient: an error is no failure; they connect again, and note that nobody knows what became of the write.
+    rest_s: between writes, which leaves CPU time to the servers.
     """
 
-    def __init__(self, port, count=16, are_patient=False):
+    def __init__(self, port, count=16, are_patient=False, rest_s=0.0):
+        self._rest_s = rest_s
         self._port = port
         self._are_patient = are_patient
         self._is_over = threading.Event()
@@ -77,6 +79,7 @@ class Writers:
                     while not self._is_over.is_set():
                         turn += 1
                         self._write(conn, number, turn)
+                        self._is_over.wait(self._rest_s)
             except Exception as error:  # told at the end
                 self.errors.append(error)
                 if not self._are_patient:
@@ -97,6 +100,11 @@ class Writers:
         with self._lock:
             self.counted[counter] += 1
             self.longest_s = max(self.longest_s, monotonic() - begun_s)
+
+    def await_progress(self, writes=50):
+        """Returns when so many more inserts are acknowledged, or a writer has failed."""
+        goal = sum(map(len, self.inserted)) + writes
+        until(lambda: self.errors or sum(map(len, self.inserted)) >= goal)
 
     def stop(self):
         """Ends them; none may have had an error."""

@@ -6,7 +6,7 @@ import subprocess
 import time
 
 from rethinkdb import r
-from rethinkdb.errors import ReqlError
+from rethinkdb.errors import ReqlAuthError, ReqlError
 
 from integration.cluster_kit import free_port
 
@@ -17,9 +17,9 @@ START_S = 60
 class RethinkDB:
     """Runs on `port` with its data in a folder; may be started again on the same port. join: another one's cluster."""
 
-    def __init__(self, folder, join=None, name=None, cache_mb=200):
+    def __init__(self, folder, join=None, name=None, cache_mb=200, port=None):
         self.folder = folder
-        self.port, self.cluster_port = free_port(), free_port()
+        self.port, self.cluster_port = port or free_port(), free_port()
         self._join = join
         self._cache_mb = cache_mb
         self._name = name or folder.name
@@ -42,6 +42,8 @@ class RethinkDB:
         while True:
             try:
                 self.connect().close()
+                return
+            except ReqlAuthError:
                 return
             except ReqlError:
                 assert self.process.poll() is None, "RethinkDB ended"

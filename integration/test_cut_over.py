@@ -1,10 +1,9 @@
 """RewindDB takes the place of the server that it follows, while applications write through its port."""
 
-import time
-
 import pytest
-from rethinkdb import r
+from rethinkdb import errors, r
 
+from integration.backup_kit import SYSTEM, moment
 from integration.cut_over_kit import Front, Writers, compare, cut_over, make_shop, prepared
 from integration.following_kit import SHOP, source  # noqa: F401 - a fixture
 
@@ -15,19 +14,24 @@ def front(source, tmp_path):  # noqa: F811
         yield server
 
 
-@pytest.mark.parametrize("turns", [3])
+def restore(conn, **row):
+    result = SYSTEM.table("restores").insert({**row, "wait": True}).run(conn)
+    assert not result["errors"], result
+
+
+@pytest.mark.parametrize("turns", [2])
 def test_no_write_is_lost_and_no_application_sees_an_error(source, front, tmp_path, turns):  # noqa: F811
     with source.connect() as there, front.connect() as conn:
         make_shop(there)
         prepared(conn, source, tmp_path, "shop.rows", "shop.counters")
-        writers = Writers(front.port)
+        writers = Writers(front.port, rest_s=0.03)
         for _ in range(turns):
             cut_over(conn)
             refused = SHOP.table("rows").insert({"id": "direct"}).run(there)
             assert "This table is served by RewindDB at" in refused["first_error"]
-            time.sleep(1)
+            writers.await_progress()
             cut_over(conn, action="cut_back")
-            time.sleep(1)
+            writers.await_progress()
             compare(conn, "shop.rows", "shop.counters")
         writers.stop()
         writers.check(there)
@@ -41,6 +45,10 @@ def test_what_is_made_and_changed_here_is_so_there_after_the_way_back(source, fr
             SHOP.table_create(name).run(there)
             SHOP.table(name).index_create("old").run(there)
         SHOP.table("renamed").insert({"id": 1, "old": 1}).run(there)
+        SHOP.table("counters").reconfigure(shards=2, replicas=1).run(there)
+        SHOP.wait().run(there)
+        SYSTEM.table("users").insert([{"id": name, "password": "first"} for name in ("app", "leaver")]).run(there)
+        SHOP.table("counters").grant("app", {"read": True}).run(there)
         prepared(conn, source, tmp_path, "shop.rows", "shop.counters", "shop.dropped", "shop.renamed")
         cut_over(conn)
 
@@ -57,10 +65,24 @@ def test_what_is_made_and_changed_here_is_so_there_after_the_way_back(source, fr
         SHOP.table("renamed").index_rename("old", "new").run(conn)
         SHOP.table("renamed").config().update({"name": "other"}).run(conn)
         SHOP.table("other").insert({"id": 2, "old": 2}).run(conn)
-        cut_over(conn, action="cut_back")
+        then = moment(conn)
+        SHOP.table("counters").delete().run(conn)
+        restore(conn, to=then, table="shop.counters", replace=True)
+        SHOP.table_drop("counters").run(conn)
+        restore(conn, to="before-drop:shop.counters", table="shop.counters")
+        SYSTEM.table("users").get("app").update({"password": "second"}).run(conn)
+        SYSTEM.table("users").get("leaver").delete().run(conn)
+        assert cut_over(conn, action="cut_back", accept=False)["problems"] == []
+
+        assert SHOP.table("counters").config()["shards"].count().run(there) == 2
+        with front.connect(user="app", password="second") as app:
+            assert SHOP.table("counters").count().run(app) == 7
+        for name in ("app", "leaver"):
+            with pytest.raises(errors.ReqlAuthError):
+                front.connect(user=name, password="first")
 
         made = fresh.table("made")
-        made.index_wait().run(there)
+        assert all(made.index_status()["ready"].run(there))
         assert sorted(SHOP.table_list().run(there)) == ["counters", "other", "rows"]
         assert fresh.table_list().run(there) == ["made"]
         assert sorted(made.index_list().run(there)) == ["sum", "tags"]

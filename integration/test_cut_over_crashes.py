@@ -15,7 +15,7 @@ from integration.cut_over_kit import CUT_OVERS, Front, Writers, compare, make_sh
 from integration.following_kit import SHOP
 from integration.readers_kit import ROOT
 
-OVER = ("holding", "the source refuses writes", "the last changes arrive", "here")
+OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")
 QUICK = ("the last changes arrive", "the last changes are written back")  # for others than the server, in a short run
 ROUNDS = 20  # from here on it is a long one
@@ -84,7 +84,7 @@ def make_tables(there):
 def kill_at_each(places, victim, source, folder):
     """A cut-over or the way back for each place, in which the victim is killed there. No write is lost or doubled."""
     world = World(source, folder)
-    writers = Writers(world.port, count=4, are_patient=True)
+    writers = Writers(world.port, count=4, are_patient=True, rest_s=0.03)
     try:
         world.ask(lambda conn: prepared(conn, source, folder, *NAMES))
         for place in places:

@@ -64,6 +64,18 @@ def test_users_of_the_cluster_log_in_and_have_no_rights_here(front, behind):
         front.connect(user="bob", password="wrong")
 
 
+def test_pools_that_discover_servers_find_the_proxy(front, behind):
+    status = SYSTEM.table("server_status")
+    with front.connect() as conn, behind.connect() as direct:
+        [row] = status.run(conn)
+        assert (row["id"], row["network"]["reql_port"]) == (direct.server()["id"], front.port)
+        for feed in (status.changes(include_initial=True), status.get(row["id"]).changes(include_initial=True)):
+            assert feed.run(conn).next(wait=20)["new_val"]["network"]["reql_port"] == front.port
+        with_changes = status.union(["separator"]).union(status.changes()).run(conn)  # as rethinkdbdash asks
+        [first] = [one for one in (next(with_changes), next(with_changes)) if one != "separator"]
+        assert first["network"] == row["network"]
+
+
 def test_nothing_is_answered_before_the_login_is_done(front):
     query = b'[1,[15,[[14,["rethinkdb"]],"vaults"]],{}]'
     first = b'{"protocol_version":0,"authentication_method":"SCRAM-SHA-256","authentication":"n,,n=admin,r=abc"}\0'

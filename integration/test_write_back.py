@@ -3,12 +3,11 @@
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S
+from integration import DEADLINE_S, backup_kit
 from integration.backup_kit import add_vault, done, shipped, until
 from integration.following_kit import SHOP, follow, in_step, odd_documents, rewinddb, rows
 
@@ -41,10 +40,7 @@ def moment(source, there, conn, tmp_path):
     follow(conn, source)
     in_step(conn, "shop.users")
     done(conn)
-    time.sleep(0.1)
-    now = r.now().to_iso8601().run(conn)
-    time.sleep(1.1)  # a moment is a time, to the millisecond of the log's entries
-    return now
+    return backup_kit.moment(conn)
 
 
 def test_rows_that_differ_are_counted_and_then_written(source, there, conn, server, moment):

@@ -54,7 +54,7 @@ def is_repair(body: bytes) -> bool:
 
 
 def terms_of(raw: Any) -> Iterator[list[Any]]:
-    """All terms of a raw tree."""
+    """All terms of a raw tree. The content of a literal is data, whatever it looks like."""
     stack = [raw]
     while stack:
         raw = stack.pop()
@@ -63,6 +63,8 @@ def terms_of(raw: Any) -> Iterator[list[Any]]:
         elif raw.__class__ is list and raw:
             if raw[0].__class__ is int or raw[0].__class__ is float:
                 yield raw
+                if raw[0] == Term.DATUM:
+                    continue
             for part in raw[1:]:
                 if part.__class__ is list:
                     stack += part

@@ -1,10 +1,9 @@
-"""What taking the place of a RethinkDB cluster, and going back, needs of that cluster.
+"""The operations that a cutover and a rollback perform on the source cluster.
 
-    fence       write hooks that refuse every write there
-    survey      who is connected, and what may be done
-    questions   the server's questions about both, answered by a child process
-    replay      changes of this cluster's log, written to the other one
-    write_back  the child process that does so
+    connections  a pool of connections            identity    refuses connections to another cluster
+    fence        write hooks that refuse writes   inventory   schema, users and row counts, for the comparison
+    survey       direct clients, and the version  questions   runs these for the server, in a child process
+    write_back   the reverse replication process  replay, replay_users, layouts   its schema and user changes
 
-One rule: what is changed at the other cluster is known to the log here before, so that anybody can take it back.
+The log records a fence before it is set, so that any later leader can remove it.
 """

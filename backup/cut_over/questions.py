@@ -1,8 +1,8 @@
-"""What the server asks of the other cluster during a cut-over: each question has a number, and one answer.
+"""Runs the server's requests on the source during a cutover or a rollback.
 
     {"ask": name, "number": n, ...}  ->  {"event": "answer", "number": n, "result": ...} or with "error" in its place
 
-One rule: questions are dealt with one after the other, in a thread of their own, so that nothing else waits for them.
+Requests run in order, so a fence is never removed before the request that sets it has ended.
 """
 
 from __future__ import annotations
@@ -13,7 +13,12 @@ from collections.abc import Callable, Collection
 from queue import SimpleQueue
 from typing import Any
 
-from rewinddb.backup.cut_over.fence import Connections, fence, read_hooks, take_back
+import msgspec
+
+from rewinddb.backup.cut_over.connections import Connections
+from rewinddb.backup.cut_over.fence import fence, flush, remove_fence
+from rewinddb.backup.cut_over.identity import admin_salt
+from rewinddb.backup.cut_over.inventory import read_inventory
 from rewinddb.backup.cut_over.survey import survey
 from rewinddb.backup.driver_link import Target
 from rewinddb.model.errors import RewindError
@@ -24,18 +29,18 @@ Row = dict[str, Any]
 
 
 class SourceQuestions:
-    """tell(event, **fields): to the server. own_ports: see `survey`."""
+    """send(event, **fields): to the server. own_ports: see `survey`."""
 
-    def __init__(self, target: Target, tell: Callable[..., None], own_ports: Callable[[], Collection[int]]) -> None:
+    def __init__(self, target: Target, send: Callable[..., None], own_ports: Callable[[], Collection[int]]) -> None:
         self._target = target
-        self._tell = tell
+        self._send = send
         self._own_ports = own_ports
         self._connections: Connections | None = None
         self._questions: SimpleQueue[Row] = SimpleQueue()
         self._is_running = False
 
     def ask(self, question: Row) -> None:
-        """The answer goes to the server."""
+        """Queues a request for a background thread."""
         self._questions.put(question)
         if not self._is_running:
             self._is_running = True
@@ -43,33 +48,49 @@ class SourceQuestions:
 
     def _run(self) -> None:
         while True:
-            question = self._questions.get()
-            try:
-                answer = {"result": self._answer(question)}
-            except RewindError as error:
-                answer = {"error": str(error)}
-            except Exception as error:  # who asked has to hear of it
-                log.exception("a question about the source failed")
-                answer = {"error": f"{type(error).__name__}: {error}"}
-            self._tell("answer", number=question["number"], **answer)
+            self.answer(self._questions.get())
 
-    def _answer(self, question: Row) -> Any:
+    def answer(self, question: Row) -> None:
+        """Runs a request in this thread, and sends its result or its error."""
+        try:
+            answer = {"result": self._result(question)}
+        except RewindError as error:
+            answer = {"error": str(error)}
+        except Exception as error:  # the server waits for an answer
+            log.exception("a request to the source failed")
+            answer = {"error": f"{type(error).__name__}: {error}"}
+        self._send("answer", number=question["number"], **answer)
+
+    def _result(self, question: Row) -> Any:
         name = question["ask"]
         if name == "survey":
-            return survey(self._target, lambda: {*self._own_ports(), *question["ports"]})
-        if name == "end":  # of a cut-over
-            if self._connections is not None:
-                self._connections.close()
-                self._connections = None
+            return survey(self._target, lambda: {*self._own_ports(), *question["ports"]}, question["look_s"])
+        if name == "admin":
+            return self._admin()
+        if name in ("connect", "end") and self._connections is not None:
+            self._connections.close()
+            self._connections = None
+        if name == "end":
             return None
         if self._connections is None:
             self._connections = Connections(self._target)
-        if name == "connect":  # before there is a hurry
-            return None
-        if name == "hooks":
-            return read_hooks(self._connections, question["tables"])
-        if name == "fence":
-            return fence(self._connections, question["former"], question["where"])
-        if name == "take back":
-            return take_back(self._connections, question["former"])
-        raise RewindError(f"There is no question {name!r}.")
+        match name:
+            case "connect":
+                return None
+            case "inventory":
+                return msgspec.to_builtins(read_inventory(self._connections, question["counted"]))
+            case "fence":
+                return fence(self._connections, question["former"], question["where"])
+            case "flush":
+                return flush(self._connections, question["tables"])
+            case "remove fence":
+                return remove_fence(self._connections, question["former"], question["restores_missing"])
+        raise RewindError(f"There is no request {name!r}.")
+
+    def _admin(self) -> Row:
+        """The salt of the password of `admin`, and the password if this process logs in with it."""
+        salt = admin_salt(self._target)
+        if self._target.user != "admin":
+            return {"salt": salt, "password": None}
+        self._target.connect().close(noreply_wait=False)  # proves that it is still the right one
+        return {"salt": salt, "password": self._target.password or ""}

@@ -107,6 +107,10 @@ class CatalogReader:
             "all_tables": sorted([*listed, *doubtful]),
         }
 
+    def forget_indexes(self) -> None:
+        """Makes the next `read` query the indexes of every table."""
+        self._indexes = {}
+
     def _told_of(self, config: Row) -> Row | None:
         """A table as the server wants to know it; None if the source cannot tell about it at the moment."""
         indexes = None if config.get("error") else self._indexes_of(config)

@@ -1,7 +1,8 @@
 """The child process that reads from a source for as long as it is followed.
 
     in    {"follow": [table, ...], "unavailable": ids} those to follow; {"ask": ...} (see `questions`);
-          {"taken": bytes}; {"prove": number} (see `arrival`); {"question": ...} (see `cut_over.questions`)
+          {"taken": bytes}; {"prove": number} (see `arrival`); {"question": ...} (see `cut_over.questions`);
+          {"refresh": number} read the catalog now, without the cache of indexes, and send it with this number
     out   catalog, or alive if it is as before, each second; opened, changes, closed, arrived (of a table's feed);
           measured, told, answered, unread; pace, when the copy begins or ends to be held back; answer
 
@@ -13,6 +14,8 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlDriverError, ReqlError, ReqlPermissionError
@@ -65,6 +68,7 @@ class _Following:
         )
         self._heard_s = time.monotonic()
         self._failure = ""
+        self._refreshes: SimpleQueue[int] = SimpleQueue()
 
     def run(self) -> dict[str, Any]:
         threading.Thread(target=self._look, name="look at tables", daemon=True).start()
@@ -82,6 +86,8 @@ class _Following:
                 self._questions.ask(order["question"])
             elif "prove" in order:
                 self._rounds.ask(order["prove"])
+            elif "refresh" in order:
+                self._refreshes.put(order["refresh"])
             elif "follow" in order:
                 self._follow({table["id"]: table for table in order["follow"]}, order["unavailable"])
             else:
@@ -98,17 +104,19 @@ class _Following:
 
     def _look(self) -> None:
         """Tells of tables when something has changed; each look is also the proof that the source is there."""
-        told = None
+        told, refresh = None, 0
         try:
             while True:
-                found = self._catalog.read()
+                found = {**self._catalog.read(), "refresh": refresh}
                 self._heard_s = time.monotonic()
                 if found == told:
                     self._outbox.tell("alive")
                 else:
                     self._outbox.tell("catalog", **found)
                     told = found
-                time.sleep(LOOK_EVERY_S)
+                with suppress(Empty):
+                    refresh = self._refreshes.get(timeout=LOOK_EVERY_S)
+                    self._catalog.forget_indexes()
         except ToolFailed as error:
             self._failure = str(error)
         except ReqlDriverError as error:

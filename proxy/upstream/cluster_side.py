@@ -6,6 +6,7 @@ One rule: what the cluster has yet to answer is known by token, so that others c
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
@@ -13,12 +14,12 @@ import msgspec
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.proxy.forward_terms import CHANGES, may_write
-from rewinddb.proxy.frames import CONTINUE, NOREPLY_WAIT, STOP, frame, is_noreply
+from rewinddb.proxy.forward_terms import may_write, terms_of
+from rewinddb.proxy.frames import CONTINUE, NOREPLY_WAIT, START, STOP, frame, is_noreply, parse_query, query_type
+from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.upstream.streams import AnswerStream
 
-_START: Final = b"[1,"
-_CONTINUE: Final = b"[%d]" % CONTINUE
+_MAY_BE_CHANGES: Final = re.compile(rb"\[\s*%d\b" % Term.CHANGES)
 _STOP: Final = b"[%d]" % STOP
 _NOREPLY_WAIT: Final = b"[%d]" % NOREPLY_WAIT
 _OWN_TOKEN: Final = 1 << 62  # of a query of this server's; drivers count from 1
@@ -76,17 +77,22 @@ class ClusterSide(asyncio.Protocol):
             else:
                 self.under_way[token] = _NO_TERM
             return
-        if body.startswith(_START):
-            if CHANGES in body:
-                self.feeds[token] = True
-                return
+        kind = kind_of(body)
+        if kind == START:
+            self.answers.dropped.discard(token)  # a driver may use the token of an ended feed again
+            self.feeds.pop(token, None)
             if is_noreply(body):
                 self._has_noreply = True
                 return
-        elif body == _CONTINUE and token in self.feeds:
+            if opens_feed(body):
+                self.feeds[token] = True
+                if not writes(body):
+                    return
+        elif kind == CONTINUE and token in self.feeds:
             self.feeds[token] = True
             return
-        self.feeds.pop(token, None)
+        else:
+            self.feeds.pop(token, None)
         if not is_noreply(body):
             self.under_way.setdefault(token, body)
 
@@ -132,14 +138,32 @@ class ClusterSide(asyncio.Protocol):
 _NO_TERM: Final = b""  # of a query that was too long to be kept
 
 
+def kind_of(body: bytes) -> int:
+    """The type of a query; 0 for one that cannot be parsed, which the cluster refuses."""
+    try:
+        return query_type(body)
+    except ReqlError:
+        return 0
+
+
+def opens_feed(body: bytes) -> bool:
+    """Whether a START has a `changes` term. The search only saves parsing: data such as [152, 251, 152] match too."""
+    if _MAY_BE_CHANGES.search(body) is None:
+        return False
+    try:
+        return any(term[0] == Term.CHANGES for term in terms_of(parse_query(body)[1]))
+    except (ReqlError, IndexError):
+        return False
+
+
 def writes(body: bytes) -> bool:
     """Whether a query may write. In doubt it does."""
-    if not body.startswith(_START):
-        return body == _NO_TERM
+    if body == _NO_TERM:
+        return True
     try:
-        return may_write(body)
-    except ReqlError:
-        return False  # the cluster refuses it, too
+        return query_type(body) == START and may_write(body)
+    except (ReqlError, IndexError):
+        return True  # another server's parser may accept it
 
 
 _decode_options: Final[Callable[[bytes], dict[str, Any]]] = msgspec.json.Decoder(dict[str, Any]).decode
@@ -147,10 +171,11 @@ _decode_options: Final[Callable[[bytes], dict[str, Any]]] = msgspec.json.Decoder
 
 def _ends_noreply(end: bytes) -> bool:
     """Whether the options at the end of a query, `...,{...}]`, say `noreply`."""
-    at = end.find(b",{")
+    end = end.rstrip().removesuffix(b"]")
+    at = end.find(b"{")
     while at >= 0:
         try:
-            return _decode_options(end[at + 1 : -1]).get("noreply") in (True, [1, True])
+            return _decode_options(end[at:]).get("noreply") in (True, [1, True])
         except UNDECODABLE:
-            at = end.find(b",{", at + 1)
+            at = end.find(b"{", at + 1)
     return False

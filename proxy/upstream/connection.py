@@ -22,16 +22,16 @@ from rewinddb.proxy.connection import Connection, Wire
 from rewinddb.proxy.frames import (
     CONTINUE,
     NOREPLY_WAIT,
+    START,
     STOP,
     end_frame,
     error_frame,
     frame,
-    query_type,
     unpack_header,
 )
-from rewinddb.proxy.handshake import MAGIC_V1_0, Ready
+from rewinddb.proxy.handshake import MAGIC_V1_0, Handshake, Ready
 from rewinddb.proxy.session import Query, Session
-from rewinddb.proxy.upstream.cluster_side import ClusterSide, writes
+from rewinddb.proxy.upstream.cluster_side import ClusterSide, kind_of, writes
 from rewinddb.proxy.upstream.front import Front
 from rewinddb.proxy.upstream.login import LoginWatch
 from rewinddb.proxy.upstream.passed_login import PassedLogin
@@ -55,9 +55,10 @@ class RelayedConnection(Connection):
         self._cluster = ClusterSide(self)
         self._server: Any = None  # the transport to the cluster's server, while it stands
         self._is_full = False  # that one
+        self._is_client_slow = False  # it does not read what it is sent
         self._connecting: asyncio.Task[None] | None = None
         self._login = LoginWatch()
-        self._queries = QueryStream(self._is_for_here, self._cluster.passes)
+        self._queries = QueryStream(self._is_intercepted, self._cluster.passes)
         self._queries.is_held = front.is_held
         self._waits: dict[int, bytes] = {}  # NOREPLY_WAITs by token, to be passed on when this server's part is done
         self._early = b""  # what came before there was a server, or before the login was done
@@ -105,7 +106,7 @@ class RelayedConnection(Connection):
         was_passing = self._queries.is_passing
         for part in self._queries.feed(data):
             if isinstance(part, Frame):
-                self._answer_here(part)
+                self._intercept(part)
             else:
                 self._server.write(part)
         if was_passing and self._queries.is_held and not self._queries.is_passing:
@@ -113,11 +114,13 @@ class RelayedConnection(Connection):
         self._update_relay()
 
     def pause_writing(self) -> None:
+        self._is_client_slow = True
         if self._server is not None:
             self._server.pause_reading()
         super().pause_writing()
 
     def resume_writing(self) -> None:
+        self._is_client_slow = False
         if self._server is not None:
             self._server.resume_reading()
         super().resume_writing()
@@ -191,7 +194,9 @@ class RelayedConnection(Connection):
         self._server = None
         if self._is_lost:
             return
-        if not self._answers_here:
+        if self._login.is_done:
+            log.info("the upstream server closed its connection for the client at %s:%d", *self.address)
+        if not self._answers_here or not self._cluster.answers.is_between_frames:
             self._wire.close()
             return
         self._write_out()
@@ -210,24 +215,33 @@ class RelayedConnection(Connection):
 
     # -- queries on this server's own tables, while the cluster answers the others -----------------------------------
 
-    def _is_for_here(self, token: int, body: bytes) -> bool:
-        if body.startswith(b"[1,"):
-            return self._front.is_own(body)
+    def _is_intercepted(self, token: int, body: bytes) -> bool:
+        """Whether a query is answered here, or forwarded in another form."""
+        kind = kind_of(body)
+        if kind == START:
+            self._ended_feeds.discard(token)
+            return self._front.is_own(body) or self._front.rewrite(body) is not None
         if token in self._ended_feeds:
             return True
         session = self.session
         if session is None:
             return False
-        kind = query_type(body) if len(body) < 100 else 0
         return kind == NOREPLY_WAIT or (kind in (CONTINUE, STOP) and token in session.queries)
 
-    def _answer_here(self, query: Frame) -> None:
+    def _intercept(self, query: Frame) -> None:
         if self._tell_of_ended_feed(*query):
             return
-        packed = frame(*query)
-        if not query.body.startswith(b"[1,") and query_type(query.body) == NOREPLY_WAIT:
+        kind, packed = kind_of(query.body), frame(*query)
+        if kind == START and not self._front.is_own(query.body):
+            self._forward(query.token, self._front.rewrite(query.body) or query.body)
+            return
+        if kind == NOREPLY_WAIT:
             self._waits[query.token] = packed
         self._receive(self._own_session(), packed)
+
+    def _forward(self, token: int, body: bytes) -> None:
+        self._cluster.passes(token, body)
+        self._server.write(frame(token, body))
 
     def _own_session(self) -> Session:
         is_old = self._login.is_one_at_a_time
@@ -238,8 +252,7 @@ class RelayedConnection(Connection):
         if waited is None:
             super()._send(data)
         elif self._server is not None:  # all that this server had to do is done: the cluster has the last word
-            self._cluster.passes(unpack_header(waited[:12])[0], waited[12:])
-            self._server.write(waited)
+            self._forward(unpack_header(waited[:12])[0], waited[12:])
 
     def _write(self, data: bytes) -> None:
         if self._answers_here:
@@ -270,13 +283,20 @@ class RelayedConnection(Connection):
             return bool(self._running)
         return self._queries.is_passing or self._cluster.has_writes
 
+    @property
+    def is_stalled(self) -> bool:
+        """See `front.Switched`. A client that does not read its responses only delays itself."""
+        is_on_old_side = self._front.answers_here and not self._answers_here and self._login.is_done
+        return is_on_old_side and not self._is_client_slow and not self._is_lost
+
     def release(self) -> None:
         """They go on, where `Front` says."""
         if self._is_lost or self._change_sides():
             return
         if not self._answers_here:
             self._queries.is_held = self._front.answers_here  # it will change sides once it can
-            self._relay(b"")
+            if self._server is not None:
+                self._relay(b"")
         elif self.session is not None:
             self.session.set_held(False)
             self._resume()
@@ -294,14 +314,15 @@ class RelayedConnection(Connection):
     def _turn_here(self) -> bool:
         if not self._cluster.answers.is_between_frames:
             return False
-        if not self.user:  # see `login`: nobody knows whose rights count
+        if not self.user or self._queries.is_passing:  # its user is unknown (see `login`), or a query was sent in part
             self._disconnect()
             return True
         self._waits.clear()
+        session = self._own_session()
         self._answers_here = self.is_of_user_here = True
         for token, is_awaited in self._cluster.end_feeds().items():
             self._end_feed(token, is_awaited)
-        session, held = self._own_session(), self._queries.take_held()
+        held = self._queries.take_held()
         self._update_reading(session)
         if held:
             super().data_received(held)
@@ -310,6 +331,7 @@ class RelayedConnection(Connection):
     def _turn_there(self) -> None:
         session = self.session
         if session is None or self._server is None or session.is_draining:
+            log.info("closing the connection from %s:%d: it is not logged in at the upstream cluster", *self.address)
             self.finish(None)
             return
         for query in [query for query in session.queries.values() if query.is_feed]:
@@ -334,7 +356,7 @@ class RelayedConnection(Connection):
         if token not in self._ended_feeds:
             return False
         self._ended_feeds.remove(token)
-        is_stop = bool(body) and query_type(body) == STOP
+        is_stop = kind_of(body) == STOP
         self._write(end_frame(token) if is_stop else error_frame(token, ReqlClientError(FEED_ENDED)))
         return True
 
@@ -347,11 +369,15 @@ class RelayedConnection(Connection):
             return True
         if not self._answers_here or self._server is None:
             return False
-        self._cluster.passes(token, body)
-        self._server.write(frame(token, body))
+        self._forward(token, body)
         return True
 
     # -- a login while this server answers ----------------------------------------------------------------------------
+
+    def _make_handshake(self, is_elsewhere: Callable[[str], bool]) -> Handshake:
+        """A login that a rollback overtakes is passed on to the cluster, which is to answer its queries."""
+        is_first = self._handshake is None
+        return super()._make_handshake(lambda user: is_elsewhere(user) or (is_first and not self._front.answers_here))
 
     def _begin_session(self, event: Ready) -> None:
         self._login.skip()

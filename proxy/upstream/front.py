@@ -1,14 +1,18 @@
-"""Who answers the clients of a driver port that is in front of a cluster: the cluster, or this server.
+"""Decides who answers the clients of a proxy port: the upstream cluster or this server.
 
-One rule: it changes while the queries of all clients wait, so that no client is answered by both.
+The side changes only while all clients are held, so that no client is answered by both. A connection that fails while
+it is held or released is closed, and does not affect the others.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from rewinddb.proxy.upstream.servers import UpstreamServers
+
+log = logging.getLogger("rewinddb.proxy")
 
 
 class Switched(Protocol):
@@ -16,17 +20,27 @@ class Switched(Protocol):
 
     @property
     def has_writes(self) -> bool:
-        """Whether a query that was begun before `hold` may still write."""
+        """Whether a query that started before `hold` may still write."""
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether it cannot change sides because the upstream server has not finished sending a response."""
 
     def hold(self) -> None:
-        """Queries that have not begun wait from now on."""
+        """Queues all queries that have not started."""
 
     def release(self) -> None:
-        """They go on, where `Front` says."""
+        """Runs the queued queries on the side that `Front` names."""
+
+    def abort(self) -> None: ...
 
 
 class Front:
-    """One per server. is_own(body): whether a query is answered here, although the cluster answers the others."""
+    """One per server.
+
+    is_own(body): whether a query is answered here although the cluster answers the others. rewrite(body): the query to
+    forward in its place, or None to forward it unchanged.
+    """
 
     def __init__(
         self,
@@ -34,29 +48,50 @@ class Front:
         is_own: Callable[[bytes], bool],
         connections: Callable[[], Iterable[Switched]],
         answers_here: bool,
+        rewrite: Callable[[bytes], bytes | None] = lambda body: None,
     ) -> None:
         self.servers = servers
         self.is_own = is_own
+        self.rewrite = rewrite
         self.answers_here = answers_here
         self.is_held = False
         self._connections = connections
-        self._writing: list[Switched] = []  # those that had writes when they were asked last
+        self._writing: list[Switched] = []  # those that had writes at the last check
 
     def hold(self) -> None:
-        """All queries that have not begun wait."""
+        """Queues all queries that have not started."""
         self.is_held = True
         self._writing = list(self._connections())
         for connection in self._writing:
-            connection.hold()
+            _isolated(connection, lambda one: one.hold())
 
     @property
     def has_writes(self) -> bool:
-        """Whether a query that was begun before `hold` may still write."""
-        self._writing = [connection for connection in self._writing if connection.has_writes]
+        """Whether a query that started before `hold` may still write."""
+        self._writing = [
+            connection for connection in self._writing if _isolated(connection, lambda one: one.has_writes)
+        ]
         return bool(self._writing)
 
     def release(self, answers_here: bool) -> None:
-        """All queries go on: here, or at the cluster."""
+        """Runs all queued queries, here or on the cluster."""
         self.answers_here, self.is_held, self._writing = answers_here, False, []
         for connection in list(self._connections()):
-            connection.release()
+            _isolated(connection, lambda one: one.release())
+
+    def stalled(self) -> list[Switched]:
+        """The connections whose queries still wait after `release`."""
+        return [connection for connection in self._connections() if connection.is_stalled]
+
+
+def _isolated(connection: Switched, step: Callable[[Switched], bool | None]) -> bool:
+    """The result of a step on one connection; false if it failed, which closes the connection."""
+    try:
+        return bool(step(connection))
+    except Exception:
+        log.exception("closing a client connection that failed during a cutover")
+    try:
+        connection.abort()
+    except Exception:
+        log.exception("a client connection could not be closed")
+    return False

@@ -38,14 +38,21 @@ class OwnQueries:
             return False
         try:
             _, root, *options = parse_query(body)
-        except ReqlError:
+        except (ReqlError, ValueError):
             return False  # the cluster says what is wrong with it
         if options and "at" in options[0]:
             return True
-        return any(term[0] == Term.TABLE and self._is_own(*term[1:2]) for term in terms_of(root))
+        names = (system_table_name(term, options[0] if options else {}) for term in terms_of(root))
+        return any(name and name not in OF_RETHINKDB and name[0] != "_" and self._has_table(name) for name in names)
 
-    def _is_own(self, arguments: Any = None) -> bool:
-        if arguments.__class__ is not list or len(arguments) != 2 or arguments[0] != [Term.DB, [SYSTEM_DB]]:
-            return False
-        name = arguments[1]
-        return name.__class__ is str and name not in OF_RETHINKDB and name[:1] != "_" and self._has_table(name)
+
+def system_table_name(term: list[Any], options: dict[str, Any]) -> str | None:
+    """The name of the system table that a term stands for, if it does. options: the query's, with its default
+    database."""
+    system = [Term.DB, [SYSTEM_DB]]
+    match term:
+        case [Term.TABLE, [database, str(name)], *_] if database == system:
+            return name
+        case [Term.TABLE, [str(name)], *_] if options.get("db") == system:
+            return name
+    return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import struct
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from rewinddb.proxy.handshake import MAGIC_V1_0, MAX_MESSAGE_BYTES, Elsewhere, E
 
 log = logging.getLogger("rewinddb.proxy")
 
+CHALLENGE_S: Final = 5.0  # a server that accepts the connection and stays silent counts as unreachable
 _GREETING: Final = struct.pack("<I", MAGIC_V1_0)
 _NOT_CHECKED: Final = 0  # error codes: nothing is known of the password
 _TOO_LONG: Final = 7
@@ -35,6 +37,9 @@ class OtherServers(Protocol):
     def may_do_without(self, user: str) -> bool:
         """Whether the password that this server has counts while none of them can be reached."""
 
+    def is_trusted(self, user: str, salt: str) -> bool:
+        """Whether a server that names this salt (base64) may check the user's password."""
+
     def connect(self, make: Callable[[], Link]) -> Awaitable[Link]:
         """A connection to one of them. Raises RewindError."""
 
@@ -44,6 +49,9 @@ class _NoServers:
         return False
 
     def may_do_without(self, user: str) -> bool:
+        return False
+
+    def is_trusted(self, user: str, salt: str) -> bool:
         return False
 
     async def connect(self, make: Callable[[], Link]) -> Link:
@@ -128,20 +136,33 @@ class PassedLogin:
             events = [_failure(_NOT_CHECKED, why), Refuse(why)]
         self._client.perform(events)
 
+    async def _challenge(self) -> tuple[Link, bytes]:
+        """The connection, and the other server's challenge or refusal. Raises RewindError."""
+        self._link = link = await self._servers.connect(Link)
+        link.transport.write(_GREETING + self._begun.message)
+        try:
+            async with asyncio.timeout(CHALLENGE_S):
+                greeting = await link.answer()
+                if not _is_success(greeting):
+                    return link, greeting
+                challenge = await link.answer()
+        except TimeoutError:
+            raise RewindError("it does not answer") from None
+        if _is_success(challenge) and not self._servers.is_trusted(self._begun.user, _salt_of(challenge)):
+            raise RewindError("it is not the cluster that had the password")
+        return link, challenge
+
     async def _log_in(self) -> list[Event]:
         """The events that end it."""
         try:
-            self._link = link = await self._servers.connect(Link)
+            link, challenge = await self._challenge()
         except RewindError:
             if not self._servers.may_do_without(self._begun.user):
                 raise
+            if self._link is not None:
+                self._link.transport.close()
             self._client.check_here(_GREETING + self._begun.message + self._begun.rest)
             return []
-        link.transport.write(_GREETING + self._begun.message)
-        greeting = await link.answer()
-        if not _is_success(greeting):
-            return [greeting, Refuse("the server that has the password refused the connection")]
-        challenge = await link.answer()
         if not _is_success(challenge):
             return [challenge, Refuse("the server that has the password refused the user")]
         self._client.perform([challenge])
@@ -180,6 +201,11 @@ def _is_success(message: bytes) -> bool:
         return orjson.loads(message[:-1])["success"] is True
     except (ValueError, KeyError, TypeError) as error:
         raise RewindError(_STRANGE) from error
+
+
+def _salt_of(challenge: bytes) -> str:
+    found = re.search(r"(?:^|,)s=([^,]*)", str(orjson.loads(challenge[:-1]).get("authentication")))
+    return "" if found is None else found[1]
 
 
 def _failure(code: int, why: str) -> bytes:

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
 
 log = logging.getLogger("rewinddb.proxy")
@@ -34,11 +35,12 @@ def parse_servers(text: str) -> tuple[Address, ...]:
     for part in filter(None, (part.strip() for part in text.split(","))):
         host, colon, port = part.rpartition(":") if not part.endswith("]") else (part, "", "")
         host, port = (host, port) if colon else (part, str(DRIVER_PORT))
-        if not host or not port.isdigit() or not 0 < int(port) < 1 << 16:
+        number = parse_port(port)
+        if not host or number is None:
             raise BadSetting(
                 f"driver.upstream.servers: found {part!r}; allowed: HOST or HOST:PORT, separated by commas"
             )
-        found.append((host.strip("[]"), int(port)))
+        found.append((host.strip("[]"), number))
     return tuple(found)
 
 

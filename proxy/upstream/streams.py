@@ -13,7 +13,7 @@ from rewinddb.proxy.frames import HEADER_BYTES, unpack_header
 INSPECTED_BYTES: Final = 1 << 20
 """Longer queries are passed on as they arrive: those on this server's own tables are short."""
 
-END_BYTES: Final = 256  # of a longer query are looked at: its options
+END_BYTES: Final = 1024  # of a longer query are looked at: its options
 
 
 class Frame(NamedTuple):

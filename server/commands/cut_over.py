@@ -35,9 +35,13 @@ DONE_TEXTS: Final = {
 Row = dict[str, Any]
 
 
-def do(jobs: Jobs, output: Output, action: str, is_dry_run: bool, is_accepted: bool) -> NoReturn:
+def do(
+    jobs: Jobs, output: Output, action: str, is_dry_run: bool, is_accepted: bool, max_pause_ms: int | None
+) -> NoReturn:
     """Does it, or only says what is in the way."""
-    asked = {"action": action, "dry_run": is_dry_run, "accept": is_accepted}
+    asked: Row = {"action": action, "dry_run": is_dry_run, "accept": is_accepted}
+    if max_pause_ms is not None:
+        asked["max_pause_ms"] = max_pause_ms
     try:
         row = jobs.do("cut_overs", asked, TITLES[action], output.shows_bar)
     except JobFailed as error:

@@ -53,6 +53,9 @@ SHOWN_USERS: Final = 20
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="With one of these three: only say what is in the way.")
 @click.option("--yes", "is_accepted", is_flag=True, help="With them: accept what may be accepted.")
 @click.option(
+    "--max-pause-ms", type=int, metavar="MS", help="With them: abort if clients are held for longer. Default: 10000"
+)
+@click.option(
     "--source-password-file", type=FileName(), metavar="FILE", help="Its first line: the user's password there."
 )
 @click.option(
@@ -74,6 +77,7 @@ def follow(
     action: str | None,
     is_dry_run: bool,
     is_accepted: bool,
+    max_pause_ms: int | None,
     source_password_file: str | None,
     source_tls_ca: str | None,
     max_rate: int | None,
@@ -93,8 +97,8 @@ def follow(
             raise BadSetting(
                 "Name either the source to follow, or --status, --compare, --stop, --cut-over, --cut-back or --finish."
             )
-        if action is None and (is_dry_run or is_accepted):
-            raise BadSetting("--dry-run and --yes belong to --cut-over, --cut-back and --finish.")
+        if action is None and (is_dry_run or is_accepted or max_pause_ms is not None):
+            raise BadSetting("--max-pause-ms, --dry-run and --yes belong to --cut-over, --cut-back and --finish.")
         files = {"password_file": source_password_file, "tls_ca_file": source_tls_ca}
         given: dict[str, Any] = {name: file and str(Path(file).absolute()) for name, file in files.items()}
         given |= {"only": list(wanted) or None, "max_bytes_per_second": max_rate, "replace": may_replace or None}
@@ -110,7 +114,7 @@ def follow(
             if is_stop:
                 _stop(jobs, output)
             if action is not None:
-                do(jobs, output, action, is_dry_run, is_accepted)
+                do(jobs, output, action, is_dry_run, is_accepted, max_pause_ms)
             begin(jobs, output, str(url), given, is_moved)
 
 
@@ -162,7 +166,8 @@ def _replaced_lines(row: dict[str, Any]) -> list[str]:
     written = "all changes are written back" if not behind else f"{behind} changes are still to be written back"
     line = f"{row['url']}: replaced by this cluster since {replaced['since']}"
     line += f"; changes are not written back: {row['error']}" if row["error"] else f", {written}"
-    return [line, *(f"  refused there: {problem}" for problem in replaced["problems"])]
+    unfenced = [f"  accepted direct writes for a moment: {table}" for table in replaced.get("unfenced", ())]
+    return [line, *(f"  refused there: {problem}" for problem in replaced["problems"]), *unfenced]
 
 
 def _users_line(row: dict[str, Any]) -> list[str]:

@@ -1,9 +1,10 @@
-"""Taking the place of the cluster that is followed, and giving it back.
+"""Cutover from the cluster that is replicated, and rollback to it.
 
-    service       jobs, and what a lost leader has left
-    clients       has the drivers of all members wait             tables       the system table `cut_overs`
-    checks        what is in the way, with its remedy             wiring       the parts of one server
-    taking_over   giving_back   the steps                         write_back   stream   changes back to the source
+    service      runs the jobs, and completes what a lost leader left      cut_overs_table  the system table
+    taking_over  the steps of a cutover     giving_back  of a rollback     steps            what both share
+    differences  compares both sides        inventory    this side         checks           other preconditions
+    accounts     users at a cutover         clients      holds the clients of all members
+    write_back   reverse replication        stream       its state         cut_over_wiring  assembly
 
-One rule: the log decides who owns the data, and nothing else does (`following/ownership`).
+Only the log decides who owns the data (`following/ownership`).
 """

@@ -1,32 +1,43 @@
-"""What would stop a cut-over, or harm it: each problem with its remedy. Pure.
+"""The preconditions of a cutover other than equal data (`differences`), each with its remedy. Pure.
 
-One rule: what is not known counts as a problem.
+What is unknown counts as a problem.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+from rewinddb.backup.cut_over.inventory import EVERYTHING, Inventory, is_granted
+from rewinddb.backup.following.address import parse_address
 from rewinddb.model.catalog import Catalog
-from rewinddb.proxy.reql.permissions import ADMIN
+from rewinddb.proxy.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
 from rewinddb.server.backups.summary import Summary
 from rewinddb.server.following.logins import without_password
-from rewinddb.server.following.schema import FOLLOWED, FOLLOWED_USERS
+from rewinddb.server.following.schema import FOLLOWED
 from rewinddb.server.following.service import IN_STEP
 
 DAY_S: Final = 86_400
 SHOWN: Final = 10
+WRITTEN_SYSTEM_TABLES: Final = ("db_config", "table_config", "users", "permissions")
 
 Row = dict[str, Any]
 
 
 class Problem(NamedTuple):
-    """is_fatal: nothing is done as long as it is there. Others can be accepted."""
+    """is_fatal: it cannot be accepted. is_transient: it may pass by itself within seconds. key: identifies it where
+    the message does not."""
 
     is_fatal: bool
     message: str
     remedy: str
+    is_transient: bool = False
+    key: str = ""
+
+    @property
+    def identity(self) -> str:
+        """Equal for a problem that is found again."""
+        return self.key or self.message
 
     def as_plain(self) -> Row:
         return {"fatal": self.is_fatal, "message": self.message, "remedy": self.remedy}
@@ -72,21 +83,35 @@ def _was_compared(table: Row, now_s: float) -> bool:
     return bool(now_s - compared["time"]["epoch_time"] < DAY_S)
 
 
-def source_problems(survey: Row, followed: Collection[str], source: Row) -> Iterator[Problem]:
-    """Of the source. followed: the ids of the tables there that have a copy. survey: see `backup.cut_over.survey`."""
-    others = [f"{table['db']}.{table['name']}" for table in survey["tables"] if table["id"] not in followed]
-    if others:
+def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
+    """Of the user that replication logs in as at the source."""
+    user = parse_address(url).user
+    if user == ADMIN:
+        return
+    grants = source.users[user].grants if user in source.users else {}
+    scopes = [EVERYTHING, *source.databases, *source.tables]
+    lacking = [
+        f"{one} on {scope or 'everything'}" for scope in scopes for one in LOCAL if not is_granted(grants, one, scope)
+    ]
+    if lacking:
         yield Problem(
             True,
-            f"Tables of the source have no copy: {listed(others)}.",
-            f"`rewinddb follow {source['url']}` without -e follows all; or drop them there.",
-        )
-    if survey["lacks"]:
-        yield Problem(
-            True,
-            f"The user of the source's address lacks permissions on everything there: {listed(survey['lacks'])}.",
+            f"User {user}, who replicates, lacks permissions at the source: {listed(lacking)}.",
             "Follow it as `admin`, or `grant` them: changes are written back, and write hooks refuse other writes.",
         )
+    unwritable = [name for name in WRITTEN_SYSTEM_TABLES if not is_granted(grants, "write", f"{SYSTEM_DB}.{name}")]
+    if unwritable:
+        yield Problem(
+            False,
+            f"User {user}, who replicates, may not write to these system tables of the source: {listed(unwritable)}. "
+            "A rename there will copy the whole table; changes of users, permissions and table settings will not be "
+            "written back.",
+            f'Grant it there: r.db("rethinkdb").grant("{user}", {{read: true, write: true}}).',
+        )
+
+
+def source_problems(survey: Row) -> Iterator[Problem]:
+    """Of the source. survey: see `backup.cut_over.survey`."""
     if not survey["can_fence"]:
         yield Problem(
             False,
@@ -108,21 +133,14 @@ def source_problems(survey: Row, followed: Collection[str], source: Row) -> Iter
         )
 
 
-def user_problems(catalog: Catalog, told: Mapping[str, Any] | None) -> Iterator[Problem]:
-    """Of users who could not log in as before. told: the source's users."""
+def user_problems(catalog: Catalog) -> Iterator[Problem]:
+    """Of users whose logins the source cannot check."""
     odd = [name for name in without_password(catalog) if "," in name or "=" in name]
     if odd:
         yield Problem(
             True,
             f"Users whose names have a comma or an equals sign need a password here: {listed(odd)}.",
             'Set it: r.db("rethinkdb").table("users").get(NAME).update({password: "..."}).',
-        )
-    own = sorted(set(told or ()) - catalog.documents(FOLLOWED_USERS).keys() - {ADMIN})
-    if own:
-        yield Problem(
-            False,
-            f"Users of the source were here before, with passwords and permissions of their own: {listed(own)}.",
-            "Make them the same here as there, or delete them here, so that they are copied.",
         )
 
 

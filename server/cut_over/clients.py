@@ -1,10 +1,9 @@
-"""Has the drivers of all members wait, or go on where the log says, during a cut-over.
+"""Holds and releases the clients of all members during a cutover or a rollback.
 
-Each member does so when it applies the document of `ownership`, and tells the leader once none of its clients writes
-any more. The leader waits for all of them.
+Each member acts when it applies the document of `ownership`. It reports to the leader once none of its clients writes
+any more, and again once all of them run.
 
-One rule: no client waits for longer than MOST_S. Who gives up goes on at the side that owns the data, and counts for
-nothing in this attempt.
+No client is held for longer than MOST_S. A member that gives up releases its clients to the side that owns the data.
 """
 
 from __future__ import annotations
@@ -18,13 +17,17 @@ from rewinddb.proxy.upstream.front import Front
 from rewinddb.server.following.ownership import attempt_of, is_held, is_owner, ownership
 from rewinddb.server.membership.cluster import Cluster
 from rewinddb.server.membership.member_status import MARK
+from rewinddb.server.membership.members import CONFIRMS_RELEASE
 
 log = logging.getLogger("rewinddb.server")
 
 WAITING: Final = MARK + b"H"  # and the id of the attempt: none of this member's clients writes any more
+HOLDING_CLIENTS: Final = "holding the queries of all clients for a change of owner"
 LOOK_S: Final = 0.005
 TELL_EVERY_S: Final = 0.1  # as messages may be lost
 MOST_S: Final = 15.0
+STALLED_S: Final = 2.0  # until a connection is closed on which the source has left a response unfinished
+CONFIRMATIONS: Final = 20
 
 
 class HeldClients:
@@ -45,6 +48,7 @@ class HeldClients:
         self._call_later = call_later
         self._seconds = seconds
         self._attempt = ""  # for which clients wait
+        self._job_id = ""  # of that attempt
         self._since_s = 0.0
         self._told_s = 0.0
         self._waiting: dict[int, str] = {}  # the attempt for which each member's clients wait
@@ -55,18 +59,32 @@ class HeldClients:
         present = [member for member, about in self._members.members.items() if not about.is_removed]
         return [member for member in present if self._waiting.get(member) != attempt]
 
+    def unreleased(self, job_id: str) -> list[str]:
+        """On the leader: the names of the members that have not confirmed that their clients run again."""
+        return [
+            about.name
+            for member, about in self._members.members.items()
+            if not about.is_removed and CONFIRMS_RELEASE in about.features
+            if self._waiting.get(member) != _released(job_id)
+        ]
+
     def look(self) -> None:
         """Does what the document says."""
         document = ownership(self._catalog())
         if not is_held(document):
-            self._attempt = ""
+            job_id, self._attempt, self._job_id = self._job_id, "", ""
             self._release()
+            if job_id:
+                self._confirm_release(job_id, self._seconds(), CONFIRMATIONS)
             return
         assert document is not None
         attempt = attempt_of(document)
         if attempt != self._attempt:
-            self._attempt, self._since_s, self._told_s = attempt, self._seconds(), 0.0
+            if document["attempt"] != self._job_id:
+                self._job_id, self._since_s = document["attempt"], self._seconds()
+            self._attempt, self._told_s = attempt, 0.0
             if self._front is not None and not self._front.is_held:
+                log.info(HOLDING_CLIENTS)
                 self._front.hold()
             self._wait(attempt)
 
@@ -90,6 +108,20 @@ class HeldClients:
             self._tell(attempt)
         self._call_later(LOOK_S if has_writes else TELL_EVERY_S, lambda: self._wait(attempt))
 
+    def _confirm_release(self, job_id: str, since_s: float, times: int) -> None:
+        """Reports that all clients run again, several times since messages may be lost."""
+        if self._attempt or not times:
+            return
+        stalled = [] if self._front is None else self._front.stalled()
+        if stalled and self._seconds() - since_s < STALLED_S:
+            self._call_later(LOOK_S, lambda: self._confirm_release(job_id, since_s, times))
+            return
+        for connection in stalled:
+            log.warning("closing a client connection on which the source has not finished a response")
+            connection.abort()
+        self._tell(_released(job_id))
+        self._call_later(TELL_EVERY_S, lambda: self._confirm_release(job_id, since_s, times - 1))
+
     def _tell(self, attempt: str) -> None:
         leader = self._members.leader_id
         if leader == self._members.member_id:
@@ -99,3 +131,7 @@ class HeldClients:
 
     def _heard(self, member: int, message: bytes) -> None:
         self._waiting[member] = message.removeprefix(WAITING).decode()
+
+
+def _released(job_id: str) -> str:
+    return f"{job_id} released"

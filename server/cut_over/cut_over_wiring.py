@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from rewinddb.conf.settings import Upstream
 from rewinddb.proxy.clients import Clients
@@ -14,6 +15,7 @@ from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverConnection
 from rewinddb.proxy.upstream.connection import RelayedConnection, relayed
+from rewinddb.proxy.upstream.discovery import ProxyAddress, advertise_proxy
 from rewinddb.proxy.upstream.front import Front
 from rewinddb.proxy.upstream.own_queries import OwnQueries
 from rewinddb.proxy.upstream.servers import UpstreamServers, parse_servers
@@ -21,7 +23,7 @@ from rewinddb.server.backups.service import BackupService
 from rewinddb.server.cut_over.clients import HeldClients
 from rewinddb.server.cut_over.cut_overs_table import cut_overs_table
 from rewinddb.server.cut_over.service import CutOverService, Surroundings
-from rewinddb.server.cut_over.taking_over import Ports
+from rewinddb.server.cut_over.steps import Ports
 from rewinddb.server.cut_over.write_back import WriteBack
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.following.ownership import Row
@@ -53,9 +55,20 @@ class CutOver:
         self._front = self._make_front(upstream, system)
         self.held_clients = HeldClients(lambda: data.catalog, self._front, cluster, timers.callLater, time.monotonic)
         where = lambda: f"{system.site.hostname}:{system.site.driver_port}"  # noqa: E731
-        ports = Ports(data, fibers, self.held_clients, time.monotonic, now_ms, applied_index, where)
+        ports = Ports(
+            data,
+            fibers,
+            self.held_clients,
+            time.monotonic,
+            now_ms,
+            applied_index,
+            where,
+            lambda: len([*self._members()]),
+            system.all_names,
+        )
         around = Surroundings(self._members, self._front is not None, self._own_ports, backups.summary)
         write_back = WriteBack(lambda: data.catalog, backups.records, backups.children, backups.state, where)
+        system.on_password = write_back.note_password
         self.service = CutOverService(ports, backups.records, following, around, write_back)
         system.add(cut_overs_table(self.service, backups.records))
 
@@ -64,7 +77,13 @@ class CutOver:
         if not addresses:
             return None
         servers, is_own = UpstreamServers(addresses, upstream.ca_file), OwnQueries(system.has)
-        return Front(servers, is_own, lambda: relayed(self._clients), answers_here=False)
+
+        def address() -> ProxyAddress:
+            site = system.site
+            return ProxyAddress(site.hostname, site.addresses or (site.hostname,), site.driver_port, site.cluster_port)
+
+        rewrite = partial(advertise_proxy, address=address)
+        return Front(servers, is_own, lambda: relayed(self._clients), answers_here=False, rewrite=rewrite)
 
     def connection(self) -> DriverConnection:
         """A connection for a client that comes now."""

@@ -10,6 +10,7 @@ from rewinddb.server.backups.job_table import job_table
 from rewinddb.server.backups.records import BackupRecords
 from rewinddb.server.backups.rows import Fields, Row, job_fields, refuse
 from rewinddb.server.cut_over.service import ACTIONS, CUT_OVER, CutOverService
+from rewinddb.server.cut_over.steps import MAX_PAUSE_MS
 from rewinddb.server.following.ownership import CUT_OVERS
 from rewinddb.server.system_tables import Change, SystemTable
 
@@ -33,7 +34,8 @@ def cut_over_document(key: object, row: Row, now_ms: int, user: str) -> tuple[Ro
     if not isinstance(key, str):
         raise refuse(f"The `id` of a row of `{CUT_OVERS}` is text.")
     action = fields.text("action", CUT_OVER, ACTIONS)
-    asked = {"action": action, "dry_run": fields.flag("dry_run", False), "accept": fields.flag("accept", False)}
+    asked: Row = {"action": action, "dry_run": fields.flag("dry_run", False), "accept": fields.flag("accept", False)}
+    asked["max_pause_ms"] = fields.number("max_pause_ms", MAX_PAUSE_MS, 1, MAX_PAUSE_MS)
     wait = fields.flag("wait", False)
     fields.end()
     shown: Row = {"phase": None, "problems": [], "held_ms": None}

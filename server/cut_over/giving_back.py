@@ -1,31 +1,49 @@
-"""Lets the cluster whose place was taken own the data again: its clients wait, it gets the last changes, and one entry
-of the log says so.
+"""The rollback: the source owns the data again.
 
-    1. all clients wait, and nobody else writes   ─┐ whatever fails, this cluster owns the data as before
-    2. the last changes are on disk there          ─┘
-    3. the entry                                     whatever happens from now on, the other cluster owns them
-    4. it takes writes again, and clients go on      done by whoever leads, until it succeeds
+    1. Both sides are compared.
+2. All clients are held, and the last changes are written to the source's disks.
+3. Both sides are compared again.
+4. One log entry makes the source the owner.
+5. The fence is removed and all clients are released; whoever leads retries this until it succeeds.
 
-One rule: it takes no writes before the log says that it owns the data.
+Any failure before the entry leaves this cluster the owner. The source accepts no writes before it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from rewinddb.backup.cut_over.inventory import Inventory
 from rewinddb.backup.vaults.copy_gaps import COPY_STATES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.scratch import scratch_databases
+from rewinddb.proxy.auth import LOCKED
 from rewinddb.proxy.reql.permissions import ADMIN, USERS
 from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.records import delete_effect, put_effect
 from rewinddb.server.backups.rows import SUCCESSFUL
+from rewinddb.server.cut_over.accounts import COPIED_SALT
 from rewinddb.server.cut_over.checks import Problem, listed
-from rewinddb.server.cut_over.taking_over import MOST_S, Ports
+from rewinddb.server.cut_over.differences import ROLLBACK, compare
+from rewinddb.server.cut_over.inventory import local_inventory
+from rewinddb.server.cut_over.steps import (
+    ANSWER_S,
+    COUNT_S,
+    RELEASE_S,
+    Deadline,
+    Ports,
+    as_inventory,
+    await_release,
+    countable,
+    pause_of,
+    require_accepted,
+    settled,
+)
 from rewinddb.server.cut_over.write_back import WriteBack
 from rewinddb.server.following.logins import without_password
 from rewinddb.server.following.ownership import (
@@ -43,8 +61,9 @@ from rewinddb.server.following.ownership import (
     ownership,
     released,
 )
-from rewinddb.server.following.schema import FOLLOWED, FOLLOWED_USERS, SOURCES
+from rewinddb.server.following.schema import FOLLOWED, FOLLOWED_USERS, SOURCES, function_mark
 from rewinddb.server.following.states import NEVER
+from rewinddb.server.following.users import locked_user
 
 MOST_BEHIND: Final = 20_000  # entries of the log, which take some seconds
 
@@ -57,62 +76,176 @@ def owned(catalog: Catalog) -> Row:
     return document
 
 
-def return_problems(catalog: Catalog, written: WriteBack) -> Iterator[Problem]:
-    """What would be lost, or fail, if the other cluster took over again."""
-    document = owned(catalog)
-    if written.error:
-        yield Problem(True, f"Changes cannot be written back: {written.error}", "Mend that first.")
-    if written.behind > MOST_BEHIND:
-        yield Problem(True, f"{written.behind} entries of the log are not written back yet.", "Wait a moment.")
-    for problem in written.problems:
-        yield Problem(False, f"The source refused a change. {problem}", "It would be lost there.")
-    new = sorted(catalog.documents(USERS).keys() - set(document["users"]) - {ADMIN})
-    if new:
-        yield Problem(False, f"Users that the source may not have: {listed(new)}.", "Make them there.")
+class Rollback:
+    """One attempt, to be used in a fiber: `check`, then `run`."""
+
+    def __init__(self, ports: Ports, job: Job, written: WriteBack) -> None:
+        self._ports = ports
+        self._job = job
+        self._written = written
+        self._source = Inventory()  # as it was last read
+
+    def check(self) -> list[Problem]:
+        """What would be lost or would fail, while clients run."""
+        written = self._written
+        owned(self._ports.data.catalog)
+        found = [Problem(False, f"The source refused a change. {why}", "It is lost there.") for why in written.problems]
+        if written.behind > MOST_BEHIND:
+            why = written.error or "Wait a moment."
+            return [*found, Problem(True, f"{written.behind} entries of the log are not written back yet.", why)]
+        try:
+            Deadline(self._ports, ANSWER_S, self._job).result(written.ask("connect"))
+            return found + settled(self._ports, self._job, self._differences_now)
+        except RewindError as error:
+            remedy = "They are retried until the source accepts them."
+            return [*found, Problem(True, f"Changes cannot be written back: {error}", remedy)]
+
+    def _differences_now(self, are_rows_counted: bool) -> list[Problem]:
+        here = _Snapshot(self._ports)
+        deadline = Deadline(self._ports, COUNT_S if are_rows_counted else ANSWER_S, self._job)
+        self._read_source(deadline, None if are_rows_counted else [])
+        return self._differences(here)
+
+    def _read_source(self, deadline: Deadline, counted: list[str] | None) -> None:
+        """Reads the source as of the log entry that is applied here now."""
+        request = self._written.ask_at(self._ports.applied_index(), deadline, "inventory", counted=counted)
+        self._source = as_inventory(deadline.result(request, "The last changes were not written back"))
+
+    def _differences(self, snapshot: _Snapshot) -> list[Problem]:
+        state, here = self._written.state, snapshot.inventory
+        for table in here.tables.values():
+            table.id = state["tables"].get(table.id, "")
+            table.shards, table.replicas = state.get("shapes", {}).get(table.id, (1, 1))
+        for table in self._source.tables.values():
+            if table.is_fenced:
+                table.write_hook = state["hooks"].get(table.id)  # which replaces the fence
+        for name, user in here.users.items():
+            document = snapshot.users[name]
+            user.is_password_shared = state["passwords"].get(name) == document["salt"]
+            if name in self._source.users and (document.get(LOCKED) or (name == ADMIN and user.is_password_shared)):
+                user.has_password = self._source.users[name].has_password  # the source checks it
+        found = compare(here, self._source, ROLLBACK)
+        if snapshot.is_restoring:
+            found.append(Problem(True, "A restore is running.", "Wait for its end.", is_transient=True))
+        return found
+
+    def run(self, accepted: Collection[Problem]) -> Row:
+        """The fields for the job's row. Raises RewindError, whose message says who owns the data."""
+        ports, job = self._ports, self._job
+        before = owned(ports.data.catalog)
+        returning = {**before, "state": RETURNING, "attempt": job.id}
+        pause = pause_of(ports, job)
+        try:
+            job.update(phase="clients wait")
+            ports.change(lambda catalog: _changed(catalog, before, returning))
+            pause.wait(lambda: not ports.clients.missing(attempt_of(returning)), "Writes that had begun did not end")
+            job.update(phase="the last changes are written back")
+            ports.change(lambda catalog: _changed(catalog, returning, {**returning, "is_closed": True}))
+            ports.data.sync(0)  # writes of the console that were proposed before that entry was applied
+            self._read_source(pause, countable(self._source))
+            job.update(phase="comparing both sides")
+            ports.change(lambda catalog: self._returned(catalog, accepted, pause))
+        except Exception as error:
+            if not is_of(ownership(ports.data.catalog), job.id, RETURNED):  # else the log has it
+                with suppress(ReqlError, RewindError):  # the service retries it
+                    ports.change(stayed)
+                if not isinstance(error, ReqlError | RewindError):
+                    raise
+                raise RewindError(f"{error} This cluster owns the data as before.") from error
+        job.update(phase="the source takes writes again")
+        try:
+            request = self._written.ask("remove fence", former=self._written.state["hooks"], restores_missing=True)
+            Deadline(ports, max(RELEASE_S, ANSWER_S - pause.elapsed_ms / 1000)).result(request)
+            ports.change(partial(released, attempt=job.id))
+        except (ReqlError, RewindError) as error:
+            raise RewindError(
+                f"The source owns the data now, but may still refuse writes: {error}",
+                "Its fence is removed as soon as it can be reached.",
+            ) from error
+        await_release(ports, job, "The source")
+        return {"held_ms": pause.elapsed_ms}
+
+    def _returned(self, catalog: Catalog, accepted: Collection[Problem], pause: Deadline) -> list[Effect]:
+        """The effects that make the source the owner, and the tables here its copies. The comparison runs under the
+        catalog's lock with them."""
+        job, document, state = self._job, ownership(catalog), self._written.state
+        if document is None or not is_of(document, job.id, RETURNING):
+            raise RewindError("Another server has changed who owns the data.")
+        require_accepted(job, self._differences(_Snapshot(self._ports)), accepted)
+        pause.check("The cut-back did not end")
+        job.decide()
+        source = {**document["source"], "databases": sorted(self._source.databases.values())}
+        done = {**job.row, "state": SUCCESSFUL, "percent": 100}
+        logins: Row = {name: document[name] for name in ("admin_salt", "source_admin_salt") if name in document}
+        return [
+            put_effect(SOURCES, source["id"], source),
+            *self._copies(catalog, document),
+            *self._replicated_users(catalog, document),
+            put_effect(CUT_OVERS, job.id, done),
+            own({"state": RETURNED, "attempt": job.id, "hooks": state["hooks"], "is_rollback": True, **logins}),
+        ]
+
+    def _copies(self, catalog: Catalog, document: Row) -> Iterator[Effect]:
+        """Records which of the source's indexes and hooks the tables have, so that they are not rebuilt."""
+        there = {table.id: table for table in self._source.tables.values()}
+        for number, key in self._written.state["tables"].items():
+            table, hook = catalog.tables.get(int(number)), self._written.state["hooks"].get(key)
+            if table is None:
+                continue
+            copy = {
+                "source": document["source"]["id"],
+                "table": table.uuid,
+                "indexes": {name: function_mark(there[key].indexes[name].function) for name in table.indexes},
+                "write_hook": None if hook is None else function_mark(hook),
+                "faults": {},
+                "chosen": document["copies"].get(key, {}).get("chosen"),
+            }
+            yield put_effect(FOLLOWED, key, copy)
+            yield put_effect(COPY_STATES, number, NEVER)
+
+    def _replicated_users(self, catalog: Catalog, document: Row) -> Iterator[Effect]:
+        """The source checks again the passwords that were set since the cutover, because it may change them unseen."""
+        salts = document.get("salts", {})
+        for name, user in catalog.documents(USERS).items():
+            is_new_password = "salts" in document and salts.get(name) != user["salt"] and name in self._source.users
+            if name != ADMIN and (name in document["users"] or (is_new_password and name not in salts)):
+                yield put_effect(FOLLOWED_USERS, name, {"source": document["source"]["id"]})
+                if is_new_password:
+                    others = {field: value for field, value in user.items() if field != "latin1"}
+                    yield put_effect(USERS, name, {**others, **locked_user()})
 
 
-def finish_problems(catalog: Catalog) -> Iterator[Problem]:
-    """Who could not log in without the other cluster."""
+class _Snapshot:
+    """This cluster at one log index. A table's `id` is its number here."""
+
+    def __init__(self, ports: Ports) -> None:
+        catalog = ports.data.catalog
+        self.users = dict(catalog.documents(USERS))
+        self.is_restoring = bool(scratch_databases(catalog))
+        numbers = {number: str(number) for number in catalog.tables}
+        self.inventory = local_inventory(ports.data, numbers, self.users, ports.server_count())
+
+
+def finish_problems(catalog: Catalog, written: WriteBack) -> Iterator[Problem]:
+    """Who could not log in without the source, and what only the source may have."""
     owned(catalog)
-    if lacking := without_password(catalog):
+    users = catalog.documents(USERS)
+    if lacking := [name for name in without_password(catalog) if users[name].get(COPIED_SALT) != users[name]["salt"]]:
         yield Problem(
             False,
             f"Users without a password of their own here: {listed(lacking)}.",
             'Set them: r.db("rethinkdb").table("users").get(NAME).update({password: "..."}).',
         )
-
-
-def give_back(ports: Ports, job: Job, written: WriteBack) -> Row:
-    """Does it, in a fiber; the fields of the job's row that are known then. Raises RewindError: this cluster owns the
-    data as before."""
-    before = owned(ports.data.catalog)
-    returning = {**before, "state": RETURNING, "attempt": job.id}
-    ports.fibers.wait(written.ask("connect"))
-    began_s = ports.seconds()
-    wait = partial(ports.wait, job=job, until_s=began_s + MOST_S)
-    try:
-        job.update(phase="clients wait")
-        ports.change(lambda catalog: _changed(catalog, before, returning))
-        wait(lambda: not ports.clients.missing(attempt_of(returning)), problem="Writes that had begun did not end")
-        job.update(phase="the last changes are written back")
-        ports.change(lambda catalog: _changed(catalog, returning, {**returning, "is_closed": True}))
-        wait(written.settle(ports.applied_index()), problem="The last changes could not be written back")
-        ports.change(lambda catalog: _returned(catalog, job))
-    except (ReqlError, RewindError) as error:
-        if not is_of(ownership(ports.data.catalog), job.id, RETURNED):  # else the log has it
-            with suppress(ReqlError, RewindError):  # who leads then goes on with that: see `service`
-                ports.change(stayed)
-            raise RewindError(f"{error} This cluster owns the data as before.") from error
-    job.update(phase="the source takes writes again")
-    hooks = ports.data.catalog.documents(OWNERSHIP)[WRITTEN]["hooks"]
-    with suppress(ReqlError, RewindError):  # the same
-        ports.fibers.wait(written.ask("take back", former=hooks))
-        ports.change(partial(released, attempt=job.id))
-    return {"held_ms": round(1000 * (ports.seconds() - began_s))}
+    if written.unfenced:
+        yield Problem(
+            False,
+            f"The source accepted direct writes for a moment, which are not here: {listed(written.unfenced)}.",
+            "`rewinddb follow --cut-back --dry-run` compares the numbers of rows.",
+        )
 
 
 def finish(ports: Ports, job: Job) -> Row:
-    """Ends the way back."""
+    """Ends reverse replication, and with it the possibility of a rollback."""
     before = owned(ports.data.catalog)
     after = {"state": FINISHED, "attempt": job.id, "url": before["source"]["url"], "since_ms": before["since_ms"]}
     ports.change(lambda catalog: [*_changed(catalog, before, after), delete_effect(OWNERSHIP, WRITTEN)])
@@ -120,7 +253,7 @@ def finish(ports: Ports, job: Job) -> Row:
 
 
 def stayed(catalog: Catalog) -> list[Effect]:
-    """The effects after which this cluster goes on. Raises RewindError if it does not own the data any more."""
+    """The effects that abort a rollback. Raises RewindError if this cluster does not own the data any more."""
     document = ownership(catalog)
     if document is None or document["state"] != RETURNING:
         raise RewindError("The cut-over has ended otherwise.")
@@ -131,28 +264,3 @@ def _changed(catalog: Catalog, before: Row, after: Row) -> list[Effect]:
     if ownership(catalog) != before:
         raise RewindError("Another server has changed who owns the data.")
     return [own(after)]
-
-
-def _returned(catalog: Catalog, job: Job) -> list[Effect]:
-    """The effects that make the source the owner, and the tables here its copies."""
-    document, written = ownership(catalog), catalog.documents(OWNERSHIP)[WRITTEN]
-    if document is None or not is_of(document, job.id, RETURNING):
-        raise RewindError("Another server has changed who owns the data.")
-    job.decide()
-    source_id = document["source"]["id"]
-    effects = [put_effect(SOURCES, source_id, document["source"])]
-    for number, key in written["tables"].items():
-        table = catalog.tables.get(int(number))
-        if table is None:
-            continue
-        unknown: Row = {"indexes": {}, "write_hook": None, "faults": {}, "chosen": None}
-        copy = document["copies"].get(key, {"source": source_id, **unknown})
-        effects.append(put_effect(FOLLOWED, key, {**copy, "table": table.uuid}))
-        effects.append(put_effect(COPY_STATES, number, NEVER))
-    present = catalog.documents(USERS)
-    effects += [
-        put_effect(FOLLOWED_USERS, name, {"source": source_id}) for name in document["users"] if name in present
-    ]
-    state = {"state": RETURNED, "attempt": job.id, "hooks": written["hooks"]}
-    done = {**job.row, "state": SUCCESSFUL, "percent": 100}
-    return [*effects, put_effect(CUT_OVERS, job.id, done), own(state)]

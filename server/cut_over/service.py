@@ -19,15 +19,15 @@ from rewinddb.server.backups.summary import Summary
 from rewinddb.server.cut_over.checks import (
     Problem,
     cluster_problems,
-    copied_tables,
     copy_problems,
     refusal,
     safety_problems,
     source_problems,
     user_problems,
 )
-from rewinddb.server.cut_over.giving_back import finish, finish_problems, give_back, return_problems, stayed
-from rewinddb.server.cut_over.taking_over import Ports, open_source, take_over
+from rewinddb.server.cut_over.giving_back import Rollback, finish, finish_problems, stayed
+from rewinddb.server.cut_over.steps import ANSWER_S, Deadline, Ports
+from rewinddb.server.cut_over.taking_over import Cutover, open_source
 from rewinddb.server.cut_over.write_back import WriteBack
 from rewinddb.server.following.follower import Follower
 from rewinddb.server.following.logins import without_password
@@ -51,6 +51,9 @@ CUT_OVER: Final = "cut_over"
 CUT_BACK: Final = "cut_back"
 FINISH: Final = "finish"
 ACTIONS: Final = (CUT_OVER, CUT_BACK, FINISH)
+
+SURVEY_S: Final = 1.5  # for which the source is watched for direct clients
+ACCEPTED_SURVEY_S: Final = 0.1  # where they would not stop the job anyway
 
 REPLACED: Final = "replaced"  # the state of a source whose place was taken
 
@@ -103,41 +106,53 @@ class CutOverService:
     def _work(self, job: Job) -> Row:
         """In a fiber."""
         job.update(phase="checking")
-        action, catalog = job.row["action"], self._ports.data.catalog
+        action, is_dry_run = job.row["action"], job.row["dry_run"]
         if action == CUT_BACK:
-            self._check(job, return_problems(catalog, self.write_back))
-            return {} if job.row["dry_run"] else give_back(self._ports, job, self.write_back)
+            rollback = Rollback(self._ports, job, self.write_back)
+            accepted = self._check(job, [*rollback.check(), *self._member_problems()])
+            return {} if is_dry_run else rollback.run(accepted)
         if action == FINISH:
-            self._check(job, finish_problems(catalog))
-            return {} if job.row["dry_run"] else finish(self._ports, job)
+            self._check(job, finish_problems(self._ports.data.catalog, self.write_back))
+            return {} if is_dry_run else finish(self._ports, job)
         follower = self._following.follower
         if follower is None:
             raise RewindError(
                 "No source is followed that could be reached.", "`rewinddb follow --status` says what is wrong."
             )
-        self._check(job, self._problems(follower))
-        return {} if job.row["dry_run"] else take_over(self._ports, job, follower)
+        cutover, survey = Cutover(self._ports, job, follower), self._survey(job, follower)
+        differences = cutover.check(is_in_sync=not self._copy_problems())
+        accepted = self._check(job, [*self._copy_problems(), *differences, *self._other_problems(survey)])
+        return {} if is_dry_run else cutover.run(accepted, survey["can_fence"])
 
-    def _check(self, job: Job, problems: Iterable[Problem]) -> None:
-        """Shows the problems. Raises RewindError if they are in the way of what is more than a dry run."""
+    def _check(self, job: Job, problems: Iterable[Problem]) -> list[Problem]:
+        """Shows the problems, and returns them. Raises RewindError if they stop a job that is not a dry run."""
         found = list(problems)
         job.update(problems=[problem.as_plain() for problem in found])
         why = refusal(found, job.row["accept"])
         if why and not job.row["dry_run"]:
             raise RewindError(why)
+        return found
 
-    def _problems(self, follower: Follower) -> Iterable[Problem]:
-        around, catalog = self._surroundings, self._ports.data.catalog
-        source = next(iter(self._following.rows()))
-        yield from copy_problems(source, self._ports.now_ms() / 1000)
-        answer = follower.questions.ask("survey", ports=sorted(around.own_ports()))
-        survey = self._ports.fibers.wait(answer)
-        yield from source_problems(survey, copied_tables(catalog, source["id"]), source)
-        yield from user_problems(catalog, (follower.told or {}).get("users"))
-        backups = around.backups()
+    def _survey(self, job: Job, follower: Follower) -> Row:
+        look_s = ACCEPTED_SURVEY_S if job.row["accept"] and not job.row["dry_run"] else SURVEY_S
+        request = follower.questions.ask("survey", ports=sorted(self._surroundings.own_ports()), look_s=look_s)
+        survey: Row = Deadline(self._ports, ANSWER_S, job).result(request)
+        return survey
+
+    def _copy_problems(self) -> list[Problem]:
+        now_s = self._ports.now_ms() / 1000
+        return [problem for source in self._following.rows() for problem in copy_problems(source, now_s)]
+
+    def _member_problems(self, is_in_front: bool = True) -> Iterator[Problem]:
+        return cluster_problems(self._surroundings.members(), members.CUT_OVERS, is_in_front)
+
+    def _other_problems(self, survey: Row) -> Iterator[Problem]:
+        yield from source_problems(survey)
+        yield from user_problems(self._ports.data.catalog)
+        backups = self._surroundings.backups()
         if backups is not None:
             yield from safety_problems(backups)
-        yield from cluster_problems(around.members(), members.CUT_OVERS, around.is_in_front)
+        yield from self._member_problems(self._surroundings.is_in_front)
 
     def replaced(self) -> Iterator[Row]:
         """The row of `sources` for a source whose place was taken."""
@@ -160,6 +175,7 @@ class CutOverService:
                 "since": time_at(document["since_ms"]),
                 "behind": written.behind if is_leader else None,
                 "problems": written.problems,
+                "unfenced": written.unfenced,
             },
         }
 
@@ -180,7 +196,7 @@ class CutOverService:
         self._ports.fibers.run_task(mend).addBoth(self._mended)
 
     def _open_source(self, document: Row, follower: Follower) -> None:
-        open_source(self._ports, document["attempt"], follower.questions, document["hooks"])
+        open_source(self._ports, document, follower.questions)
         self._ports.change(partial(released, attempt=document["attempt"]))
 
     def _mended(self, outcome: Any) -> None:

@@ -1,13 +1,13 @@
-"""What the log keeps of the stream of changes back to the source: how far it is, and what its tables are called there.
+"""The document in which the log keeps the state of reverse replication.
 
-One rule: this document is written after the changes that it speaks of, so that whoever goes on may repeat some and
-leaves out none.
+It is written after the changes that it covers, so the next leader may repeat some changes but never skips one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from rewinddb.backup.cut_over.inventory import Inventory
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.server.backups.records import put_effect
@@ -15,22 +15,24 @@ from rewinddb.server.following.ownership import OWNERSHIP, WRITTEN, Row
 
 
 def begun_stream(
-    catalog: Catalog, copies: Mapping[str, str], told: Row, hooks: Mapping[str, str | None], index: int
+    catalog: Catalog, source_ids: Mapping[int, str], source: Inventory, salts: Mapping[str, str], index: int
 ) -> Effect:
-    """The effect that begins it after an entry of the log; the fields are those of `backup.cut_over.replay`.
+    """The effect that starts it after a log entry; `backup.cut_over.replay` describes the fields.
 
-    copies: UUIDs here by the tables' ids there. told: what the source said of its databases.
+    source_ids: the tables' IDs at the source, by their numbers here. salts: of the users' passwords here.
     """
-    tables = {key: catalog.tables_by_uuid[uuid] for key, uuid in copies.items()}
-    databases = {database["name"]: database["id"] for database in told["databases"]}
+    here = catalog.databases
     document: Row = {
         "index": index,
-        "databases": {
-            catalog.databases[name].uuid: key for name, key in databases.items() if name in catalog.databases
+        "databases": {here[name].uuid: key for name, key in source.databases.items() if name in here},
+        "tables": {str(number): key for number, key in source_ids.items()},
+        "indexes": {
+            str(index.index_id): name for number in source_ids for name, index in catalog.tables[number].indexes.items()
         },
-        "tables": {str(table.table_id): key for key, table in tables.items()},
-        "indexes": {str(index.index_id): name for table in tables.values() for name, index in table.indexes.items()},
-        "hooks": dict(hooks),
+        "hooks": {table.id: table.write_hook for table in source.tables.values()},
+        "shapes": {table.id: [table.shards, table.replicas] for table in source.tables.values()},
+        "passwords": dict(salts),
+        "servers": dict.fromkeys(source.servers, True),
         "problems": {},
     }
     return put_effect(OWNERSHIP, WRITTEN, document)

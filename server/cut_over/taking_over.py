@@ -1,35 +1,51 @@
-"""Takes the place of the cluster that is followed: its clients wait, it takes no more writes, and one entry of the log
-makes this cluster the owner.
+"""The cutover: this cluster takes the place of the source.
 
-    1. checks                     nothing has changed yet
-    2. all clients wait           ─┐
-    3. the source refuses writes   ├─ whatever fails, all of it is taken back
-    4. its last change is here    ─┘
-    5. the entry                  whatever happens from now on, this cluster owns the data
+1. Both sides are compared.
+2. All clients are held, the schemas are compared again, and the source is fenced.
+3. Its last change arrives, and both sides are compared once more.
+4. One log entry makes this cluster the owner.
+5. All clients are released.
 
-One rule: before that entry the source owns the data, after it this cluster.
+Any failure before the entry reverts all steps. After it, this cluster owns the data whatever fails.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
+from msgspec.structs import replace
+
+from rewinddb.backup.cut_over.inventory import Inventory
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.origin import WritingQuery
-from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.reql.permissions import ADMIN, USERS
+from rewinddb.proxy.reql.permissions import ADMIN
 from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.records import put_effect
 from rewinddb.server.backups.rows import SUCCESSFUL
-from rewinddb.server.cut_over.checks import copied_tables
+from rewinddb.server.cut_over.accounts import Accounts, SourceAdmin, accounts_after_cutover
+from rewinddb.server.cut_over.checks import Problem, copied_tables, permission_problems
+from rewinddb.server.cut_over.differences import CUTOVER, ROW_COUNT, compare
+from rewinddb.server.cut_over.inventory import local_inventory
+from rewinddb.server.cut_over.steps import (
+    ANSWER_S,
+    COUNT_S,
+    RECHECK_S,
+    RELEASE_S,
+    Deadline,
+    Ports,
+    as_inventory,
+    await_release,
+    countable,
+    pause_of,
+    require_accepted,
+    settled,
+)
 from rewinddb.server.cut_over.stream import begun_stream
-from rewinddb.server.following.follower import Data, Follower
+from rewinddb.server.following.follower import Follower
 from rewinddb.server.following.ownership import (
     CUT_OVERS,
     HERE,
@@ -44,110 +60,146 @@ from rewinddb.server.following.ownership import (
     released,
 )
 from rewinddb.server.following.questions import Questions
-from rewinddb.server.following.schema import FOLLOWED, FOLLOWED_USERS, SOURCES
+from rewinddb.server.following.schema import FOLLOWED, SOURCES
 from rewinddb.server.following.service import forget_effects
-from rewinddb.server.following.users import as_granted_there
 
-MOST_S: Final = 10.0  # that clients wait before all is taken back
-LOOK_S: Final = 0.005
-ORIGIN: Final = "a cut-over"  # what the log says of who made these changes
-
-CatalogChange = Callable[[Catalog], list[Effect]]
+ARRIVAL_S: Final = 10.0  # a copy whose changes take longer is not in sync
 
 
-class Clients(Protocol):
-    """`clients.HeldClients` on the leader."""
+class Cutover:
+    """One attempt, to be used in a fiber: `check`, then `run`."""
 
-    def missing(self, attempt: str) -> Sequence[int]: ...
+    def __init__(self, ports: Ports, job: Job, follower: Follower) -> None:
+        self._ports = ports
+        self._job = job
+        self._follower = follower
+        self._ask = follower.questions.ask
+        self._source = Inventory()  # as it was last read
+
+    def check(self, is_in_sync: bool) -> list[Problem]:
+        """The differences between both sides, while clients run. Rows are counted if all copies are in sync."""
+        deadline = Deadline(self._ports, ANSWER_S, self._job)
+        deadline.result(self._ask("connect"))
+        admin = SourceAdmin(**deadline.result(self._ask("admin")))
+        if not is_in_sync:
+            return self._differences_now(admin, are_rows_counted=False)
+        return settled(self._ports, self._job, partial(self._differences_now, admin))
+
+    def _differences_now(self, admin: SourceAdmin, are_rows_counted: bool) -> list[Problem]:
+        follower = self._follower
+        Deadline(self._ports, ANSWER_S, self._job).wait(follower.refresh(), "The source's catalog was not read")
+        changes = {key: table.changes for key, table in follower.tables.items()}
+        deadline = Deadline(self._ports, COUNT_S if are_rows_counted else ANSWER_S, self._job)
+        self._source = as_inventory(deadline.result(self._ask("inventory", counted=None if are_rows_counted else [])))
+        until_s = self._ports.seconds() + ARRIVAL_S
+        while True:
+            slack = {table.name: table.changes - changes.get(key, 0) for key, table in follower.tables.items()}
+            found = self._differences(self._accounts(admin), slack)
+            if not any(problem.key == ROW_COUNT for problem in found) or self._ports.seconds() > until_s:
+                return found
+            self._ports.fibers.rest(RECHECK_S)  # the source has counted rows that are still on their way
+
+    def _accounts(self, admin: SourceAdmin) -> Accounts:
+        return accounts_after_cutover(self._ports.data.catalog, self._source, admin, self._ports.system_tables())
+
+    def _source_ids(self) -> dict[int, str]:
+        catalog = self._ports.data.catalog
+        copies = copied_tables(catalog, self._follower.source["id"]).items()
+        return {catalog.tables_by_uuid[uuid].table_id: key for key, uuid in copies if uuid in catalog.tables_by_uuid}
+
+    def _differences(self, accounts: Accounts, row_slack: Mapping[str, int] | None = None) -> list[Problem]:
+        here = local_inventory(self._ports.data, self._source_ids(), accounts.documents, self._ports.server_count())
+        for name in accounts.unshared:
+            here.users[name].is_password_shared = False
+        return [
+            *permission_problems(self._source, self._follower.source["url"]),
+            *compare(self._source, here, CUTOVER, row_slack),
+        ]
+
+    def run(self, accepted: Collection[Problem], can_fence: bool) -> Row:
+        """The fields for the job's row. Raises RewindError, whose message says who owns the data."""
+        ports, job = self._ports, self._job
+        hooks = {table.id: table.write_hook for table in self._source.tables.values()}
+        counted = countable(self._source)
+        document: Row = {"state": HOLDING, "attempt": job.id, "hooks": hooks}
+        pause, is_fenced = pause_of(ports, job), False
+        try:
+            job.update(phase="clients wait")
+            ports.change(partial(begun, document=document))
+            pause.wait(lambda: not ports.clients.missing(attempt_of(document)), "Writes that had begun did not end")
+            admin = SourceAdmin(**pause.result(self._ask("admin")))
+            self._source = as_inventory(pause.result(self._ask("inventory", counted=[])))
+            require_accepted(job, self._differences(self._accounts(admin)), accepted)  # a renamed table cannot prove
+            job.update(phase="the source refuses writes")
+            if can_fence:
+                ports.data.prepare_read("single")  # a deposed leader must not fence after its successor has aborted
+                if ownership(ports.data.catalog) != document:
+                    raise RewindError("Another server has ended the cut-over.")
+                is_fenced = True
+                pause.result(self._ask("fence", former=hooks, where=ports.where()))
+            job.update(phase="the last changes arrive")
+            proof = self._follower.prove()
+            pause.wait(lambda: self._follower.has_proved(proof), "The last changes of the source did not arrive")
+            job.update(phase="comparing both sides")
+            pause.result(self._ask("flush", tables=list(hooks)))
+            self._source = as_inventory(pause.result(self._ask("inventory", counted=counted)))
+            self._unmask_hooks(hooks, can_fence)
+            ports.change(lambda catalog: self._owning(catalog, document, admin, accepted, pause))
+        except Exception as error:
+            if not is_of(ownership(ports.data.catalog), job.id, HERE):  # else the log has it, whatever failed then
+                with suppress(ReqlError, RewindError):  # the service retries it
+                    if is_fenced:
+                        open_source(ports, document, self._follower.questions)
+                    ports.change(partial(released, attempt=job.id))
+                if not isinstance(error, ReqlError | RewindError):
+                    raise
+                raise RewindError(f"{error} The source owns the data as before.") from error
+        await_release(ports, job, "This cluster")
+        return {"held_ms": pause.elapsed_ms}
+
+    def _unmask_hooks(self, hooks: Mapping[str, str | None], can_fence: bool) -> None:
+        """Puts the tables' own hooks in place of the fence. Raises RewindError if one has lost it."""
+        for name, table in self._source.tables.items():
+            if can_fence and table.id in hooks and not table.error:
+                if not table.is_fenced:
+                    raise RewindError(f"The write hook of {name} was changed just now.")
+                self._source.tables[name] = replace(table, write_hook=hooks[table.id])
+
+    def _owning(
+        self, catalog: Catalog, holding: Row, admin: SourceAdmin, accepted: Collection[Problem], pause: Deadline
+    ) -> list[Effect]:
+        """The effects that make this cluster the owner. The comparison runs under the catalog's lock with them."""
+        job, source_id, source_ids = self._job, self._follower.source["id"], self._source_ids()
+        if ownership(catalog) != holding:
+            raise RewindError("Another server has ended the cut-over.")
+        accounts = self._accounts(admin)
+        require_accepted(job, self._differences(accounts), accepted)
+        if {*source_ids.values()} != holding["hooks"].keys():
+            raise RewindError("The tables of the source have changed just now.")
+        pause.check("The cut-over did not end")
+        job.decide()
+        document = {
+            "state": HERE,
+            "attempt": job.id,
+            "source": dict(catalog.documents(SOURCES)[source_id]),
+            "copies": {key: dict(catalog.documents(FOLLOWED)[key]) for key in source_ids.values()},
+            "users": accounts.replicated,
+            "salts": {name: user["salt"] for name, user in accounts.documents.items()},
+            "admin_salt": accounts.documents[ADMIN]["salt"],
+            "source_admin_salt": admin.salt,
+            "since_ms": self._ports.now_ms(),
+        }
+        return [
+            *accounts.effects(catalog),
+            *forget_effects(catalog, source_id),
+            begun_stream(catalog, source_ids, self._source, document["salts"], self._ports.applied_index()),
+            put_effect(CUT_OVERS, job.id, {**job.row, "state": SUCCESSFUL, "percent": 100}),
+            own(document),
+        ]
 
 
-@dataclass(frozen=True, slots=True)
-class Ports:
-    """What the steps of a cut-over need of a server. applied_index: of its log. now_ms: the log's time.
-
-    where: what the source's errors say of the place to write to.
-    """
-
-    data: Data
-    fibers: FiberPool
-    clients: Clients
-    seconds: Callable[[], float]
-    now_ms: Callable[[], int]
-    applied_index: Callable[[], int]
-    where: Callable[[], str]
-
-    def change(self, make: CatalogChange) -> None:
-        """Brings effects through the log, in turn with other changes of the catalog. Raises what `make` raises."""
-        self.data.change_catalog(lambda catalog, unused: (make(catalog), None), WritingQuery("", "", ORIGIN))
-
-    def wait(self, is_so: Callable[[], bool], job: Job, until_s: float, problem: str) -> None:
-        """Waits in a fiber. Raises RewindError if the job is cancelled, or with the problem if it takes too long."""
-        while not is_so():
-            if job.cancelled:
-                raise RewindError(job.cancelled)
-            if self.seconds() > until_s:
-                raise RewindError(f"{problem} within {MOST_S:.0f} seconds.")
-            self.fibers.rest(LOOK_S)
-
-
-def take_over(ports: Ports, job: Job, follower: Follower) -> Row:
-    """Does it, in a fiber; the fields of the job's row that are known then. Raises RewindError: the source owns the
-    data as before."""
-    copies = copied_tables(ports.data.catalog, follower.source["id"])
-    job.update(phase="preparing")
-    hooks: dict[str, str | None] = ports.fibers.wait(follower.questions.ask("hooks", tables=list(copies)))
-    document: Row = {"state": HOLDING, "attempt": job.id, "hooks": hooks}
-    began_s, attempt, is_fenced = ports.seconds(), attempt_of(document), False
-    wait = partial(ports.wait, job=job, until_s=began_s + MOST_S)
-    try:
-        job.update(phase="clients wait")
-        ports.change(partial(begun, document=document))
-        wait(lambda: not ports.clients.missing(attempt), problem="Writes that had begun did not end")
-        job.update(phase="the source refuses writes")
-        is_fenced = True
-        ports.fibers.wait(follower.questions.ask("fence", former=hooks, where=ports.where()))
-        job.update(phase="the last changes arrive")
-        proof = follower.prove()
-        wait(lambda: follower.has_proved(proof), problem="The last changes of the source did not arrive")
-        ports.change(lambda catalog: _owning(ports, catalog, follower, document, job))
-    except (ReqlError, RewindError) as error:
-        if not is_of(ownership(ports.data.catalog), job.id, HERE):  # else the log has it, whatever went wrong then
-            with suppress(ReqlError, RewindError):  # who leads then goes on with that: see `service`
-                if is_fenced:
-                    open_source(ports, job.id, follower.questions, hooks)
-                ports.change(partial(released, attempt=job.id))
-            raise RewindError(f"{error} The source owns the data as before.") from error
-    return {"held_ms": round(1000 * (ports.seconds() - began_s))}
-
-
-def open_source(ports: Ports, attempt: str, questions: Questions, hooks: Row) -> None:
-    """Has the source take writes again, once the log says that it owns the data. Raises RewindError."""
-    ports.change(partial(given_up, attempt=attempt))
-    ports.fibers.wait(questions.ask("take back", former=hooks))
-
-
-def _owning(ports: Ports, catalog: Catalog, follower: Follower, holding: Row, job: Job) -> list[Effect]:
-    """The effects that make this cluster the owner. Raises RewindError if something has changed meanwhile."""
-    source_id, told = follower.source["id"], follower.told
-    copies = copied_tables(catalog, source_id)
-    if ownership(catalog) != holding:
-        raise RewindError("Another server has ended the cut-over.")
-    if copies.keys() != holding["hooks"].keys() or told is None or told["users"] is None:
-        raise RewindError("The tables of the source have changed just now.")
-    job.decide()
-    document = {
-        "state": HERE,
-        "attempt": job.id,
-        "source": dict(catalog.documents(SOURCES)[source_id]),
-        "copies": {key: dict(catalog.documents(FOLLOWED)[key]) for key in copies},
-        "users": sorted(catalog.documents(FOLLOWED_USERS)),
-        "admin_salt": catalog.documents(USERS)[ADMIN]["salt"],
-        "since_ms": ports.now_ms(),
-    }
-    return [
-        *as_granted_there(catalog, source_id, told),
-        *forget_effects(catalog, source_id),
-        begun_stream(catalog, copies, told, holding["hooks"], ports.applied_index()),
-        put_effect(CUT_OVERS, job.id, {**job.row, "state": SUCCESSFUL, "percent": 100}),
-        own(document),
-    ]
+def open_source(ports: Ports, document: Row, questions: Questions) -> None:
+    """Removes the fence, after the log says that the source owns the data. Raises RewindError."""
+    ports.change(partial(given_up, attempt=document["attempt"]))
+    request = questions.ask("remove fence", former=document["hooks"], restores_missing="is_rollback" in document)
+    Deadline(ports, RELEASE_S).result(request)

@@ -1,34 +1,45 @@
-"""Has a child process write changes back to the source, on the server that leads, while the source may own them again.
+"""Runs the child process of reverse replication on the leader, for as long as a rollback is possible.
 
-One rule: the log is kept from the first entry on that may not be written there, on every member, since each may lead.
+Every member keeps the log from the first entry that the source may not have, since each may become the leader.
 """
 
 from __future__ import annotations
 
 import logging
+from base64 import b64encode
 from collections.abc import Callable
 from typing import Any, Final
 
-from twisted.internet.defer import Deferred
+import msgspec
+from twisted.internet.defer import Deferred, fail
 
+from rewinddb.backup.cut_over.replay import LocalCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
+from rewinddb.proxy.auth import Credential
+from rewinddb.proxy.reql.permissions import USERS
 from rewinddb.server.backups.archiver import LogState
 from rewinddb.server.backups.children import Child, Children
 from rewinddb.server.backups.records import BackupRecords
-from rewinddb.server.following.ownership import OWNERSHIP, WRITTEN, Row, is_returnable, ownership
+from rewinddb.server.cut_over.inventory import SHARED_SYSTEM_NAMES
+from rewinddb.server.cut_over.steps import Deadline
+from rewinddb.server.following.logins import without_password
+from rewinddb.server.following.ownership import HERE, OWNERSHIP, WRITTEN, Row, is_returnable, ownership
 from rewinddb.server.following.questions import Questions
 
 log = logging.getLogger("rewinddb.server")
 
-KEEP_EVERY_S: Final = 5.0  # how far it is, if rows were written; what comes after may be written twice
+KEEP_EVERY_S: Final = 5.0  # the position, if rows were written; later entries may be written twice
 KEEP_IDLE_S: Final = 300.0
+AUDIT_EVERY_S: Final = 2.0
+SILENT_S: Final = 10.0  # until a source that does not answer is reported
 FIRST_PAUSE_S: Final = 0.5
-MAX_PAUSE_S: Final = 30.0
+MAX_PAUSE_S: Final = 5.0
+MAX_PASSWORDS: Final = 10_000  # that wait in memory
 
 
 class WriteBack:
-    """`tick` is to be called once per second. where: see `taking_over.Ports`."""
+    """`tick` is to be called once per second. where: see `steps.Ports`."""
 
     def __init__(
         self,
@@ -38,21 +49,25 @@ class WriteBack:
         state: LogState,
         where: Callable[[], str],
     ) -> None:
-        self.error = ""  # why nothing is written at the moment
         self.index = 0  # up to this entry all is written
+        self.state: Row = {}  # the document that the log has, or will have soon
+        self._failure = ""  # of the last process
+        self._trouble = ""  # that the last audit found
         self._questions = Questions(lambda order: None)
-        self._questions.fail("Changes are not written back at the moment.")
         self._catalog = catalog
         self._records = records
         self._children = children
-        self._state = state
+        self._log = state
         self._where = where
         self._child: Child | None = None
-        self._document: Row = {}  # that the log has, or will have soon
-        self._told = 0  # up to this entry the child may read
+        self._announced = 0  # up to this entry the child may read
+        self._limit: int | None = None  # no later entry is announced, see `ask_at`
+        self._failed_index = 0  # what had been announced to the last process that failed
+        self._passwords: dict[str, str] = {}  # by salt: new ones that the source may not have yet
         self._kept_s = 0.0
-        self._rows = 0  # written since it was kept how far it is
-        self._settled = 0
+        self._rows = 0  # written since the position was kept
+        self._audited_s = 0.0
+        self._is_auditing = False
         self._next_s = 0.0
         self._pause_s = FIRST_PAUSE_S
 
@@ -63,124 +78,187 @@ class WriteBack:
         document = ownership(self._catalog())
         if not self._records.is_leader() or WRITTEN not in self._records.documents(OWNERSHIP):
             self.stop("Changes are not written back any more.")
+            self._failure, self._next_s, self._pause_s = "", 0.0, FIRST_PAUSE_S
+            self._passwords.clear()
             return
+        if document is None or not is_returnable(document):
+            return  # the child only removes the fence; later entries are the source's own changes
         if self._child is None:
-            if is_returnable(document) and self._children.seconds() >= self._next_s:
+            if self._children.seconds() >= self._next_s:
                 self._begin()
             return
-        self.go_on()
+        self._announce()
         self._keep()
+        if document["state"] == HERE and self._children.seconds() - self._audited_s >= AUDIT_EVERY_S:
+            self._audit()
 
-    def go_on(self) -> None:
-        """Tells the child what there is."""
-        first, last = self._state.first_index, self._state.archivable_index
-        if self._child is not None and last > self._told:
-            self._told = last
-            terms = self._state.terms(max(first, self.index), last)
+    def _announce(self) -> None:
+        """Lets the child read the new entries."""
+        first, last = self._log.first_index, self._log.archivable_index
+        last = last if self._limit is None else min(last, self._limit)
+        if self._child is not None and last > self._announced:
+            self._announced = last
+            terms = self._log.terms(max(first, self.index), last)
             self._child.send({"first_index": first, "last_index": last, "terms": terms})
 
+    def _audit(self) -> None:
+        """Only the server orders it, so that a child whose server is stuck cannot fence the source after a rollback."""
+        if self._child is not None and not self._is_auditing:
+            self._is_auditing, self._audited_s = True, self._children.seconds()
+            self._child.send({"audit": True})
+
     def ask(self, name: str, **fields: Any) -> Deferred[Any]:
-        """An answer of the source; fails with RewindError. The process is begun if it was not yet."""
+        """A request to the source; fails with RewindError. Starts the process if there is none."""
         if self._child is None:
             self._begin()
+        if self._child is None:
+            return fail(RewindError(self._failure or "Changes are not written back at the moment."))
         return self._questions.ask(name, **fields)
+
+    def ask_at(self, index: int, deadline: Deadline, name: str, **fields: Any) -> Deferred[Any]:
+        """In a fiber: a request that runs when the source has exactly the entries up to `index`, the applied one."""
+        self._limit = index
+        try:
+            deadline.wait(lambda: self._log.archivable_index >= index, "The log was not written to disk")
+            if self._child is None:
+                self._begin()
+            self._announce()
+            return self.ask(name, **fields)
+        finally:
+            self._limit = None
+
+    def note_password(self, credential: Credential, password: str) -> None:
+        """A password is being set. It stays in memory until the source has it."""
+        if not is_returnable(ownership(self._catalog())):
+            return
+        salt = b64encode(credential.salt).decode()
+        self._passwords[salt] = password
+        if len(self._passwords) > MAX_PASSWORDS:
+            del self._passwords[next(iter(self._passwords))]
+        if self._child is not None:
+            self._child.send({"passwords": {salt: password}})
 
     def stop(self, why: str = "The server stops.") -> None:
         child, self._child = self._child, None
         if child is not None:
             child.kill(why)
+            self._questions.fail(why)
 
     def _begin(self) -> None:
-        document, written = ownership(self._catalog()), self._records.documents(OWNERSHIP).get(WRITTEN)
-        if document is None or written is None:
+        catalog = self._catalog()
+        document, written = ownership(catalog), self._records.documents(OWNERSHIP).get(WRITTEN)
+        if document is None or written is None or not is_returnable(document):
             return
-        self._document, self._told = written, 0
-        source = document["source"]
-        place = {name: source[name] for name in ("url", "password_file", "tls_ca_file")}
-        job = {"job": "write_back", "log": self._state.folder, "document": written, "where": self._where(), **place}
-        self.index = self._settled = written["index"]
-        self._child = child = self._children.start(job, self._heard)
+        if "passwords" not in written:  # of a version that did not replicate users
+            users = catalog.documents(USERS)
+            written = {**written, "passwords": {name: users[name]["salt"] for name in without_password(catalog)}}
+        self.state, self.index, self._announced = written, written["index"], 0
+        self._is_auditing, self._audited_s, self._trouble = False, 0.0, ""
+        place = {name: document["source"][name] for name in ("url", "password_file", "tls_ca_file")}
+        job = {"job": "write_back", "log": self._log.folder, "document": written, "where": self._where(), **place}
+        job["catalog"] = msgspec.to_builtins(local_catalog(catalog))
+        self._child = child = self._children.start(job, lambda event: self._heard(child, event))
         self._questions = Questions(child.send)
         child.done.addBoth(lambda outcome: self._ended(child, outcome))
-        self.go_on()
+        if self._passwords:
+            child.send({"passwords": dict(self._passwords)})
+        self._announce()
 
     def _ended(self, child: Child, outcome: Any) -> None:
         why = str(getattr(outcome, "value", "It has ended."))
         if child is not self._child:
             return
         self._child = None
-        self._questions.fail(why)
-        if why != self.error:
+        if why != self._failure:
             log.warning("changes cannot be written back to the source, and are tried again: %s", why)
-        self.error = why
+        self._failure, self._failed_index = why, self._announced
         self._next_s = self._children.seconds() + self._pause_s
         self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)
+        self._questions.fail(why)
 
-    def _heard(self, event: Row) -> None:
-        kind = event["event"]
-        if kind == "answer":
+    def _heard(self, child: Child, event: Row) -> None:
+        if child is not self._child:
+            return
+        if event["event"] == "answer":
             self._questions.answered(event)
-        elif kind == "settled":
-            self._settled = event["index"]
-        elif kind == "written":
-            self.index, self.error, self._pause_s = event["index"], "", FIRST_PAUSE_S
+        elif event["event"] == "written":
+            self.index = event["index"]
             self._rows += event["rows"]
+            if self.index >= self._failed_index:
+                self._failure, self._pause_s = "", FIRST_PAUSE_S
+            if "trouble" in event:
+                self._is_auditing, self._trouble = False, event["trouble"]
             if "state" in event:
                 self._keep(event["state"])
 
-    # -- how far it is
+    # -- position and status
 
     def _keep(self, state: Row | None = None) -> None:
-        """Puts into the log how far it is: now and then, and whenever names have changed."""
+        """Puts the position into the log: now and then, and whenever the state has changed."""
         now_s = self._children.seconds()
         if state is None and now_s - self._kept_s < (KEEP_EVERY_S if self._rows else KEEP_IDLE_S):
             return
         self._kept_s, self._rows = now_s, 0
-        self._document = {**self._document, **(state or {}), "index": self.index}
+        unfenced = self.state.get("unfenced", {})
+        self.state = {**self.state, **(state or {}), "index": self.index}
+        for key in self.state.get("unfenced", {}).keys() - unfenced.keys():
+            log.warning("the fence of %s at the source was missing, and is set again", self.state["unfenced"][key])
         child = self._child
 
         def answer(is_kept: bool) -> None:
-            """The child waits for that before it changes the catalog there again."""
+            """The child waits for this before its next catalog change."""
             if state is None or child is None or child is not self._child:
                 return
-            if is_kept:
-                child.send({"kept": True})
-            else:
-                self.stop("The log did not take how far changes are written back.")  # the next tick begins anew
+            if not is_kept:
+                self.stop("The log did not take how far changes are written back.")  # the next tick starts another
+                return
+            for salt in state.get("passwords", {}).values():
+                self._passwords.pop(salt, None)
+            child.send({"kept": True})
 
-        kept = self._records.update(OWNERSHIP, WRITTEN, self._document)
+        kept = self._records.update(OWNERSHIP, WRITTEN, self.state)
         kept.addCallbacks(lambda _: answer(True), lambda failure: answer(False))  # the failure was logged
 
     def keep_from(self) -> int | None:
-        """The first entry of the log that may not be written there."""
+        """The first entry of the log that the source may not have."""
         document = self._records.documents(OWNERSHIP).get(WRITTEN)
         return None if document is None else int(document["index"]) + 1
 
     @property
+    def error(self) -> str:
+        """Why changes wait, or would; "" if the source takes them."""
+        child = self._child
+        if child is not None and self._is_auditing:
+            silent_s = self._children.seconds() - max(child.heard_s, self._audited_s)
+            if silent_s > SILENT_S:
+                return self._failure or f"The source has not answered for more than {SILENT_S:.0f} seconds."
+        return self._failure or self._trouble
+
+    @property
     def problems(self) -> list[str]:
-        """What the source has refused."""
+        """Changes that an earlier version skipped because the source refused them."""
         document = self._records.documents(OWNERSHIP).get(WRITTEN, {})
         return [f"{about}: {why}" for about, why in document.get("problems", {}).items()]
 
     @property
+    def unfenced(self) -> list[str]:
+        """The tables that were found without their fence since the cutover."""
+        return sorted(self._records.documents(OWNERSHIP).get(WRITTEN, {}).get("unfenced", {}).values())
+
+    @property
     def behind(self) -> int:
-        """So many entries of the log are not written yet."""
-        return max(self._state.archivable_index - self.index, 0)
+        """The number of log entries that are not written yet."""
+        kept = self._records.documents(OWNERSHIP).get(WRITTEN, {}).get("index", 0)
+        return max(self._log.archivable_index - max(self.index, int(kept)), 0)
 
-    def settle(self, index: int) -> Callable[[], bool]:
-        """Has all up to an entry written, and put on disk there; gives a function that says whether that is done, or
-        raises RewindError."""
-        asked = False
 
-        def is_done() -> bool:
-            nonlocal asked
-            if self._child is None:
-                raise RewindError(self.error or "Nothing is written back at the moment.")
-            if self.index < index:
-                self.go_on()
-            elif not asked:
-                asked = True
-                self._child.send({"settle": True})
-            return self._settled >= index
-
-        return is_done
+def local_catalog(catalog: Catalog) -> LocalCatalog:
+    """What the child process needs to know of the catalog."""
+    indexes = (index.index_id for table in catalog.tables.values() for index in table.indexes.values())
+    return LocalCatalog(
+        next_id=catalog.next_id,
+        ids={*catalog.tables, *indexes},
+        tables={table.uuid: table.table_id for table in catalog.tables.values()},
+        databases={database.uuid: name for name, database in catalog.databases.items()},
+        system=SHARED_SYSTEM_NAMES,
+    )

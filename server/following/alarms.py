@@ -32,6 +32,12 @@ def issues_of(rows: Iterable[Row]) -> Iterator[Issue]:
         if replaced and (why := row["error"] or " ".join(replaced["problems"])):
             text = f"{row['url']} could not take over again without a loss, since changes are not written there: {why}"
             yield Issue("source_behind", row["id"], True, text, {"url": row["url"], "error": why})
+        if replaced and replaced["unfenced"]:
+            text = (
+                f"Tables of {row['url']} lost their fence for a moment, as by a `reconfigure`. Direct writes in that "
+                f"time are not here: {', '.join(replaced['unfenced'][:MAX_ISSUES])}"
+            )
+            yield Issue("source_unfenced", row["id"], False, text, {"url": row["url"], "tables": replaced["unfenced"]})
         if row["users_error"]:
             text = f"Users and permissions of {row['url']} are not copied: {row['users_error']}"
             yield Issue("source_users", row["id"], False, text, {"url": row["url"], "error": row["users_error"]})

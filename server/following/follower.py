@@ -82,6 +82,7 @@ class Follower:
         self._events: deque[Row] = deque()
         self._is_busy = False
         self._proofs = 0
+        self._refreshes = self._refreshed = 0
         self._forget_s = 0.0  # when to forget which rows were missing
         self.told: Row | None = None  # what the source said last of its tables and users
         job = {name: source[name] for name in ("url", "password_file", "tls_ca_file", "only", "max_bytes_per_second")}
@@ -122,11 +123,24 @@ class Follower:
         """Now and then, and if somebody asks for it: tries anew what was in the way of tables."""
         is_in_vain = any(table.table_id is None and table.is_there for table in self.tables.values())
         if self.told is not None and (is_asked or is_in_vain):
-            self._heard(self.told)
+            self._heard({"event": "retry", "size": 0})
 
     def compare(self, keys: Sequence[str]) -> None:
         """Each second while tables are to be compared: begins with those that are in step, goes on, and ends others."""
         self._heard({"event": "compare", "tables": keys, "size": 0})
+
+    def refresh(self) -> Callable[[], bool]:
+        """Reads the source's catalog now and applies it. The function says whether that is done, or raises
+        RewindError."""
+        self._refreshes = number = self._refreshes + 1
+        self._child.send({"refresh": number})
+
+        def is_done() -> bool:
+            if self.failure is not None:
+                raise RewindError(self.failure)
+            return self._refreshed >= number
+
+        return is_done
 
     def prove(self) -> int:
         """Has each table prove that all is here that was written at the source before this. For `has_proved`."""
@@ -208,6 +222,11 @@ class Follower:
         kind = event["event"]
         if kind == "catalog":
             self._learn(event)
+            self._refreshed = event.get("refresh", 0)
+            return
+        if kind == "retry":  # of the newest catalog, which may have arrived since this was queued
+            assert self.told is not None
+            self._learn(self.told)
             return
         if kind == "compare":
             self._begin_to_compare(event["tables"])

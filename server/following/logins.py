@@ -17,7 +17,7 @@ from rewinddb.proxy.auth import LOCKED
 from rewinddb.proxy.reql.permissions import ADMIN, USERS
 from rewinddb.proxy.upstream.passed_login import Link
 from rewinddb.proxy.upstream.servers import UpstreamServers
-from rewinddb.server.following.ownership import is_returnable, other_owner, ownership
+from rewinddb.server.following.ownership import other_owner, ownership
 from rewinddb.server.following.schema import SOURCES
 
 Row = dict[str, Any]
@@ -34,7 +34,7 @@ def _is_elsewhere(catalog: Catalog, user: str) -> bool:
         return False
     if user == ADMIN:
         now = ownership(catalog)
-        return now is not None and is_returnable(now) and now["admin_salt"] == document["salt"]
+        return now is not None and now.get("admin_salt") == document["salt"]
     return bool(document.get(LOCKED))
 
 
@@ -51,6 +51,12 @@ class SourceLogins:
 
     def may_do_without(self, user: str) -> bool:
         return user == ADMIN
+
+    def is_trusted(self, user: str, salt: str) -> bool:
+        """A server that starts with an empty disk has an `admin` without a password, and would admit anybody. It has
+        another salt than the one that was recorded at the cutover."""
+        recorded = (ownership(self._catalog()) or {}).get("source_admin_salt")
+        return user != ADMIN or recorded in (None, salt)
 
     async def connect(self, make: Callable[[], Link]) -> Link:
         """Raises RewindError."""

@@ -36,7 +36,9 @@ class Questions:
 
     def answered(self, event: Mapping[str, Any]) -> None:
         """The child process has said so."""
-        answer = self._asked.pop(event["number"])
+        answer = self._asked.pop(event["number"], None)
+        if answer is None:  # it was in the pipe when `fail` was called
+            return
         if "error" in event:
             answer.errback(RewindError(event["error"]))
         else:

@@ -189,7 +189,7 @@ class SchemaChange:
         for index in told["indexes"]:
             here = own.indexes.get(index["name"])
             if here is not None and here.definition == _function("", index["function"], False, {}, ""):
-                document["indexes"][here.name] = _mark(index["function"])
+                document["indexes"][here.name] = function_mark(index["function"])
         self._put(COPY_STATES, str(own.table_id), NEVER)
         self._alter(told["id"], told, own, document)
 
@@ -199,7 +199,7 @@ class SchemaChange:
         """Brings the indexes and the write hook; the document keeps which of the source's they are."""
         here = {} if table is None else table.indexes
         faults = dict(document["faults"])  # what could not be taken over, by its name; "" is the write hook's
-        wanted = {index["name"]: _mark(index["function"]) for index in told["indexes"]}
+        wanted = {index["name"]: function_mark(index["function"]) for index in told["indexes"]}
         for name, index in here.items():
             if wanted.get(name) != document["indexes"].get(name):
                 faults.pop(name, None)
@@ -212,7 +212,7 @@ class SchemaChange:
             if definition is not None:
                 self.effects.append((int(Kind.CREATE_INDEX), table_id, self._unused(), name, definition))
         hook = told["write_hook"]
-        mark = None if hook is None else _mark(hook)
+        mark = None if hook is None else function_mark(hook)
         if mark != document["write_hook"]:
             faults.pop("", None)
             definition = None if hook is None else _function("The write hook", hook, True, faults, "")
@@ -270,7 +270,8 @@ def _taken(name: str) -> str:
     return f"There is another table `{name}` here already: rename or drop it."
 
 
-def _mark(data: str) -> str:
+def function_mark(data: str) -> str:
+    """Identifies an index function or write hook of the source, given in base64."""
     return hashlib.sha256(b64decode(data)).hexdigest()
 
 

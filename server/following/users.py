@@ -5,6 +5,7 @@ be anybody.
 
 One rule: nobody gets rights here on anything but copies. What is granted on all of the source's databases is granted on
 each copied one, and grants on the system tables are not copied. A user that this server already had stays as it is.
+A cutover replaces these grants with exact copies (`cut_over.accounts`).
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def user_effects(catalog: Catalog, source_id: str, told: Row) -> list[Effect]:
         old = documents.get(name)
         if grants is None or name == ADMIN or (old is not None and name not in ours):
             continue
-        document = {**(old or _locked()), "permissions": _permissions(catalog, source_id, told, grants)}
+        document = {**(old or locked_user()), "permissions": _permissions(catalog, source_id, told, grants)}
         if name not in ours:
             effects.append((int(Kind.PUT_SYSTEM), FOLLOWED_USERS, name, {"source": source_id}))
         if document != old:
@@ -46,22 +47,6 @@ def user_effects(catalog: Catalog, source_id: str, told: Row) -> list[Effect]:
     return effects
 
 
-def as_granted_there(catalog: Catalog, source_id: str, told: Row) -> list[Effect]:
-    """Gives copied users what they are granted on everything there on everything here, too: their databases are all
-    that there is. Nothing is changed where there are others."""
-    copies = {row["table"] for row in followed_by(catalog, source_id).values()}
-    if any(not _is_copy(database, copies) for database in catalog.databases_by_uuid.values()):
-        return []
-    effects: list[Effect] = []
-    for name, row in catalog.documents(FOLLOWED_USERS).items():
-        document, grants = catalog.documents(USERS).get(name), told["users"].get(name)
-        general = next((scope for place, scope in grants or () if not place), None)
-        if row["source"] == source_id and document is not None and general:
-            permissions = {**document["permissions"], "global": dict(general)}
-            effects.append((int(Kind.PUT_SYSTEM), USERS, name, {**document, "permissions": permissions}))
-    return effects
-
-
 def forgotten_users(catalog: Catalog, source_id: str) -> list[Effect]:
     """The effects that make copied users this server's own."""
     followed = catalog.documents(FOLLOWED_USERS)
@@ -70,7 +55,7 @@ def forgotten_users(catalog: Catalog, source_id: str) -> list[Effect]:
     ]
 
 
-def _locked() -> Row:
+def locked_user() -> Row:
     """A user whom no password lets in: the keys are those of none."""
     keys = Credential(secrets.token_bytes(16), DEFAULT_ITERATIONS, secrets.token_bytes(32), secrets.token_bytes(32))
     return {**keys.to_document(), "has_password": True, LOCKED: True}

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from rewinddb.consensus.messages import Change, ChangeKind, ConfState
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.server.system_tables.site import SERVERS
 
@@ -32,7 +33,15 @@ WANTED: Final = (VOTER, LEARNER, REMOVED)
 CAUGHT_UP_ENTRIES: Final = 1000  # a learner this near to the leader's log may vote
 
 CUT_OVERS: Final = "cut-overs"  # knows who answers its clients
-FEATURES: Final = ("checkpoint snapshots", "joint changes", "images by followers", "packed rows", CUT_OVERS)
+CONFIRMS_RELEASE: Final = "confirmed releases"  # reports when its clients run again after a cutover
+FEATURES: Final = (
+    "checkpoint snapshots",
+    "joint changes",
+    "images by followers",
+    "packed rows",
+    CUT_OVERS,
+    CONFIRMS_RELEASE,
+)
 """The features that a member reports. Members of the first release use each of them only where all members have it."""
 
 
@@ -206,9 +215,8 @@ def split_address(address: str) -> tuple[str, int] | None:
         host = host[1:-1]
     elif ":" in host:
         return None
-    if not colon or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
-        return None
-    return host, int(port)
+    number = parse_port(port) if port.isascii() else None
+    return (host, number) if colon and host and number is not None else None
 
 
 def ordered(members: Mapping[int, Member]) -> Sequence[Member]:

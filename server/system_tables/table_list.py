@@ -5,8 +5,11 @@ One rule: a table is added by one `SystemTable`; nothing else knows how many the
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.proxy.auth import Credential
 from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.reql.layouts import TaggedServer
 from rewinddb.server.system_tables.accounts import MakeCredential, credentials_table, make_at_once, users_table
@@ -31,6 +34,8 @@ class SystemTables:
         self._registry = registry = Registry(site, see_servers)
         self._tables: dict[str, SystemTable] = {}
         self._names: dict[str, str] = {}  # by UUID
+        self._make_credential = make_credential
+        self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
         self.add(
             cluster_config_table(),
             credentials_table(),
@@ -41,8 +46,14 @@ class SystemTables:
             server_status_table(registry),
             TableConfigs(registry).declared(),
             table_status_table(registry),
-            users_table(make_credential),
+            users_table(self._credential_of),
         )
+
+    def _credential_of(self, env: Env, password: str, iterations: int | None) -> Credential:
+        credential = self._make_credential(env, password, iterations)
+        if self.on_password is not None:
+            self.on_password(credential, password)
+        return credential
 
     @property
     def site(self) -> Site:
@@ -63,6 +74,10 @@ class SystemTables:
     def names(self) -> list[str]:
         """The tables that `table_list` shows."""
         return sorted(table.name for table in self._tables.values() if table.is_listed)
+
+    def all_names(self) -> list[str]:
+        """Also those that `table_list` does not show."""
+        return sorted(self._tables)
 
     def has(self, name: str) -> bool:
         """Whether there is such a table, listed or not."""

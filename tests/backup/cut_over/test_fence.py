@@ -3,7 +3,8 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.cut_over.fence import AT_ONCE, Connections, fence, is_fenced, read_hooks, take_back
+from rewinddb.backup.cut_over.connections import AT_ONCE, Connections
+from rewinddb.backup.cut_over.fence import fence, hook_of, is_fenced, remove_fence
 from rewinddb.model.errors import ToolFailed
 from tests.backup.small_peer import SmallPeer
 
@@ -36,12 +37,11 @@ def lose_replicas(peer, key):
 def test_each_of_many_tables_is_locked_once_and_no_other_one():
     peer, (_, *ids) = with_tables(AT_ONCE + 3)
     connections = Connections(peer)
-    former = read_hooks(connections, ids)
-    assert former == dict.fromkeys(ids)
+    former = dict.fromkeys(ids)
     fence(connections, former, "new:28015")
     assert fenced(peer) == sorted(f"t{at}" for at in range(1, AT_ONCE + 3))
     assert len(peer.asked_of("set_write_hook")) == len(ids)
-    take_back(connections, dict.fromkeys(ids[1:]))
+    remove_fence(connections, dict.fromkeys(ids[1:]), restores_missing=False)
     assert fenced(peer) == ["t1"]
     assert len(peer.connections) == AT_ONCE, "none is opened when there is a hurry"
     connections.close()
@@ -52,9 +52,7 @@ def test_nothing_is_locked_while_a_table_is_away():
     peer, ids = with_tables(2)
     lose_replicas(peer, ids[1])
     connections = Connections(peer)
-    with pytest.raises(ToolFailed, match=r"cannot tell of all tables at the moment: test\.t1\.$"):
-        read_hooks(connections, ids)
-    with pytest.raises(ToolFailed, match=r"cannot tell of all tables at the moment: test\.t1\.$"):
+    with pytest.raises(ToolFailed, match=r"test\.t1\.$"):
         fence(connections, dict.fromkeys(ids), "new:28015")
     assert fenced(peer) == []
 
@@ -65,6 +63,18 @@ def test_a_table_that_is_away_keeps_its_lock_and_that_is_told():
     fence(connections, former, "new:28015")
     peer.run(r.table_drop("t2"))
     lose_replicas(peer, ids[0])
-    with pytest.raises(ToolFailed, match=r"cannot change all tables at the moment: test\.t0\.$"):
-        take_back(connections, former)
+    with pytest.raises(ToolFailed, match=r"test\.t0\.$"):
+        remove_fence(connections, former, restores_missing=False)
     assert fenced(peer) == ["t0"]
+
+
+@pytest.mark.parametrize("restores_missing", [False, True])
+def test_hook_that_was_dropped_with_the_fence_is_restored_only_at_a_rollback(restores_missing):
+    peer, [key] = with_tables(1)
+    peer.run(r.table("t0").set_write_hook(lambda context, old, new: new))
+    connections = Connections(peer)
+    hook = hook_of(connections.run(CONFIGS)[0])
+    fence(connections, {key: hook}, "new:28015")
+    peer.run(r.table("t0").set_write_hook(None))
+    remove_fence(connections, {key: hook}, restores_missing)
+    assert hook_of(connections.run(CONFIGS)[0]) == (hook if restores_missing else None)

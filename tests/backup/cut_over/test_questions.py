@@ -11,7 +11,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.cut_over import questions as module
-from rewinddb.backup.cut_over.fence import AT_ONCE
+from rewinddb.backup.cut_over.connections import AT_ONCE
 from rewinddb.backup.cut_over.questions import SourceQuestions
 from rewinddb.backup.driver_link import Target
 from tests.backup.small_peer import SmallPeer
@@ -43,6 +43,10 @@ class Asking:
         return answer["result"] if "result" in answer else answer["error"]
 
 
+def hooks_of(ask: Asking) -> dict[str, Any]:
+    return {table["id"]: table["write_hook"] for table in ask("inventory", counted=[])["tables"].values()}
+
+
 def made(source: WholeServer) -> list[str]:
     """The ids of two tables, of which one has a write hook."""
     source.ask(r.table_create("rows"), r.table_create("plain"))
@@ -56,74 +60,86 @@ def made(source: WholeServer) -> list[str]:
 def test_tables_are_locked_and_get_back_what_they_had(source):
     ids, ask = made(source), Asking(source)
     assert ask("connect") is None
-    hooks = ask("hooks", tables=ids)
+    hooks = hooks_of(ask)
     assert [hooks[key] is None for key in ids] == [False, True]
     assert ask("fence", former=hooks, where="new:28015") is None
     for table in (ROWS, PLAIN):
         refused = source.ask(table.insert({"id": 1}))
         assert refused["errors"] == 1 and "served by RewindDB at new:28015: write there" in refused["first_error"]
-    assert "another RewindDB has taken the place" in ask("hooks", tables=ids)
+    assert all(table["is_fenced"] for table in ask("inventory", counted=[])["tables"].values())
     assert "was changed just now" in ask("fence", former=hooks, where="new:28015")
-    assert ask("take back", former=hooks) is None
+    assert ask("remove fence", former=hooks, restores_missing=False) is None
     assert source.ask(ROWS.insert({"id": 1}), ROWS.get(1)) == {"id": 1, "hooked": True}
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1}
-    assert ask("hooks", tables=ids) == hooks
-    assert "cannot tell of all tables at the moment: gone" in ask("hooks", tables=[*ids, "gone"])
+    assert hooks_of(ask) == hooks
+    assert ask("flush", tables=ids) is None
+    assert "gone" in ask("flush", tables=[*ids, "gone"])
     assert ask("end") is None
 
 
 @in_thread
 def test_a_hook_that_somebody_has_set_since_is_not_taken_back(source):
-    ids, ask = made(source), Asking(source)
-    hooks = ask("hooks", tables=ids)
+    made(source)
+    ask = Asking(source)
+    hooks = hooks_of(ask)
     ask("fence", former=hooks, where="new:28015")
     source.ask(PLAIN.set_write_hook(lambda context, old, new: new.merge({"own": True})))
-    assert ask("take back", former=hooks) is None
+    assert ask("remove fence", former=hooks, restores_missing=False) is None
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1, "own": True}
 
 
 @in_thread
-def test_who_uses_the_source_and_what_the_user_may_not_do(source):
+def test_direct_clients_are_listed(source):
     made(source)
-    source.ask(
-        r.db("rethinkdb").table("users").insert({"id": "copier", "password": False}),
-        r.grant("copier", {"read": True, "write": True}),
-        r.db("rethinkdb").grant("copier", {"read": True}),
-    )
-    assert Asking(source, "copier")("survey", ports=[])["lacks"] == ["config"]
     with source.connect() as other:
         feed = ROWS.changes().run(other)
-        told = Asking(source)("survey", ports=[])
+        told = Asking(source)("survey", ports=[], look_s=0.1)
         feed.close()
-    assert told["can_fence"] and told["lacks"] == []
-    assert {(table["db"], table["name"]) for table in told["tables"]} == {("test", "rows"), ("test", "plain")}
-    assert [client["user"] for client in told["clients"]] == ["admin"] and told["clients"][0]["seen"] > 1
+    assert told["can_fence"] and [client["user"] for client in told["clients"]] == ["admin"]
     assert told["connections"] >= 1
+
+
+@in_thread
+def test_inventory_has_indexes_row_counts_and_grants(source):
+    rows_id, _ = made(source)
+    source.ask(ROWS.insert([{}, {}]), ROWS.index_create("n"), ROWS.index_wait())
+    source.ask(r.db("rethinkdb").table("users").insert({"id": "app", "password": "pw"}))
+    source.ask(ROWS.grant("app", {"read": True}), r.db("rethinkdb").table("stats").grant("app", {"read": False}))
+    found = Asking(source)("inventory", counted=[rows_id])
+    assert {name: table["rows"] for name, table in found["tables"].items()} == {"test.rows": 2, "test.plain": None}
+    assert found["tables"]["test.rows"]["indexes"]["n"]["is_ready"]
+    assert found["users"]["app"]["grants"] == {"test.rows": {"read": True}, "rethinkdb.stats": {"read": False}}
+    assert [found["users"][name]["has_password"] for name in ("admin", "app")] == [False, True]
+
+
+@in_thread
+def test_salt_of_admin_is_that_of_its_password(source):
+    salt = source.assembly.machine.catalog.documents("users")["admin"]["salt"]
+    assert Asking(source)("admin") == {"salt": salt, "password": ""}
 
 
 @in_thread
 def test_a_question_that_makes_no_sense_is_an_error_and_the_next_one_is_answered(source):
     ask = Asking(source)
-    assert "no question 'dance'" in ask("dance")
+    assert "'dance'" in ask("dance")
     assert ask("fence") == "KeyError: 'former'"
     assert ask("connect") is None
 
 
 @in_thread
-def test_a_lost_connection_is_made_anew_and_a_refusal_is_told(source):
-    ids, ask = made(source), Asking(source)
-    hooks = ask("hooks", tables=ids)
-    for connection in ask.questions._connections._open:
-        connection.close()
+def test_refused_fence_is_an_error(source):
+    made(source)
+    ask = Asking(source)
+    hooks = hooks_of(ask)
     assert ask("fence", former=hooks, where="new:28015") is None
-    assert ask("take back", former=hooks) is None
+    assert ask("remove fence", former=hooks, restores_missing=False) is None
     source.ask(
         r.db("rethinkdb").table("users").insert({"id": "copier", "password": False}),
         r.grant("copier", {"read": True, "write": True}),
         r.db("rethinkdb").grant("copier", {"read": True}),
     )
     refused = Asking(source, "copier")("fence", former=hooks, where="new:28015")
-    assert refused.startswith("The source refuses it: ") and "`config` permission" in refused
+    assert "`config` permission" in refused
     assert source.ask(PLAIN.insert({"id": 1}))["inserted"] == 1
 
 
@@ -134,7 +150,7 @@ def test_one_thread_answers_in_turn_over_connections_that_last_from_the_beginnin
         heard.put((threading.current_thread(), answer, peer.open_connections, len(peer.connections)))
 
     questions, before = SourceQuestions(peer, tell, set), set(threading.enumerate())
-    names = ("end", "connect", "hooks", "end", "end", "connect")
+    names = ("end", "connect", "flush", "end", "end", "connect")
     for number, name in enumerate(names):
         questions.ask({"ask": name, "number": number, "tables": []})
     threads, answers, still_open, opened = zip(*(heard.get(timeout=30) for _ in names), strict=True)
@@ -146,7 +162,7 @@ def test_one_thread_answers_in_turn_over_connections_that_last_from_the_beginnin
 
 def test_the_ports_of_the_child_and_of_the_server_are_nobody_elses(monkeypatch):
     heard = SimpleQueue[Any]()
-    monkeypatch.setattr(module, "survey", lambda target, own_ports: own_ports())
+    monkeypatch.setattr(module, "survey", lambda target, own_ports, look_s: own_ports())
     questions = SourceQuestions(SmallPeer(), lambda event, **answer: heard.put(answer), lambda: [1, 2])
-    questions.ask({"ask": "survey", "number": 1, "ports": [3]})
+    questions.ask({"ask": "survey", "number": 1, "ports": [3], "look_s": 0})
     assert heard.get(timeout=30) == {"number": 1, "result": {1, 2, 3}}

@@ -1,23 +1,27 @@
-"""Each change of the catalog is made at the other cluster, also a second time; what cannot be made there is kept."""
+"""Each change of the catalog is made at the other cluster, also a second time, or raises an error."""
 
 from __future__ import annotations
+
+from copy import deepcopy
 
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup import driver_link
-from rewinddb.backup.cut_over import replay as module
 from rewinddb.backup.cut_over.fence import is_fenced
-from rewinddb.backup.cut_over.replay import KEPT, Place, Replay, is_change
-from rewinddb.backup.driver_link import NoConnection, Session
+from rewinddb.backup.cut_over.replay import KEPT, Replay, is_schema_change
+from rewinddb.backup.cut_over.replay_users import apply_user_change, is_user_change
+from rewinddb.backup.driver_link import Session
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
+from rewinddb.proxy.auth import Credential
+from rewinddb.server.cut_over.write_back import local_catalog
 from tests.backup.small_peer import SmallPeer
 from tests.proxy.reql.conftest import SmallWorld
 
 NOTHING = {name: {} for name in KEPT}
 SYSTEM, SHOP, LOGS = r.db("rethinkdb"), r.db("shop"), r.db("logs")
 ITEMS, MOVED = SHOP.table("items"), LOGS.table("moved")
+USERS = SYSTEM.table("users")
 
 
 class Pair:
@@ -25,12 +29,14 @@ class Pair:
 
     def __init__(self, version=(2, 4, 4)):
         self.here, self.there, self.version = SmallWorld(), SmallPeer(), version
-        self.effects = []
+        self.effects, self.passwords = [], {}
+        self.local = local_catalog(self.here.machine.catalog)
+        self.here.system.on_password = lambda made, text: self.passwords.update({made.to_document()["salt"]: text})
         self.here.machine.on_catalog = self.effects.append
         self.replay = self.replay_from(NOTHING)
 
     def replay_from(self, state):
-        return Replay(state, Session(self.there), self.version, "new:28015")
+        return Replay(state, Session(self.there), self.version, "new:28015", self.local, lambda: None)
 
     def change(self, *queries):
         self.effects.clear()
@@ -39,8 +45,11 @@ class Pair:
         self.apply(self.replay)
 
     def apply(self, replay):
-        for effect in filter(is_change, self.effects):
-            replay.apply(effect)
+        for effect in self.effects:
+            if is_schema_change(effect):
+                replay.apply(effect)
+            elif is_user_change(effect):
+                apply_user_change(replay, effect, self.passwords)
 
 
 def shown(world):
@@ -66,7 +75,6 @@ def state_of(pair):
         },
         "tables": {str(number): key for number, key in tables.items()},
         "hooks": {key: hook_of(pair.here, here.tables[number]) for number, key in tables.items()},
-        "problems": {},
     }
 
 
@@ -110,21 +118,24 @@ def test_after_each_change_both_are_alike_also_where_it_is_made_twice():
         pair.apply(again)
         assert shown(pair.there) == shown(pair.here), step
         assert again.state == pair.replay.state, step
-        assert {name: part for name, part in again.state.items() if name != "indexes"} == state_of(pair), step
+        assert {name: again.state[name] for name in state_of(pair)} == state_of(pair), step
     assert not any(NOTHING.values()), "the document that was given stays as it is"
 
 
-def test_a_table_is_found_by_its_number_under_the_names_that_it_has_there_now():
+def test_table_that_the_source_does_not_list_is_an_error_until_it_is_dropped_here():
     pair = Pair()
-    pair.change(r.db_create("shop"), SHOP.table_create("items", primary_key="number"))
+    pair.change(r.db_create("shop"), SHOP.table_create("items"))
     [number] = pair.here.machine.catalog.tables
-    assert pair.replay.place(number) == Place("shop", "items", "number")
-    assert pair.replay.place(number + 1) is None
     pair.change(SHOP.config().update({"name": "store"}))
-    assert pair.replay.place(number) == Place("store", "items", "number")
-    assert pair.replay_from(pair.replay.state).place(number) == Place("store", "items", "number")
+    assert (pair.replay.place(number).label, pair.replay.place(number + 1)) == ("store.items", None)
     pair.there.run(r.db("store").table_drop("items"))
-    assert pair.replay_from(pair.replay.state).place(number) is None
+    assert pair.replay.audit()
+    with pytest.raises(ToolFailed):
+        pair.change(r.db("store").table("items").index_create("n"))
+    pair.here.run(r.db("store").table_drop("items"))
+    pair.local = local_catalog(pair.here.machine.catalog)
+    pair.apply(again := pair.replay_from(pair.replay.state))
+    assert (again.state["tables"], again.audit()) == ({}, "")
 
 
 def test_a_table_that_was_made_there_meanwhile_is_taken():
@@ -143,7 +154,7 @@ def test_an_index_takes_the_place_of_another_one():
     pair.there.run(ITEMS.index_create("c"))
     pair.change(ITEMS.index_rename("b", "c"))
     assert shown(pair.there) == shown(pair.here)
-    assert (list(pair.replay.state["indexes"].values()), pair.replay.state["problems"]) == (["c"], {})
+    assert list(pair.replay.state["indexes"].values()) == ["c"]
 
 
 @pytest.mark.parametrize(("version", "has_fence"), [((2, 4, 0), True), ((2, 3, 7), False)])
@@ -154,77 +165,104 @@ def test_a_new_table_refuses_writes_there_if_that_cluster_has_write_hooks(versio
     assert shown(pair.there) == shown(pair.here)
 
 
-def test_changes_of_what_the_other_cluster_does_not_have_are_passed_over():
+def test_database_that_the_source_lacks_is_created_with_its_first_table():
     pair = Pair()
-    pair.here.run(r.db_create("shop"))
-    pair.change(SHOP.table_create("items"))
-    before = pair.there.machine.catalog.revision
-    pair.change(
-        ITEMS.index_create("n"),
-        ITEMS.index_rename("n", "number"),
-        ITEMS.index_drop("number"),
-        ITEMS.set_write_hook(lambda context, old, new: new),
-        ITEMS.config().update({"name": "other"}),
-        SHOP.config().update({"name": "store"}),
-        r.db_drop("store"),
-    )
-    assert (pair.replay.state, pair.there.machine.catalog.revision) == (NOTHING, before)
+    pair.there.run(r.db_drop("test"))
+    pair.change(r.table_create("sessions"))
+    assert shown(pair.there) == shown(pair.here)
 
 
-def test_changes_of_indexes_that_are_not_known_or_whose_table_is_gone_there_are_passed_over():
+def test_table_of_the_source_with_rows_is_not_taken_for_a_new_one():
     pair = Pair()
-    pair.change(r.db_create("shop"), SHOP.table_create("items"), ITEMS.index_create("known"))
-    pair.here.run(ITEMS.index_create("own"))
-    pair.change(ITEMS.index_rename("own", "mine"), ITEMS.index_drop("mine"))
-    assert pair.there.run(ITEMS.index_list()) == list(pair.replay.state["indexes"].values()) == ["known"]
-    pair.there.run(SHOP.table_drop("items"))
-    pair.replay = pair.replay_from(pair.replay.state)
-    pair.change(ITEMS.index_rename("known", "other"), ITEMS.index_drop("other"))
-    assert pair.replay.state["indexes"] == pair.replay.state["problems"] == {}
+    pair.there.make_table("items", [{"id": "foreign"}])
+    with pytest.raises(ToolFailed):
+        pair.change(r.table_create("items"))
+    assert pair.replay.state["tables"] == {}
 
 
-def test_what_is_refused_is_kept_by_what_it_is_about():
+def test_refused_change_raises_and_succeeds_once_the_cause_is_gone():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
     pair.there.run(SHOP.table_create("taken"))
-    pair.change(ITEMS.config().update({"name": "taken"}))
-    [number] = pair.here.machine.catalog.tables
-    [(about, why)] = pair.replay.state["problems"].items()
-    assert about == f"alter_table {number}" and "`shop.taken` already exists" in why
+    with pytest.raises(ToolFailed):
+        pair.change(ITEMS.config().update({"name": "taken"}))
+    pair.there.run(SHOP.table_drop("taken"))
+    pair.apply(pair.replay_from(pair.replay.state))
+    assert shown(pair.there) == shown(pair.here)
 
 
-def test_the_first_reason_of_each_problem_is_kept_and_so_many_problems(monkeypatch):
-    monkeypatch.setattr(module, "MOST_PROBLEMS", 2)
-    replay, changed = Pair().replay, []
-    assert not replay.is_changed
-    for about, why in (("a", "first"), ("a", "second"), ("b", "third"), ("c", "fourth")):
-        replay.problem(about, why)
-        changed.append(replay.is_changed)
-        replay.is_changed = False
-    assert replay.state["problems"] == {"a": "first", "b": "third"}
-    assert changed == [True, False, True, False]
-
-
-def test_a_change_whose_connection_is_lost_is_not_taken_for_refused():
-    """The child ends, and the next one makes it."""
+def test_lost_connection_is_not_a_reason_to_skip_a_change():
     pair = Pair()
-    pair.there.loses = lambda query: "db_create" in str(query)
-    with pytest.raises(ToolFailed, match="Connection error during 'create database shop'"):
-        pair.replay.apply((Kind.CREATE_DATABASE, "uuid", "shop"))
-    assert pair.replay.state == NOTHING
+    pair.local.next_id = 100  # as if the table had been dropped since
+    pair.there.loses = lambda query: "table_create" in str(query)
+    with pytest.raises(ToolFailed):
+        pair.replay.apply((Kind.CREATE_TABLE, 1, "uuid", next(iter(pair.local.databases)), "items", "id", {}))
 
 
-def test_a_change_during_which_the_other_cluster_was_away_for_long_is_not_taken_for_refused(monkeypatch):
-    """Although that cluster is back a moment later."""
-    monkeypatch.setattr(driver_link, "RECONNECT_S", -1.0)
+def test_missing_fence_is_set_again_and_recorded():
     pair = Pair()
+    pair.change(r.db_create("shop"), SHOP.table_create("items"))
+    assert (pair.replay.audit(), pair.replay.state["unfenced"]) == ("", {})
+    pair.there.run(ITEMS.set_write_hook(None))
+    assert (pair.replay.audit(), list(pair.replay.state["unfenced"].values())) == ("", ["shop.items"])
+    assert is_fenced(pair.there.run(ITEMS.config()))
 
-    def refuse_once():
-        del pair.there.connect
-        raise NoConnection("Unable to connect to server.")
 
-    pair.there.connect = refuse_once
-    pair.there.connections[-1].close()
-    with pytest.raises(NoConnection):
-        pair.replay.apply((Kind.CREATE_DATABASE, "uuid", "shop"))
-    assert pair.replay.state == NOTHING
+def test_new_table_gets_the_layout_of_its_predecessor_or_of_its_neighbours():
+    pair = Pair()
+    pair.change(r.db_create("shop"), *(SHOP.table_create(name, shards=2) for name in "ab"))
+    pair.change(SHOP.table_create("items", shards=3))
+    pair.replay.remember_layout(max(pair.here.machine.catalog.tables))
+    pair.change(SHOP.table_drop("items"), SHOP.table_create("items"), SHOP.table_create("new"))
+    assert [pair.there.run(SHOP.table(name).config()["shards"].count()) for name in ("items", "new")] == [3, 2]
+
+
+def test_user_without_write_access_to_system_tables_renames_by_copying():
+    pair = Pair()
+    pair.there.run(USERS.insert({"id": "mover", "password": False}))
+    pair.there.run(r.grant("mover", {"read": True, "write": True, "config": True}))
+    pair.there.run(SYSTEM.grant("mover", {"read": True}))
+    pair.there.user = "mover"
+    pair.change(r.db_create("store"), r.db("store").table_create("old"), r.db("store").table("old").index_create("n"))
+    pair.there.run(r.db("store").table("old").insert({"id": 1}, ignore_write_hook=True))
+    for step in (r.db("store").config().update({"name": "shop"}), SHOP.table("old").config().update({"name": "items"})):
+        before = deepcopy(pair.replay.state)
+        pair.change(step)
+        pair.apply(again := pair.replay_from(before))  # as after a crash before the state was kept
+        assert again.state == pair.replay.state
+    assert shown(pair.there) == shown(pair.here)
+    assert pair.there.run(ITEMS["id"]) == [1] and is_fenced(pair.there.run(ITEMS.config()))
+
+
+def accepts(world, name, password):
+    return Credential.from_document(world.machine.catalog.documents("users")[name]).fits(password)
+
+
+def test_users_passwords_and_grants_are_replicated():
+    pair = Pair()
+    pair.change(r.db_create("shop"), SHOP.table_create("items"))
+    grants = SYSTEM.table("permissions").without("id").order_by("user", "database", "table")
+    for step in (
+        USERS.insert([{"id": "app", "password": "first"}, {"id": "open", "password": False}]),
+        r.grant("app", {"read": True, "connect": True}),
+        SHOP.grant("app", {"write": True}),
+        ITEMS.grant("app", {"write": False}),
+        SYSTEM.table("users").grant("open", {"read": True}),
+        USERS.get("app").update({"password": "second"}),
+        r.grant("app", {"connect": None}),
+        SHOP.grant("app", {"write": None}),
+        USERS.get("open").delete(),
+    ):
+        pair.change(step)
+        assert pair.there.run(grants) == pair.here.run(grants), step
+        assert pair.there.run(USERS.order_by("id")) == pair.here.run(USERS.order_by("id")), step
+    assert accepts(pair.there, "app", "second")
+
+
+def test_former_password_is_refused_even_if_the_new_one_is_unknown():
+    pair = Pair()
+    pair.change(USERS.insert({"id": "app", "password": "first"}))
+    pair.here.system.on_password = None  # as if the leader had crashed before passing it on
+    pair.change(USERS.get("app").update({"password": "second"}))
+    assert not accepts(pair.there, "app", "first") and not accepts(pair.there, "app", "")
+    assert "app" not in pair.replay.state["passwords"]

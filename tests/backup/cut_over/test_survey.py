@@ -1,9 +1,8 @@
-"""What the source says of its clients and of the user's rights, without this server's own connections."""
+"""What the source says of its clients, without this server's own connections."""
 
 from types import SimpleNamespace
 
 import pytest
-from rethinkdb import r
 
 from rewinddb.backup.cut_over import survey as module
 from rewinddb.backup.cut_over.survey import EVERY_S, survey
@@ -12,7 +11,7 @@ from rewinddb.server.system_tables import SystemTable
 from tests.backup.small_peer import ADDRESS, SmallPeer
 
 LOOKS = 3
-SYSTEM = r.db("rethinkdb")
+LOOK_S = (LOOKS - 0.5) * EVERY_S
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +19,6 @@ def _clock(monkeypatch):
     """Time passes only in rests, and there are LOOKS of those."""
     rests = []
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: sum(rests), sleep=rests.append))
-    monkeypatch.setattr(module, "LOOK_S", (LOOKS - 0.5) * EVERY_S)
 
 
 def source(*queries, connections=None, version="2.4.4"):
@@ -49,7 +47,7 @@ def test_clients_are_all_but_those_at_this_machines_address_and_own_ports(own_ad
         ("192.0.2.8", 9, None),
         *([(own_address, 50_000, "admin")] if is_listed else []),
     )
-    assert survey(peer, lambda: {7, 50_000})["clients"] == [
+    assert survey(peer, lambda: {7, 50_000}, LOOK_S)["clients"] == [
         {"address": own_address, "user": "neighbour", "seen": LOOKS},
         {"address": "192.0.2.8", "user": "", "seen": LOOKS},
         {"address": "192.0.2.9", "user": "app", "seen": 2 * LOOKS},
@@ -59,35 +57,18 @@ def test_clients_are_all_but_those_at_this_machines_address_and_own_ports(own_ad
 @pytest.mark.parametrize(("connections", "others"), [([3, 4], 5), ([2], 0), ([1], 0), (None, None)])
 def test_connections_of_others_are_those_of_all_servers_without_the_own(connections, others):
     peer = source(connections=connections)
-    assert survey(peer, lambda: {7, 8})["connections"] == others
+    assert survey(peer, lambda: {7, 8}, LOOK_S)["connections"] == others
     assert peer.open_connections == 0
 
 
 @pytest.mark.parametrize(("version", "can_fence"), [("2.3.7", False), ("2.4.0", True), ("3.0.0", True)])
 def test_tables_can_be_locked_since_there_are_write_hooks(version, can_fence):
-    told = survey(source(version=version), set)
+    told = survey(source(version=version), set, LOOK_S)
     assert (told["version"], told["can_fence"]) == (f"rethinkdb {version}", can_fence)
-
-
-@pytest.mark.parametrize(
-    ("granted", "lacks"),
-    [
-        ({}, ["read", "write", "config"]),
-        ({"read": True, "write": False}, ["write", "config"]),
-        ({"read": True, "write": True, "config": True}, []),
-    ],
-)
-def test_a_user_lacks_what_is_not_granted_everywhere(granted, lacks):
-    peer = source()
-    peer.run(SYSTEM.table("users").insert({"id": "copier", "password": False}))
-    peer.run(SYSTEM.grant("copier", {"read": True}))
-    peer.run(r.grant("copier", granted))
-    peer.user = "copier"
-    assert survey(peer, set)["lacks"] == lacks
 
 
 def test_a_survey_that_fails_leaves_no_connection():
     peer = SmallPeer()
     with pytest.raises(ToolFailed, match="jobs"):
-        survey(peer, set)
+        survey(peer, set, LOOK_S)
     assert (len(peer.connections), peer.open_connections) == (1, 0)

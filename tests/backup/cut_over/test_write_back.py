@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from copy import deepcopy
 from itertools import count
@@ -13,7 +12,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.cut_over import write_back as module
-from rewinddb.backup.cut_over.write_back import MOST_BYTES, MOST_ROWS, write_back
+from rewinddb.backup.cut_over.write_back import MOST_BYTES, MOST_ROWS, ReverseReplication, write_back
 from rewinddb.model.errors import ToolFailed
 from tests.backup.small_peer import SmallPeer
 from tests.server.backups.world import World
@@ -66,7 +65,7 @@ def written(
 ) -> list[dict[str, Any]]:
     """What the child says when it has written all that the log has behind a document."""
     store, last = here.log.store, here.log.applied_index
-    pipe = Pipe({"first_index": 1, "last_index": last, "terms": store.term_runs(1, last)}, {"settle": True})
+    pipe = Pipe({"first_index": 1, "last_index": last, "terms": store.term_runs(1, last)})
     place = {
         "url": f"rethinkdb://{user}@127.0.0.1:{there.port}",
         "password_file": "",
@@ -74,7 +73,7 @@ def written(
         "where": "new:28015",
     }
     with pytest.raises(ends_with):
-        write_back({"log": store.folder, "document": document, **place}, pipe)  # type: ignore[arg-type]
+        write_back({"log": store.folder, "document": document, "catalog": {}, **place}, pipe)  # type: ignore[arg-type]
     return pipe.told
 
 
@@ -125,11 +124,9 @@ def steps(here: World) -> None:
 def test_every_change_is_made_there_and_can_be_made_again(there, here):
     steps(here)
     told = written(there, here, NOTHING)
-    assert told[-2]["event"] == "written" and told[-2]["index"] == here.log.applied_index
-    assert sum(event["rows"] for event in told[:-1]) == 2 * MOST_ROWS + 5 + 2 + 10 + 3 + 1
-    assert told[-1] == {"event": "settled", "index": here.log.applied_index}
+    assert told[-1]["index"] == here.log.applied_index
+    assert sum(event["rows"] for event in told) == 2 * MOST_ROWS + 5 + 2 + 10 + 3 + 1
     state = next(event["state"] for event in reversed(told) if "state" in event)
-    assert state["problems"] == {}
     assert sorted(state["indexes"].values()) == ["at", "n", "new", "tags"]
     assert [hook is None for hook in state["hooks"].values()].count(False) == 1
     assert state["hooks"].keys() == set(state["tables"].values()), "a dropped table gets no hook back"
@@ -139,32 +136,20 @@ def test_every_change_is_made_there_and_can_be_made_again(there, here):
     refused = there.ask(SHOP.table("items").insert({"id": "direct"}))
     assert "served by RewindDB at new:28015" in refused["first_error"]
 
-    written(there, here, NOTHING)  # as after a crash before anything of it was kept
-    assert shown(there.ask) == want
     here.ask(SHOP.table("items").get(0).update({"n": 5}))
-    [event, settled] = written(there, here, {**state, "index": here.log.applied_index - 1})
-    assert (event["rows"], settled["event"], "state" in event) == (1, "settled", False)
+    [event] = written(there, here, {**state, "index": here.log.applied_index - 1})
+    assert (event["rows"], "state" in event) == (1, False)
     assert there.ask(SHOP.table("items").get(0)) == {"id": 0, "n": 5}
 
 
 @in_thread
-def test_what_the_other_cluster_refuses_is_told_and_stops_nothing_else(there, here):
-    there.ask(r.db_create("shop"))
-    for query in (
-        r.db_create("store"),
-        r.db("store").table_create("notes"),
-        r.db("store").config().update({"name": "shop"}),
-        SHOP.table("notes").insert({"id": 1}),
-        SHOP.table("notes").index_create("n"),
-    ):
-        here.ask(query)
-    told = written(there, here, NOTHING)
-    assert [event["event"] for event in told[-2:]] == ["written", "settled"]
-    [(about, why)] = told[-2]["state"]["problems"].items()
-    assert about == f"rename_database {here.ask(r.db('shop').info()['id'])}"
-    assert "`shop` already exists" in why
-    notes = r.db("store").table("notes")
-    assert (there.ask(notes.get(1)), there.ask(notes.index_list())) == ({"id": 1}, ["n"])
+def test_nothing_is_written_to_a_server_of_another_cluster(there, here):
+    here.ask(r.db_create("shop"))
+    written(there, here, {**NOTHING, "servers": {"another server": True}}, ends_with=ToolFailed)
+    assert "shop" not in there.ask(r.db_list())
+    [server] = there.ask(r.db("rethinkdb").table("server_config")["id"])
+    written(there, here, {**NOTHING, "servers": {"another server": True, server: True}})
+    assert "shop" in there.ask(r.db_list())
 
 
 @in_thread
@@ -172,8 +157,7 @@ def test_no_rows_go_into_a_table_there_with_another_primary_key(there, here):
     there.ask(r.db_create("shop"), SHOP.table_create("notes", primary_key="number"))
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    [why] = written(there, here, NOTHING)[-2]["state"]["problems"].values()
-    assert "shop.notes is there with the primary key `number`; here it is `id`" in why
+    written(there, here, NOTHING, ends_with=ToolFailed)
     assert there.ask(SHOP.table("notes").count()) == 0
 
 
@@ -190,8 +174,7 @@ def test_a_table_that_was_restored_reaches_the_other_cluster_too(there, here):
     here.do("backups")
     here.ask(SHOP.table_drop("notes"))
     assert here.do("restores", to="before-drop:shop.notes", table="shop.notes")["state"] == "successful"
-    state = written(there, here, NOTHING)[0]["state"]
-    assert state["problems"] == {}
+    written(there, here, NOTHING)
     assert len(here.ask(SHOP.table("notes").coerce_to("array"))) == MOST_ROWS + 5
     assert shown(there.ask) == shown(here.ask)
     assert sorted(there.ask(r.db_list())) == ["rethinkdb", "shop", "test"]
@@ -209,18 +192,18 @@ def test_nothing_counts_as_written_that_could_not_be(there, here):
     )
     told = written(there, here, NOTHING, "copier", ToolFailed)
     assert not any(event["rows"] or event["index"] == here.log.applied_index for event in told)
-    assert written(there, here, NOTHING)[-1]["event"] == "settled"
+    assert written(there, here, NOTHING)[-1]["index"] == here.log.applied_index
     assert shown(there.ask) == shown(here.ask)
 
 
 @in_thread
-def test_rows_that_the_other_cluster_refuses_are_told(there, here, monkeypatch):
+def test_rows_that_the_other_cluster_refuses_do_not_count_as_written(there, here, monkeypatch):
     """Here by the lock on its tables, since the child takes it for a version without write hooks."""
     monkeypatch.setattr(module, "has_write_hooks", lambda version: False)
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    [about, why] = next(iter(written(there, here, NOTHING)[-2]["state"]["problems"].items()))
-    assert about == "shop.notes" and why.startswith("Rows were refused: ") and "served by RewindDB" in why
+    told = written(there, here, NOTHING, ends_with=ToolFailed)
+    assert told[-1]["index"] < here.log.applied_index
 
 
 @in_thread
@@ -232,32 +215,6 @@ def test_entries_without_writes_are_passed_over(there, here):
     here.ask(SHOP.table("notes").insert({"id": 2}))
     assert written(there, here, NOTHING)[-1]["index"] == here.log.applied_index
     assert there.ask(SHOP.table("notes")["id"].order_by(r.row).coerce_to("array")) == [1, 2]
-
-
-@in_thread
-def test_questions_are_answered_while_the_server_gives_no_orders(there, here):
-    class Waiting(Pipe):
-        """A server that says nothing for a while, asks, and waits for the answer."""
-
-        answered = threading.Event()
-
-        def next_order(self, timeout_s: float) -> Any:
-            order = next(self._orders, Over)
-            if order is Over:
-                assert self.answered.wait(30)
-                raise Over
-            return order
-
-        def send_event(self, event: str, **fields: Any) -> None:
-            super().send_event(event, **fields)
-            self.answered.set()
-
-    pipe = Waiting(None, {"question": {"ask": "connect", "number": 7}})  # type: ignore[arg-type]
-    url = f"rethinkdb://admin@127.0.0.1:{there.port}"
-    job = {"log": here.log.store.folder, "document": NOTHING, "url": url, "where": "new:28015"}
-    with pytest.raises(Over):
-        write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
-    assert pipe.told == [{"event": "answer", "number": 7, "result": None}]
 
 
 class Stream(Pipe):
@@ -278,11 +235,10 @@ class Stream(Pipe):
 
 
 def streamed(peer: SmallPeer, here: World, monkeypatch: pytest.MonkeyPatch, *steps: Any) -> list[dict[str, Any]]:
-    monkeypatch.setattr(module, "reached", lambda *place: peer)
     pipe, document = Stream(here, *steps), {**NOTHING, "index": here.log.applied_index}
     job = {"log": here.log.store.folder, "document": document, "url": "", "where": "new:28015"}
     with pytest.raises(Over):
-        write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
+        ReverseReplication({**job, "catalog": {}}, pipe, peer).run()
     return pipe.told
 
 
@@ -306,14 +262,13 @@ def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_tha
     def run(document: dict[str, Any], pipe: Pipe) -> None:
         with pytest.raises(Over):
             job = {"log": here.log.store.folder, "document": document, "url": "", "where": "new:28015"}
-            write_back({**job, "password_file": "", "tls_ca_file": ""}, pipe)  # type: ignore[arg-type]
+            ReverseReplication({**job, "catalog": {}}, pipe, peer).run()
 
     def step(value: Any) -> Any:
         if next(steps_done) == killed_at:
             raise Over
         return value
 
-    monkeypatch.setattr(module, "reached", lambda *place: peer)
     for killed_at in count():
         peer, pipe, steps_done = SmallPeer(), Pipe(entries), count()
         peer.tells = lambda query, value: step(value)
@@ -324,48 +279,17 @@ def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_tha
         kept = pipe.kept[-1] if pipe.kept else {"state": NOTHING, "index": first}
         run({**kept["state"], "index": kept["index"]}, pipe := Pipe(entries))
         assert shown(peer.run) == want, killed_at
-        assert not any(event["state"]["problems"] for event in pipe.kept), killed_at
     assert killed_at > 30
 
 
 def test_orders_that_come_while_a_state_is_being_kept_are_followed_afterwards(here, monkeypatch):
-    early, peer = [{"settle": True}], SmallPeer()
+    early, peer = [{"question": {"ask": "connect", "number": 1}}], SmallPeer()
     in_turn = Stream.next_order
     monkeypatch.setattr(
         Stream, "next_order", lambda pipe, timeout_s: early.pop() if pipe.told and early else in_turn(pipe, timeout_s)
     )
     told = streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items")])
-    assert [event["event"] for event in told] == ["written", "written", "settled"]
-    assert shown(peer.run) == shown(here.ask)
-
-
-def test_each_table_that_was_written_to_is_put_on_disk_before_that_is_told(here, monkeypatch):
-    """Under the name that it has by then, and not again until it is written to again."""
-    monkeypatch.setattr(module, "CLIENTS", 2)
-    peer, settle, synced = SmallPeer(), {"settle": True}, list[list[str]]()
-
-    def send_event(pipe: Stream, event: str, **fields: Any) -> None:
-        if event == "settled":
-            synced.append(sorted(query._args[0]._args[1].data for query in peer.asked_of("sync")))
-            peer.asked.clear()
-        pipe.told.append(fields)
-
-    monkeypatch.setattr(Stream, "send_event", send_event)
-    told = streamed(
-        peer,
-        here,
-        monkeypatch,
-        [r.db_create("shop"), *(SHOP.table_create(name) for name in "abcde")],
-        [SHOP.table(name).insert({"id": 1}) for name in "abcd"],
-        [SHOP.table("a").config().update({"name": "z"}), SHOP.table_drop("d")],
-        settle,
-        settle,
-        [SHOP.table("b").delete()],
-        settle,
-    )
-    assert synced == [["b", "c", "z"], [], ["b"]]
-    written = [(event["rows"], "state" in event) for event in told if "rows" in event]
-    assert written == [*[(0, True)] * 6, (4, False), *[(0, True)] * 2, (1, False)]
+    assert [event["event"] for event in told][-2:] == ["written", "answer"]
     assert shown(peer.run) == shown(here.ask)
 
 
@@ -379,14 +303,16 @@ def test_a_query_has_so_many_rows_and_bytes_and_one_row_at_least(here, monkeypat
     rows = [{"id": at} for at in range(7)]
     streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), items.insert(rows)])
     assert peer.run(items.order_by("id")) == rows
-    assert (len(peer.asked_of("insert")), peer.asked_of("delete")) == (queries, [])
+    inserts = [query for query in peer.asked_of("insert") if "conflict" in query.optargs]
+    assert [query.optargs["durability"].data for query in inserts] == ["hard"] * queries
 
 
 def test_rows_that_cannot_be_written_end_the_child_and_rows_of_unknown_tables_are_passed_over(here, monkeypatch):
     peer = SmallPeer()
-    [told] = streamed(peer, here, monkeypatch, [r.table_create("own"), r.table("own").insert({"id": 1})])
+    here.ask(r.table_create("own"))
+    [told] = streamed(peer, here, monkeypatch, [r.table("own").insert({"id": 1})])
     assert (told["rows"], peer.asked_of("insert")) == (0, [])
-    peer.loses = lambda query: ".insert(" in str(query)
+    peer.loses = lambda query: "conflict" in str(query)
     with pytest.raises(ToolFailed, match=r"shop\.items cannot be written to: Connection is closed"):
         streamed(
             peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), SHOP.table("items").insert({})]

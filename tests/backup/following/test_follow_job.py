@@ -183,13 +183,11 @@ def test_a_source_that_is_silent_for_long_ends_the_child(source, monkeypatch):
 def test_a_source_that_answers_is_followed_however_long_that_takes_in_all(source, monkeypatch):
     """Also over a connection that would tell of its own death, and with a rest after each look."""
     now_s, rests, goes_on, kept = [0.0], queue.SimpleQueue(), threading.Semaphore(0), []
-    others = set(threading.enumerate())
 
-    def rest(seconds):
-        if threading.current_thread() in others:  # left by another test, as no process has ended
-            raise ToolFailed("It ends here.")
-        rests.put(seconds)
+    def rest(timeout):
+        rests.put(timeout)
         goes_on.acquire()
+        raise queue.Empty
 
     def orders(pipe):
         for _ in range(3):
@@ -198,7 +196,8 @@ def test_a_source_that_answers_is_followed_however_long_that_takes_in_all(source
             yield None
             goes_on.release()
 
-    monkeypatch.setattr(follow_job, "time", SimpleNamespace(monotonic=lambda: now_s[0], sleep=rest))
+    monkeypatch.setattr(follow_job, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(follow_job, "SimpleQueue", lambda: SimpleNamespace(get=rest))
     monkeypatch.setattr(follow_job, "keep_alive", kept.append)
     with pytest.raises(Over):
         follow(job_for(source), Pipe(orders))

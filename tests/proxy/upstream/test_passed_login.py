@@ -20,6 +20,7 @@ class There:
 
     def __init__(self, port, *users):
         self._users = users
+        self.salt = None
         self.connect = UpstreamServers((("127.0.0.1", port),)).connect
 
     def have(self, user):
@@ -27,6 +28,9 @@ class There:
 
     def may_do_without(self, user):
         return user == "bob"
+
+    def is_trusted(self, user, salt):
+        return self.salt in (None, salt)
 
 
 def ask(port, user, password):
@@ -90,3 +94,17 @@ async def test_who_does_not_answer_properly_lets_nobody_in(serving, said, why):
     with pytest.raises(ReqlDriverError, match=why):
         await in_thread(ask, here.port, "ann", "of ann")
     other.close()
+
+
+@pytest_twisted.ensureDeferred
+async def test_server_with_another_salt_does_not_check_the_password(serving):
+    there = await serving()
+    there.users["bob"] = make_credential("")
+    servers = There(there.port, "bob")
+    servers.salt = "recorded earlier"
+    here = await serving(other_servers=servers)
+    with pytest.raises(ReqlAuthError):
+        await in_thread(ask, here.port, "bob", "")
+    assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
+    servers.salt = there.users["bob"].to_document()["salt"]
+    assert await in_thread(ask, here.port, "bob", "") == ["bob", 1]

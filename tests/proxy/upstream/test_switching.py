@@ -336,3 +336,28 @@ def test_under_load_each_query_is_answered_once_and_in_whole_frames(world):
         assert min(w.answered) > 0
 
     yield of(run())
+
+
+@pytest_twisted.inlineCallbacks
+def test_idle_feed_and_failing_connection_do_not_delay_other_clients(world, monkeypatch):
+    w = yield world()
+
+    async def run():
+        broken, consumer, other = [await Client(w.port).log_in() for _ in range(3)]
+        consumer.ask(1, [1, [CHANGES, []]])
+        await consumer.answer()
+        consumer.ask(1, CONTINUE)
+        while not any(
+            query.is_running for one in w.there.clients.connections.values() for query in one.session.queries.values()
+        ):
+            await turn()
+        await w.held()
+        monkeypatch.setattr(relayed(w.clients)[0], "release", lambda: 1 / 0)
+        other.ask(1, [1, 1])
+        w.front.release(answers_here=True)
+        assert await other.answer() == (1, {"t": 1, "r": [1]})
+        assert (await consumer.answer())[1]["r"] == [FEED_ENDED]
+        assert await broken.reader.read() == b""
+        assert w.front.stalled() == []
+
+    yield of(run())

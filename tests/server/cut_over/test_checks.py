@@ -2,6 +2,7 @@
 
 import pytest
 
+from rewinddb.backup.cut_over.inventory import Inventory, TableEntry, UserEntry
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.issue import Issue
@@ -12,6 +13,7 @@ from rewinddb.server.cut_over.checks import (
     cluster_problems,
     copy_problems,
     listed,
+    permission_problems,
     refusal,
     safety_problems,
     source_problems,
@@ -23,7 +25,7 @@ NOW_S = 1_000_000.0
 EQUAL = {"time": {"epoch_time": NOW_S - 100}, "different": 0}
 TABLE = {"table": "shop.users", "state": "in step", "error": None, "compared": EQUAL}
 SOURCE = {"id": "main", "url": "rethinkdb://db1", "tables": [TABLE], "users_error": None}
-SURVEY = {"version": "rethinkdb 2.4.4", "can_fence": True, "lacks": [], "tables": [], "clients": [], "connections": 0}
+SURVEY = {"version": "rethinkdb 2.4.4", "can_fence": True, "clients": [], "connections": 0}
 VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
 
 
@@ -53,22 +55,16 @@ def test_a_copy_that_is_not_known_to_be_equal_is_in_the_way(changes, message):
 @pytest.mark.parametrize(
     ("changes", "is_fatal", "message"),
     [
-        (
-            {"tables": [{"id": "t", "db": "shop", "name": "more"}]},
-            True,
-            "Tables of the source have no copy: shop.more.",
-        ),
-        ({"lacks": ["config"]}, True, "lacks permissions on everything there: config."),
         ({"can_fence": False}, False, "has no write hooks"),
         ({"clients": [{"address": "10.0.0.3", "user": "app"}]}, False, "directly: 10.0.0.3 (app)."),
         ({"connections": 4}, False, "4 connections to the source are not this server's"),
     ],
 )
 def test_what_the_source_tells(changes, is_fatal, message):
-    [(found_fatal, said)] = told(source_problems({**SURVEY, **changes}, {"copied"}, SOURCE))
+    [(found_fatal, said)] = told(source_problems({**SURVEY, **changes}))
     assert found_fatal is is_fatal
     assert message in said
-    assert told(source_problems(SURVEY, {"copied"}, SOURCE)) == []
+    assert told(source_problems(SURVEY)) == []
 
 
 def test_users_who_could_not_log_in_as_before():
@@ -77,11 +73,26 @@ def test_users_who_could_not_log_in_as_before():
         catalog.apply((int(Kind.PUT_SYSTEM), "users", name, document))
     for name in ("a=b", "bob"):
         catalog.apply((int(Kind.PUT_SYSTEM), FOLLOWED_USERS, name, {"source": "main"}))
-    names = {"admin": [], "a=b": [], "bob": [], "own": []}
-    fatal, other = told(user_problems(catalog, names))
-    assert fatal == (True, "Users whose names have a comma or an equals sign need a password here: a=b.")
-    assert other[0] is False
-    assert other[1].endswith("of their own: own.")
+    [(is_fatal, message)] = told(user_problems(catalog))
+    assert is_fatal and "a=b" in message and "bob" not in message
+
+
+ALL = {"read": True, "write": True, "config": True}
+
+
+@pytest.mark.parametrize(
+    ("grants", "are_fatal"),
+    [
+        ({"": ALL, "rethinkdb": ALL}, []),
+        ({"": ALL, "rethinkdb": {"read": True}}, [False]),
+        ({"": ALL, "rethinkdb": ALL, "rethinkdb.users": {"write": False}}, [False]),
+        ({"": ALL, "rethinkdb": ALL, "shop.users": {"config": False}}, [True]),
+        ({"shop": ALL, "rethinkdb": ALL}, [True]),
+    ],
+)
+def test_permissions_of_the_replicating_user_are_checked_at_every_scope(grants, are_fatal):
+    source = Inventory({"shop": "db"}, {"shop.users": TableEntry("t")}, {"mover": UserEntry(True, grants)})
+    assert [problem.is_fatal for problem in permission_problems(source, "rethinkdb://mover@db1")] == are_fatal
 
 
 def test_without_a_new_backup_in_a_vault_that_works_nothing_begins():

@@ -6,8 +6,9 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.server.cut_over.clients import MOST_S, HeldClients
+from rewinddb.server.cut_over.clients import MOST_S, STALLED_S, HeldClients
 from rewinddb.server.following.ownership import HERE, HOLDING, RETURNED, attempt_of, own, released
+from rewinddb.server.membership.members import FEATURES
 
 
 class Front:
@@ -15,12 +16,16 @@ class Front:
 
     def __init__(self, writes=0):
         self.writes = writes
+        self.stuck = []
         self.is_held = self.answers_here = False
 
     @property
     def has_writes(self):
         self.writes -= 1
         return self.writes >= 0
+
+    def stalled(self):
+        return list(self.stuck)
 
     def hold(self):
         assert not self.is_held
@@ -36,7 +41,7 @@ class Member:
     def __init__(self, number, world):
         self.member_id = number
         self.leader_id = 1
-        self.members = {one: SimpleNamespace(is_removed=False) for one in (1, 2)}
+        self.members = {one: SimpleNamespace(is_removed=False, name=f"s{one}", features=FEATURES) for one in (1, 2)}
         self.members[3] = SimpleNamespace(is_removed=True)
         self.front = Front(writes=3 * number)
         self._world = world
@@ -104,3 +109,18 @@ def test_no_client_waits_for_ever_where_nobody_decides():
     assert world.sent == sent, "who has given up counts for nothing"
     world.say(own({"state": HERE, "attempt": "a"}))
     assert all(member.front.answers_here for member in world.members)
+
+
+@pytest.mark.parametrize("is_lossy", [False, True])
+def test_release_is_confirmed_once_a_stalled_connection_is_closed(is_lossy):
+    world = World(is_lossy)
+    unreleased, front = world.members[0].held.unreleased, world.members[1].front
+    world.say(own({"state": HOLDING, "attempt": "a"}))
+    world.pass_time(1)
+    assert unreleased("a") == ["s1", "s2"]
+    front.stuck.append(SimpleNamespace(abort=front.stuck.clear))
+    world.say(own({"state": HERE, "attempt": "a"}))
+    world.pass_time(STALLED_S / 2)
+    assert unreleased("a") == ["s2"]
+    world.pass_time(STALLED_S)
+    assert (unreleased("a"), front.stuck) == ([], [])

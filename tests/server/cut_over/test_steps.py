@@ -1,17 +1,22 @@
-"""The steps of a cut-over and of the way back, each of which may fail: then the one that owned the data still does."""
+"""Whichever step of a cutover or a rollback fails, exactly one side owns the data, and the job says which."""
 
 from types import SimpleNamespace
 
+import msgspec
 import pytest
-from twisted.internet.defer import fail, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 
+from rewinddb.backup.cut_over.inventory import IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
-from rewinddb.proxy.auth import LOCKED
+from rewinddb.proxy.auth import LOCKED, make_credential, passwordless_admin
 from rewinddb.server.backups.job_queue import Job
-from rewinddb.server.cut_over import giving_back, taking_over
-from rewinddb.server.cut_over.taking_over import Ports
+from rewinddb.server.backups.records import put_effect
+from rewinddb.server.cut_over import giving_back
+from rewinddb.server.cut_over.giving_back import Rollback
+from rewinddb.server.cut_over.steps import COUNTED_ROWS, Ports, countable
+from rewinddb.server.cut_over.taking_over import Cutover
 from rewinddb.server.following.ownership import (
     CUT_OVERS,
     HERE,
@@ -19,75 +24,56 @@ from rewinddb.server.following.ownership import (
     OWNERSHIP,
     RETURNED,
     RETURNING,
+    WRITTEN,
     closed,
     is_held,
     is_owner,
     ownership,
 )
 from rewinddb.server.following.schema import FOLLOWED, FOLLOWED_USERS, SOURCES, protected
+from rewinddb.server.following.users import locked_user
 
 SHOP, USERS = "11111111-0000-4000-8000-000000000001", "22222222-0000-4000-8000-000000000001"
-SOURCE = {"id": "main", "url": "rethinkdb://db1", "password_file": "", "tls_ca_file": "", "databases": []}
+SOURCE = {"id": "main", "url": "rethinkdb://db1", "password_file": "", "tls_ca_file": "", "databases": ["db"]}
 COPY = {"source": "main", "table": USERS, "indexes": {}, "write_hook": None, "faults": {}, "chosen": "shop.users"}
-TOLD = {"users": {"bob": [[[], {"read": True, "config": True}]]}, "databases": [{"id": "db", "name": "shop"}]}
-
-
-def system(collection, key, document):
-    return (int(Kind.PUT_SYSTEM), collection, key, document)
-
-
-class Fibers:
-    """Deferreds have fired; time passes while somebody rests."""
-
-    current = None
-
-    def __init__(self):
-        self.now_s = 0.0
-
-    def wait(self, deferred):
-        found = []
-        deferred.addBoth(found.append)
-        [result] = found
-        if isinstance(result, Exception) or hasattr(result, "value"):
-            raise result.value
-        return result
-
-    def rest(self, seconds):
-        self.now_s += seconds
 
 
 class World:
-    """Data, a source and clients; `failing` is the question or event that goes wrong."""
+    """The data, the clients and the source. failing: the request or state that fails. silent: a request that is never
+    answered. while_held: changes the source once clients are held."""
 
-    def __init__(self, failing=""):
-        self.failing = failing
-        self.catalog = Catalog()
-        self.asked = []
-        self.states = []
-        self.fibers = Fibers()
+    problems = unfenced = ()
+    behind = 0
+
+    def __init__(self, failing="", silent="", while_held=lambda source: None):
+        self.failing, self.silent, self.while_held = failing, silent, while_held
+        self.catalog, self.states, self.now_s = Catalog(), [], 0.0
+        users = {"admin": UserEntry(False), "bob": UserEntry(True, {"": {"read": True, "config": True}})}
+        self.table = TableEntry("there", "id", rows=5)
+        self.source = Inventory({"shop": "db"}, {"shop.users": self.table}, users, ["server"])
         for effect in (
             (int(Kind.CREATE_DATABASE), SHOP, "shop"),
             (int(Kind.CREATE_TABLE), 1, USERS, SHOP, "users", "id", {}),
-            system("users", "admin", {"salt": "s", "permissions": {}}),
-            system("users", "bob", {"salt": "t", LOCKED: True, "permissions": {"databases": {}}}),
-            system(SOURCES, "main", SOURCE),
-            system(FOLLOWED, "there", COPY),
-            system(FOLLOWED_USERS, "bob", {"source": "main"}),
+            put_effect("users", "admin", passwordless_admin().to_document()),
+            put_effect("users", "bob", {**locked_user(), "permissions": {}}),
+            put_effect(SOURCES, "main", SOURCE),
+            put_effect(FOLLOWED, "there", COPY),
+            put_effect(FOLLOWED_USERS, "bob", {"source": "main"}),
         ):
             self.catalog.apply(effect)
-        self.ports = Ports(
-            self,
-            self.fibers,
-            self,
-            lambda: self.fibers.now_s,
-            lambda: 1000,
-            lambda: 77,
-            lambda: "here:28015",
-        )
-        self.job = Job({"id": "job"}, self, 0.0)
+        self.ports = Ports(self, self, self, lambda: self.now_s, lambda: 1000, lambda: 77, str, lambda: 1, list)
+        self.job = Job({"id": "job", "dry_run": False, "accept": True, "problems": [], "phase": None}, self, 0.0)
         self.follower = SimpleNamespace(
-            source=SOURCE, told=TOLD, questions=self, prove=lambda: 1, has_proved=lambda proof: failing != "proof"
+            source=SOURCE,
+            questions=self,
+            tables={},
+            refresh=lambda: lambda: True,
+            prove=lambda: 1,
+            has_proved=lambda proof: self.failing != "proof",
         )
+
+    def rest(self, seconds):
+        self.now_s += max(seconds, 0.25)
 
     def wake_feeds(self):
         if self.failing == f"cancel: {self.job.row['phase']}":
@@ -99,135 +85,200 @@ class World:
         effects, result = change(self.catalog, None)
         for effect in effects:
             self.catalog.apply(effect)
-        document = ownership(self.catalog)
-        state = None if document is None else document["state"]
+        state = (ownership(self.catalog) or {}).get("state")
         if state == self.failing:
-            raise RewindError("The lead was lost.")
+            raise RewindError("The leader stepped down.")
         self.states.append(state)
         return result
+
+    def prepare_read(self, read_mode):
+        if self.failing == "lease":
+            raise RewindError("This server does not lead.")
+
+    def count(self, table_id):
+        return 5
+
+    def sync(self, table_id):
+        assert closed(self.catalog).keys() == {1}
 
     # clients
 
     def missing(self, attempt):
+        self.while_held(self.source)
         return [2] if self.failing == "clients" else []
 
-    # the source
+    def unreleased(self, job_id):
+        return ["s2"] if self.failing == "release" else []
+
+    # the source, and reverse replication
 
     def ask(self, name, **fields):
-        self.asked.append(name)
-        if name == self.failing:
+        is_held_now = is_held(ownership(self.catalog))
+        if name == self.silent and is_held_now:
+            return Deferred()
+        if name == self.failing and is_held_now:
             return fail(RewindError("The source is gone."))
-        return succeed({"there": "hook"} if name == "hooks" else None)
+        if name in ("fence", "remove fence"):
+            self.table.is_fenced = name == "fence"
+        results = {"admin": {"salt": "s", "password": ""}, "inventory": msgspec.to_builtins(self.source)}
+        return succeed(results.get(name))
 
-    # the stream of changes
+    def ask_at(self, index, deadline, name, **fields):
+        return self.ask(name, **fields)
 
-    error, behind, problems = "", 0, ()
+    @property
+    def state(self):
+        return self.catalog.documents(OWNERSHIP)[WRITTEN]
 
-    def settle(self, index):
-        assert index == 77
-        assert closed(self.catalog).keys() == {1}, "nobody may write any more"
-        return lambda: self.failing != "settle"
+    def cut_over(self):
+        cutover = Cutover(self.ports, self.job, self.follower)
+        return cutover.run(cutover.check(is_in_sync=True), can_fence=True)
 
-    def take_over(self):
-        return taking_over.take_over(self.ports, self.job, self.follower)
+    def roll_back(self):
+        rollback = Rollback(self.ports, self.job, self)
+        return rollback.run(rollback.check())
 
-    def give_back(self):
-        return giving_back.give_back(self.ports, self.job, self)
+
+def after_cutover(**fields):
+    world = World()
+    world.cut_over()
+    vars(world).update(states=[], **fields)
+    return world
 
 
 def test_one_entry_makes_this_cluster_the_owner():
     world = World()
-    assert world.take_over() == {"held_ms": 0}
-    assert world.states == [HOLDING, HERE]
-    assert world.asked == ["hooks", "fence"]
+    assert world.cut_over() == {"held_ms": 0}
+    assert (world.states, world.table.is_fenced) == ([HOLDING, HERE], True)
     catalog = world.catalog
-    assert protected(catalog) == {}, "the tables can be written"
-    assert not catalog.documents(SOURCES)
+    assert protected(catalog) == {} and not catalog.documents(SOURCES)
     assert catalog.documents(CUT_OVERS)["job"]["state"] == "successful"
     assert catalog.documents("users")["bob"]["permissions"]["global"] == {"read": True, "config": True}
-    written = catalog.documents(OWNERSHIP)["written"]
-    assert written["index"] == 77
-    assert written["tables"] == {"1": "there"}
-    assert written["databases"] == {SHOP: "db"}
-    assert written["hooks"] == {"there": "hook"}
+    assert (world.state["index"], world.state["tables"], world.state["databases"]) == (77, {"1": "there"}, {SHOP: "db"})
+
+
+LATE_CHANGES = {
+    "table": lambda source: source.tables.update({"shop.late": TableEntry("late", "id")}),
+    "index": lambda source: source.tables["shop.users"].indexes.update(late=IndexEntry("", True)),
+    "row": lambda source: setattr(source.tables["shop.users"], "rows", 4),
+    "acceptable setting": lambda source: setattr(source.tables["shop.users"], "durability", "soft"),
+}
 
 
 @pytest.mark.parametrize(
-    ("failing", "states", "asked"),
+    "fault",
     [
-        ("hooks", [], ["hooks"]),
-        ("clients", [HOLDING, None], ["hooks"]),
-        ("cancel: clients wait", [HOLDING, RETURNED, None], ["hooks", "fence", "take back"]),
-        ("fence", [HOLDING, RETURNED, None], ["hooks", "fence", "take back"]),
-        ("proof", [HOLDING, RETURNED, None], ["hooks", "fence", "take back"]),
-        ("take back", [HOLDING, HERE], ["hooks", "fence"]),
-        (HERE, [HOLDING], ["hooks", "fence"]),  # it is in the log, whatever was heard of it
+        *(
+            {"failing": name}
+            for name in ("clients", "cancel: clients wait", "lease", "fence", "proof", "flush", "inventory")
+        ),
+        *({"silent": name} for name in ("fence", "inventory")),
+        *({"while_held": change} for change in LATE_CHANGES.values()),
     ],
 )
-def test_what_fails_before_is_taken_back(failing, states, asked):
-    world = World(failing)
-    if failing in ("take back", HERE):
-        world.take_over()
-    else:
-        with pytest.raises(RewindError):
-            world.take_over()
-    assert world.states == states
-    assert world.asked == asked
-    assert is_owner(ownership(world.catalog)) is (failing in ("take back", HERE))
-    assert bool(world.catalog.documents(SOURCES)) is (failing not in ("take back", HERE))
+def test_failed_cutover_leaves_the_source_the_owner(fault):
+    world = World(**fault)
+    with pytest.raises(RewindError):
+        world.cut_over()
+    assert (ownership(world.catalog), world.table.is_fenced) == (None, False)
+    assert world.catalog.documents(SOURCES) and world.now_s < 11
 
 
-def test_a_source_that_cannot_be_opened_again_stays_the_owner_for_the_next_leader_to_open():
-    world = World("proof")
-    ask = world.ask
-    world.ask = lambda name, **fields: fail(RewindError("gone")) if name == "take back" else ask(name, **fields)
-    with pytest.raises(RewindError, match="The source owns the data as before"):
-        world.take_over()
+def test_max_pause_bounds_the_time_that_clients_are_held():
+    world = World(silent="fence")
+    world.job.update(max_pause_ms=2000)
+    with pytest.raises(RewindError):
+        world.cut_over()
+    assert 2 <= world.now_s < 2.5
+
+
+def test_difference_that_was_shown_and_accepted_does_not_abort():
+    world = World()
+    world.table.durability = "soft"
+    world.cut_over()
+    assert is_owner(ownership(world.catalog))
+
+
+def test_permission_revoked_just_before_the_cutover_stays_revoked():
+    world = World(while_held=lambda source: source.users["bob"].grants.clear())
+    world.cut_over()
+    assert world.catalog.documents("users")["bob"]["permissions"]["global"] == {}
+
+
+def test_committed_cutover_counts_even_if_its_acknowledgement_was_lost():
+    world = World(HERE)
+    world.cut_over()
+    assert is_owner(ownership(world.catalog)) and world.table.is_fenced
+
+
+def test_job_is_not_successful_before_all_clients_are_released():
+    world = World("release")
+    with pytest.raises(RewindError, match="s2"):
+        world.cut_over()
+    assert is_owner(ownership(world.catalog))
+
+
+def test_fence_that_cannot_be_removed_stays_recorded_for_the_next_attempt():
+    world = World("proof", silent="remove fence")
+    with pytest.raises(RewindError):
+        world.cut_over()
     document = ownership(world.catalog)
-    assert (document["state"], document["hooks"]) == (RETURNED, {"there": "hook"})
-    assert is_held(document) and not is_owner(document)
+    assert (document["state"], document["hooks"]) == (RETURNED, {"there": None})
 
 
 def test_one_entry_gives_the_data_back():
-    world = World()
-    world.take_over()
-    world.states, world.asked = [], []
-    assert world.give_back() == {"held_ms": 0}
-    assert world.states == [RETURNING, RETURNING, RETURNED, None]
-    assert world.asked == ["connect", "take back"]
+    world = after_cutover()
+    assert world.roll_back() == {"held_ms": 0}
+    assert (world.states, world.table.is_fenced) == ([RETURNING, RETURNING, RETURNED, None], False)
     catalog = world.catalog
     assert dict(catalog.documents(SOURCES)) == {"main": SOURCE}
     assert catalog.documents(FOLLOWED)["there"] == COPY
     assert dict(catalog.documents(FOLLOWED_USERS)) == {"bob": {"source": "main"}}
-    assert 1 in protected(catalog), "they are copies again"
-    assert not catalog.documents(OWNERSHIP)
+    assert 1 in protected(catalog) and not catalog.documents(OWNERSHIP)
 
 
-@pytest.mark.parametrize("failing", ["connect", "clients", "settle", RETURNING])
-def test_what_fails_on_the_way_back_leaves_the_data_here(failing):
-    world = World()
-    world.take_over()
-    world.failing = failing
+@pytest.mark.parametrize(
+    "fault",
+    [
+        *({"failing": name} for name in ("clients", "inventory", RETURNING)),
+        {"silent": "inventory"},
+        *({"while_held": change} for change in LATE_CHANGES.values()),
+    ],
+)
+def test_failed_rollback_leaves_this_cluster_the_owner(fault):
+    world = after_cutover(**fault)
     with pytest.raises(RewindError):
-        world.give_back()
-    world.failing = ""
-    document = ownership(world.catalog)
-    if document["state"] == RETURNING:  # the next leader does this
-        world.ports.change(giving_back.stayed)
-        document = ownership(world.catalog)
-    assert document["state"] == HERE
-    assert closed(world.catalog) == {}
-    assert not world.catalog.documents(SOURCES)
+        world.roll_back()
+    assert (ownership(world.catalog)["state"], closed(world.catalog), world.table.is_fenced) == (HERE, {}, True)
 
 
-def test_once_it_is_finished_there_is_no_way_back():
-    world = World()
-    world.take_over()
-    assert [problem.message for problem in giving_back.finish_problems(world.catalog)] == [
-        "Users without a password of their own here: admin, bob."
-    ]
+def test_rollback_is_not_successful_while_the_fence_stands():
+    world = after_cutover(failing="remove fence")
+    with pytest.raises(RewindError):
+        world.roll_back()
+    assert ownership(world.catalog)["state"] == RETURNED
+
+
+def test_password_set_here_is_reported_and_does_not_outlive_the_rollback():
+    world = after_cutover()
+    bob = make_credential("new", 1).put_into(world.catalog.documents("users")["bob"])
+    world.catalog.apply(put_effect("users", "bob", bob))
+    assert [problem.is_fatal for problem in Rollback(world.ports, world.job, world).check()] == [False]
+    world.roll_back()
+    assert world.catalog.documents("users")["bob"][LOCKED]
+
+
+def test_no_rollback_after_finish():
+    world = after_cutover()
+    assert len(list(giving_back.finish_problems(world.catalog, world))) == 1
     giving_back.finish(world.ports, world.job)
     assert is_owner(ownership(world.catalog))
-    for again in (world.give_back, world.take_over):
+    for again in (world.roll_back, world.cut_over):
         with pytest.raises(RewindError):
             again()
+
+
+def test_rows_counted_while_clients_are_held_are_bounded():
+    sizes = {"huge": 50 * COUNTED_ROWS, "half": COUNTED_ROWS // 2, "most": COUNTED_ROWS - 1, "tiny": 3}
+    tables = {name: TableEntry(name, rows=rows) for name, rows in sizes.items()}
+    assert countable(Inventory(tables=tables)) == ["tiny", "half"]

@@ -9,22 +9,23 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
+from rewinddb.proxy.auth import make_credential
 from rewinddb.server.backups.records import put_effect
-from rewinddb.server.cut_over.write_back import KEEP_EVERY_S, WriteBack
-from rewinddb.server.following.ownership import HERE, OWNERSHIP, WRITTEN, own
+from rewinddb.server.cut_over.write_back import KEEP_EVERY_S, MAX_PAUSE_S, SILENT_S, WriteBack
+from rewinddb.server.following.ownership import HERE, OWNERSHIP, RETURNED, WRITTEN, own
 
 
 class Leader:
     """A server whose log answers when the test says so."""
 
     def __init__(self) -> None:
-        catalog = Catalog()
+        self.catalog = catalog = Catalog()
         catalog.apply(own({"state": HERE, "source": {"url": "", "password_file": "", "tls_ca_file": ""}}))
-        catalog.apply(put_effect(OWNERSHIP, WRITTEN, {"index": 3}))
+        catalog.apply(put_effect(OWNERSHIP, WRITTEN, {"index": 3, "passwords": {}}))
         self.now_s, self.puts, self.children = 0.0, [], []
         records = SimpleNamespace(is_leader=lambda: True, documents=catalog.documents, update=self.put)
         children = SimpleNamespace(seconds=lambda: self.now_s, start=self.start)
-        state = SimpleNamespace(first_index=1, archivable_index=0, folder="")
+        self.log = state = SimpleNamespace(first_index=1, archivable_index=0, folder="", terms=lambda low, high: [])
         self.write_back = WriteBack(lambda: catalog, records, children, state, str)
         self.write_back.tick()
 
@@ -35,7 +36,9 @@ class Leader:
     def start(self, job, hear):
         orders, ends = [], []
         self.children.append(
-            SimpleNamespace(job=job, orders=orders, ends=ends, send=orders.append, kill=ends.append, done=Deferred())
+            SimpleNamespace(
+                job=job, orders=orders, ends=ends, send=orders.append, kill=ends.append, done=Deferred(), heard_s=0.0
+            )
         )
         self.hear = hear
         return self.children[-1]
@@ -49,13 +52,13 @@ def test_the_child_hears_of_each_state_once_the_log_has_it_and_of_nothing_else()
     [child] = leader.children
     leader.written(state={"indexes": {"1": "a"}})
     [(document, kept)] = leader.puts
-    assert (document, child.orders) == ({"index": 4, "indexes": {"1": "a"}}, [])
+    assert (document, child.orders) == ({"index": 4, "passwords": {}, "indexes": {"1": "a"}}, [])
     kept.callback(None)
     leader.written()
     leader.now_s += KEEP_EVERY_S
     leader.write_back.tick()
     leader.puts[1][1].callback(None)
-    assert (child.orders, child.ends) == ([{"kept": True}], [])
+    assert (child.orders, child.ends) == ([{"kept": True}, {"audit": True}], [])
 
 
 def test_where_the_log_refuses_a_state_another_child_goes_on_from_what_it_has():
@@ -64,7 +67,7 @@ def test_where_the_log_refuses_a_state_another_child_goes_on_from_what_it_has():
     leader.puts[0][1].errback(RewindError("Not now."))
     leader.write_back.tick()
     first, second = leader.children
-    assert (len(first.ends), first.orders, second.job["document"]) == (1, [], {"index": 3})
+    assert (len(first.ends), first.orders, second.job["document"]) == (1, [], {"index": 3, "passwords": {}})
 
 
 @pytest.mark.parametrize("outcome", [None, RewindError("Not now.")])
@@ -75,3 +78,48 @@ def test_the_answer_for_an_earlier_child_is_not_for_the_next_one(outcome):
     leader.write_back.tick()
     (leader.puts[0][1].errback if outcome else leader.puts[0][1].callback)(outcome)
     assert (leader.children[1].orders, leader.children[1].ends) == ([], [])
+
+
+def test_nothing_is_written_or_fenced_once_the_source_owns_the_data():
+    leader = Leader()
+    leader.catalog.apply(own({"state": RETURNED}))
+    leader.log.archivable_index, leader.now_s = 9, 60.0
+    leader.write_back.tick()
+    assert leader.children[0].orders == []
+
+
+def test_error_stays_until_the_failed_entry_is_written():
+    leader = Leader()
+    leader.log.archivable_index = 9
+    leader.write_back.tick()
+    leader.children[0].done.errback(RewindError("Refused."))
+    leader.now_s += MAX_PAUSE_S
+    leader.write_back.tick()
+    leader.written(index=8)
+    assert leader.write_back.error
+    leader.written(index=9)
+    assert not leader.write_back.error
+
+
+def test_silent_source_is_reported():
+    leader = Leader()
+    leader.now_s = 5.0
+    leader.write_back.tick()
+    leader.now_s += SILENT_S + 1
+    assert leader.write_back.error
+    leader.written(trouble="")
+    assert not leader.write_back.error
+
+
+def test_password_is_sent_to_each_child_until_the_source_has_it_and_is_never_logged():
+    leader, credential = Leader(), make_credential("secret", 1)
+    salt = credential.to_document()["salt"]
+    leader.write_back.note_password(credential, "secret")
+    leader.write_back.stop()
+    leader.write_back.tick()
+    assert [child.orders for child in leader.children] == [[{"passwords": {salt: "secret"}}]] * 2
+    leader.written(state={"passwords": {"app": salt}})
+    leader.puts[0][1].callback(None)
+    leader.write_back.stop()
+    leader.write_back.tick()
+    assert leader.children[2].orders == [] and "secret" not in str(leader.puts)
