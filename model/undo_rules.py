@@ -74,12 +74,21 @@ class RowHistory(msgspec.Struct, array_like=True):
     runs: list[Run]
     row: Row
 
-    def replace(self, row: Row, position: int = LATEST) -> None:
-        """Accounts for a version that no write to this row explains, such as that of a restored table."""
-        if row != self.row:
-            changed = {path: REPLACED for path, _ in changes_between(_loaded(self.row), _loaded(row), ())}
+    def replace(self, row: Row, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
+        """Accounts for a version that no write to this row explains, such as that of a restored table.
+
+        discarded_from: the position of the first write that a restore discarded. A counter that such writes changed
+        was replaced, even if they add up to nothing.
+        """
+        if row == self.row and discarded_from > LATEST:
+            return
+        changed = {path: REPLACED for path, _ in changes_between(_loaded(self.row), _loaded(row), ())}
+        for run in self.runs:
+            if run.last >= discarded_from:
+                changed |= {path: REPLACED for path, change in run.changed.items() if change.how == How.COUNTED}
+        if changed:
             self.runs.append(Run(position, position, False, changed=changed))
-            self.row = row
+        self.row = row
 
     def append(self, row: Row, position: int) -> None:
         """Adds a write that is not targeted to the last run."""

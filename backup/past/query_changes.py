@@ -222,7 +222,10 @@ def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Famil
     """A row's history from its first targeted write on; None if it has none. rows: the row in the image, by table."""
     reverts: dict[int, list[Reverted]] = {}
     builder, current = None, 0
-    restores = [(place_of(log_index, 0), table_id) for log_index, table_id in reversed(family.restores)]
+    restores = [
+        (place_of(one.log_index, 0), one.table_id, place_of(one.source_index + 1, 0))
+        for one in reversed(family.restores)
+    ]
     for _, _, position, row, table_id, is_target in items:
         if position < 0:
             reverts[-position] = [
@@ -230,9 +233,9 @@ def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Famil
             ]
             continue
         while restores and restores[-1][0] < position:
-            restored_at, current = restores.pop()
+            restored_at, current, discarded_from = restores.pop()
             if builder is not None:
-                builder.history.replace(rows.get(current), restored_at)
+                builder.history.replace(rows.get(current), restored_at, discarded_from)
         if is_target:
             if builder is None:
                 builder = HistoryBuilder(rows.get(table_id), list(chain(*reverts.values())) if reverts else ())
@@ -243,8 +246,8 @@ def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Famil
         rows[table_id] = row
     if builder is None:
         return None
-    for restored_at, table_id in reversed(restores):
-        builder.history.replace(rows.get(table_id), restored_at)
+    for restored_at, table_id, discarded_from in reversed(restores):
+        builder.history.replace(rows.get(table_id), restored_at, discarded_from)
     return builder.history
 
 

@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.timeline import Step
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.scratch import is_scratch
 
+RESTORES: Final = "restores"
+
+
+class Restore(NamedTuple):
+    """A table took over at `log_index`, with the rows as of `source_index`; that is 0 where the log does not say."""
+
+    log_index: int
+    table_id: int
+    source_index: int = 0
+
 
 class Family(NamedTuple):
-    """Tables that became the same present table. restores: (log index, table ID) at which one of them took over."""
+    """Tables that became the same present table, and the restores at which one of them took over."""
 
     table_ids: frozenset[int]
-    restores: tuple[tuple[int, int], ...] = ()
+    restores: tuple[Restore, ...] = ()
 
 
 class TableLineage:
@@ -23,7 +33,8 @@ class TableLineage:
 
     def __init__(self) -> None:
         self._tables: dict[int, tuple[str, str]] = {}  # table ID -> (UUID, primary key)
-        self._restores: list[tuple[int, int]] = []
+        self._restores: list[Restore] = []
+        self._unfinished = 0  # the first of them whose job has not ended
 
     def note_tables(self, catalog: Catalog) -> None:
         """Notes the tables of a catalog, except those that are still being restored."""
@@ -35,7 +46,12 @@ class TableLineage:
         for effect in step.catalog_effects:
             is_new = effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and self._note(effect[1], catalog)
             if is_new and effect[0] == Kind.ALTER_TABLE:
-                self._restores.append((step.log_index, effect[1]))
+                self._restores.append(Restore(step.log_index, effect[1]))
+            elif effect[0] == Kind.PUT_SYSTEM and effect[1] == RESTORES and effect[3].get("finished"):
+                source_index = effect[3].get("log_index") or 0  # restores run one at a time
+                unfinished = self._restores[self._unfinished :]
+                self._restores[self._unfinished :] = [one._replace(source_index=source_index) for one in unfinished]
+                self._unfinished = len(self._restores)
 
     def families(self, table_ids: Iterable[int], successors: Mapping[str, int]) -> dict[int, Family]:
         """The families of these tables, each under the lowest of their IDs. successors: UUID -> present table ID."""
@@ -49,7 +65,7 @@ class TableLineage:
         for table_id in sorted(table_ids):
             if table_id not in assigned:
                 family = frozenset(family_of.get(table_id, (table_id,)))
-                found[table_id] = Family(family, tuple(one for one in self._restores if one[1] in family))
+                found[table_id] = Family(family, tuple(one for one in self._restores if one.table_id in family))
                 assigned |= family
         return found
 

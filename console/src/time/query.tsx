@@ -1,6 +1,6 @@
 // What one query wrote, and taking it back: the preview is there before one asks, and the button does just that.
 import { useState } from 'preact/hooks';
-import { count, inLine, many, msOf, when } from '../format';
+import { inLine, many, msOf, when } from '../format';
 import { Meter, Pill, Trouble } from '../parts/controls';
 import { FieldList } from '../parts/document';
 import { download } from '../parts/download';
@@ -182,7 +182,7 @@ function said({ changed, inserted, deleted, unchanged, left_out: gone }: Undo): 
   const left = sumOf(gone);
   const rest = left ? ` ${many(left, 'row')} of dropped tables ${left === 1 ? 'is' : 'are'} left out.` : '';
   if (parts.length) return `${parts.join(', ')}. What others have changed since stays.${rest}`;
-  return `Nothing is left to take back${unchanged ? `: ${many(unchanged, 'row')} stay as they are` : ''}.${rest}`;
+  return `Nothing is left to take back${unchanged ? `: ${many(unchanged, 'row')} ${unchanged === 1 ? 'stays as it is' : 'stay as they are'}` : ''}.${rest}`;
 }
 
 /** name: of the query, as the server gives it. */
@@ -290,7 +290,7 @@ export function QueryPage({ name }: { name: string }) {
           />
           {done && (
             <p style={{ marginTop: '12px' }}>
-              Done: {count(done.changed + done.inserted + done.deleted)} rows are as they were.{' '}
+              Done: {many(done.changed + done.inserted + done.deleted, 'row is as it was', 'rows are as they were')}.{' '}
               {done.undo && <a href={addressOf(done.undo)}>See it, or take it back</a>}
             </p>
           )}

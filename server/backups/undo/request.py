@@ -26,6 +26,7 @@ MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
 MAX_WAITING: Final = 5  # of a user
 SHOWN_QUERIES: Final = 3
+MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
 MAX_TEXT: Final = 300
 
 
@@ -137,7 +138,8 @@ def undo_name(document: Row) -> str:
     queries = document["queries"]
     if queries:
         more = f" and {len(queries) - SHOWN_QUERIES} more" if len(queries) > SHOWN_QUERIES else ""
-        return f"undo {', '.join(queries[:SHOWN_QUERIES])}{more}"
+        shown = (name if len(name) <= MAX_SHOWN_ID else f"{name[:MAX_SHOWN_ID]}..." for name in queries[:SHOWN_QUERIES])
+        return f"undo {', '.join(shown)}{more}"
     return f"undo all of {'@'.join(filter(None, (document['user'], document['address'])))}"
 
 

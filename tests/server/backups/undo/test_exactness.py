@@ -114,6 +114,16 @@ def test_writes_to_a_restored_table_and_what_the_restore_changed_are_later_write
     assert [conflict["key"] for conflict in undo(world, world.wrong)["conflicts"]] == [5, 8, 9]
 
 
+@pytest.mark.parametrize(("is_rewound", "expected"), [(True, 9), (False, 8)])
+def test_delta_does_not_subtract_a_change_that_a_restore_has_discarded(world, is_rewound, expected):
+    before = f"index:{world.log.applied_index}"
+    wrong = written(world, ITEMS.get(9).update({"stock": r.row["stock"] + 1}))
+    world.ask(ITEMS.get(9).update({"stock": r.row["stock"] - 1}), "bob")
+    restore_in_place(world, before if is_rewound else "latest")
+    assert undo(world, wrong, delta="stock")["in_conflict"] == {}
+    assert world.ask(ITEMS.get(9)["stock"]) == expected
+
+
 def test_a_dropped_and_restored_table_has_no_conflicts_from_its_stand_in(world):
     world.ask(r.table_drop("items"))
     world.ask(r.table_create("items"))

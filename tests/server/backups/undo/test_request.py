@@ -65,6 +65,11 @@ def test_what_is_no_name_or_one_too_many_is_refused(asked, why):
         undo_fields(asked, NOW_MS)
 
 
+def test_ids_with_many_tables_fit_into_the_name_of_a_job():
+    tables = "+".join(map(str, range(1, 100)))
+    assert len(undo_name(undo_fields({"queries": [f"{entry}:t{tables}" for entry in range(1, 1001)]}, NOW_MS))) <= 200
+
+
 def test_the_log_names_an_undo_with_the_text_of_its_only_query():
     document, query = {"queries": ["5"]}, {"text": "r.table('a').delete()"}
     assert undo_text(document, [query]) == "undo 5: r.table('a').delete()"
