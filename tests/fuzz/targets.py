@@ -396,6 +396,7 @@ def arguments(directory):
     from rewinddb.backup.selection import Renames, parse_name
     from rewinddb.backup.vaults.timeline import parse_moment
     from rewinddb.model.origin import QueryName
+    from rewinddb.proxy.upstream.servers import parse_servers
     from rewinddb.server.branches.preparing.statements import read_statements, steps_of
     from rewinddb.server.membership.join_protocol import Invitation, decode_token, encode_token
 
@@ -403,7 +404,7 @@ def arguments(directory):
         lambda text: parse_moment(text, 1_700_000_000_000).lasting,
         lambda text: Renames.parse([text]),
         lambda text: list(steps_of(read_statements(text))),
-        *(parse_name, parse_address, QueryName.parse, decode_token),
+        *(parse_name, parse_address, parse_servers, QueryName.parse, decode_token),
     )
     seeds = [
         *("index:12", "-1h30m", "before-drop:a.b@5", "2026-03-01 12:00 Europe/Berlin", "2026-03-01T12:00:00+01:00"),
@@ -445,3 +446,33 @@ def http_headers(directory):
         b'host:db\norigin:https://a.example.org\nforwarded:for="[::1]";host=a;proto=https\nx-forwarded-for:1.2.3.4',
     ]
     return Target([admit], seeds, (Refused,))
+
+
+@target
+def http_responses(directory):
+    from rewinddb.proxy.reql.web import WebResponse
+    from rewinddb.proxy.reql.web_bodies import BadResponse, body_of, header_of
+
+    def response(data):
+        return WebResponse(200, [("Link", data.decode("latin-1"))], data, "text/javascript", [])
+
+    parsers = [
+        lambda data: header_of(response(data), needs_links=True),
+        lambda data: body_of(response(data), "jsonp", tuple),
+        lambda data: body_of(response(data), "auto", tuple),
+    ]
+    seeds = [b'</a?page=2>; rel="next", </a?page=9>; rel="last"', b"a.b(%b);" % dumps(ROW), b'a["b"]([1])']
+    return Target(parsers, seeds, (BadResponse,))
+
+
+@target
+def join_messages(directory):
+    from rewinddb.server.membership import join_protocol as join
+
+    request = join.JoinRequest.about(join.Invitation(("a:1",), "c", "i", b"secret"), "s", "n", "b:1", "0.1", ["f"])
+    key = join.key_of(b"secret")
+    membership = join.Membership(2, "n", b"secret", {1: "a:1"})
+    welcome = join.JoinRequestMessage(b"", request.payload, b"").welcome(key, membership)
+    seeds = [request.payload, welcome[join.HEAD.size :], join.refusal("no")[join.HEAD.size :]]
+    parsers = [lambda data: join.JoinRequestMessage(b"", data, b"").is_proved(key), request.membership_in]
+    return Target(parsers, seeds, (join.JoinRefused,))
