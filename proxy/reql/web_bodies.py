@@ -19,7 +19,7 @@ JSON_TYPES: Final = ("application/json",)
 JSONP_TYPES: Final = ("text/javascript", "application/json-p", "text/json-p")
 BINARY_TYPES: Final = ("audio/", "image/", "video/", "application/octet-stream")
 
-_LINK: Final = re2.compile(r"\s*<([^>]*)>\s*(?:;\s*([^,]+)\s*(?:,|$))")
+_LINK: Final = re2.compile(rb"\s*<([^>]*)>\s*(?:;\s*([^,]+)\s*(?:,|$))")
 _LETTER: Final = r"[$_\p{Ll}\p{Lt}\p{Lu}\p{Lm}\p{Lo}\p{Nl}]"
 _NAME: Final = rf"\s*{_LETTER}[$_\p{{Ll}}\p{{Lt}}\p{{Lu}}\p{{Lm}}\p{{Lo}}\p{{Nl}}\p{{Mn}}\p{{Mc}}\p{{Nd}}\p{{Pc}}]*\s*"
 _CALL: Final = r"\(((?s).*)\)\s*;?\s*"
@@ -64,12 +64,12 @@ def header_of(response: WebResponse, needs_links: bool) -> dict[str, Any]:
 def _links(line: str) -> dict[str, str]:
     """From what is said of each link (`rel="next"`) to its address."""
     found = {}
-    at = 0
-    while (match := _LINK.match(line, at)) is not None:
-        found[match[2]] = match[1]
+    at, encoded = 0, line.encode()  # re2 would encode a text again for each link
+    while (match := _LINK.match(encoded, at)) is not None:
+        found[match[2].decode()] = match[1].decode()
         at = match.end()
-    if at != len(line):
-        raise BadResponse(f"failed to parse link header line: '{line[at:]}'")
+    if at != len(encoded):
+        raise BadResponse(f"failed to parse link header line: '{encoded[at:].decode()}'")
     return found
 
 

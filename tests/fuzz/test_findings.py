@@ -24,6 +24,8 @@ from rewinddb.model.pretty_query import function_text
 from rewinddb.model.rdb_serial import string_bytes
 from rewinddb.proxy.frames import error_frame
 from rewinddb.proxy.reql.ids import Term
+from rewinddb.proxy.reql.web import WebResponse
+from rewinddb.proxy.reql.web_bodies import header_of
 
 LONG = "x" * 5_000_000
 
@@ -120,6 +122,19 @@ def test_malformed_yaml_value_is_refused(tmp_path, value):
     (tmp_path / "settings.yaml").write_text(f"driver:\n  port: {value}\n")
     with pytest.raises(BadSetting):
         load(tmp_path / "settings.yaml")
+
+
+def test_link_header_is_encoded_once():
+    class Counted(str):
+        encodings = 0
+
+        def encode(self, *arguments):
+            Counted.encodings += 1
+            return super().encode(*arguments)
+
+    line = Counted(",".join(f'</é{number}>; rel="{number}"' for number in range(100)))
+    assert header_of(WebResponse(200, [("Link", line)], b"", "", []), True)["link"]['rel="99"'] == "/é99"
+    assert Counted.encodings == 1
 
 
 def test_very_long_value_is_left_out_of_an_error():
