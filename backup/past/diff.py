@@ -23,6 +23,7 @@ from rewinddb.backup.past.sources import KnownPast, Source
 from rewinddb.backup.past.survey import Survey, choose, narrowed, survey
 from rewinddb.backup.selection import TableName
 from rewinddb.backup.vaults.copy_gaps import Told, noted
+from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.plan import Stop, plan_restore
 from rewinddb.backup.vaults.timeline import Walk, format_time
 from rewinddb.model import datum as d
@@ -207,11 +208,15 @@ def _changes(walk: Walk, first: Reached) -> tuple[Reached, Touched, int]:
                     rows = touched.setdefault(effect[1], {})
                     total += effect[2] not in rows
                     rows[effect[2]] = _digest(effect[3]) if effect[0] == PUT_ROW else None
-            if total > MAX_KEYS:
-                raise TooManyChanges(
-                    f"More than {MAX_KEYS} rows were touched between the moments.", "Choose moments closer together."
-                )
+            _check_size(total)
         return reach(walk), touched, len((older | set(touched)) - known)
+
+
+def _check_size(keys: int) -> None:
+    if keys > MAX_KEYS:
+        raise TooManyChanges(
+            f"More than {MAX_KEYS} rows were touched between the moments.", "Choose moments closer together."
+        )
 
 
 def _ids_in(database: Database) -> list[int]:
@@ -250,6 +255,10 @@ def _count_changes(
         diff.deleted = _count(source, before, old)
         return
     rows = touched.pop(new.table_id, {})
+    if old is not None and old.table_id != new.table_id:  # a restored table: the log has no deletions for what it lacks
+        for key in _possible_keys(source, before, old):
+            rows.setdefault(key, None)
+            _check_size(len(rows))
     was: Mapping[bytes, bytes | None] = dict.fromkeys(rows)
     if old is not None and rows:
         was = documents_at(source, before, old, rows, _digest)
@@ -284,14 +293,30 @@ def _add_rows(
 
 def _count(source: Source, before: Survey, table: Table) -> int:
     """How many rows a table had at the first moment: those of the image, and what the log made of them."""
-    images = [image for image in source.plan.image.tables if image.table_id == table.table_id]
+    last = _logged_keys(source, before, table)
+    count = sum(last.values())
+    for image in _images_of(source, table):
+        count += image.rows - len(source.rows.find(image, last, lambda row: b""))
+    return count
+
+
+def _possible_keys(source: Source, before: Survey, table: Table) -> Iterator[bytes]:
+    """A superset of the keys that a table had at the first moment."""
+    for image in _images_of(source, table):
+        yield from source.rows.keys(image)
+    yield from _logged_keys(source, before, table)
+
+
+def _images_of(source: Source, table: Table) -> list[TableImage]:
+    return [image for image in source.plan.image.tables if image.table_id == table.table_id]
+
+
+def _logged_keys(source: Source, before: Survey, table: Table) -> dict[bytes, bool]:
+    """The keys that were written between the image and the first moment, and whether each has a row then."""
     last: dict[bytes, bool] = {}
     with sound_effects():
         for _, _, _, payload in source.read(narrowed(source, before, [table.table_id])):
             for effect in decode_of(payload, (table.table_id,)).effects if payload else ():
                 if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table.table_id:
                     last[effect[2]] = effect[0] == PUT_ROW
-    count = sum(last.values())
-    for image in images:
-        count += image.rows - len(source.rows.find(image, last, lambda row: b""))
-    return count
+    return last

@@ -21,7 +21,8 @@ from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.storage.bulk import BulkLoad
-from rewinddb.storage.layout import table_prefix
+from rewinddb.storage.engine import scan
+from rewinddb.storage.layout import after, table_prefix
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
@@ -48,6 +49,9 @@ class ImageRows(Protocol):
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
         """Returns the rows under these keys, or what `keep` makes of each."""
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        """All primary keys of a table."""
 
 
 def image_catalog(image: ImageManifest) -> Catalog:
@@ -110,6 +114,9 @@ class VaultRows:
                     break
         return found
 
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return (key for block in table.blocks for key in read_block(self._vault, block)[0])
+
 
 def _among(
     part: tuple[Sequence[bytes], Sequence[bytes]], keys: Collection[bytes], keep: Keep
@@ -148,6 +155,11 @@ class CheckpointRows:
             found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
         return found
 
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH)
+        prefix = table_prefix(table.table_id)
+        return (key[len(prefix) :] for key, _ in scan(reader, prefix, after(prefix)))
+
 
 def link_or_copy(path: Path, to: Path) -> None:
     """Where a folder is on another file system, its files have to be copied."""
@@ -171,3 +183,6 @@ class NoRows:
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
         return {}
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return iter(())

@@ -227,6 +227,17 @@ def test_a_dropped_table_lost_the_rows_that_it_had_at_the_first_moment(tmp_path:
     assert counts(compared(past, 5, 7)) == [("shop.notes", "shop.notes", 0, 1, 0), ("shop.orders", None, 0, 7, 0)]
 
 
+def test_rows_that_a_table_restored_under_its_uuid_lacks_count_as_deleted(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path)
+    past.image(past.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
+    first = past.write(put_row(1, 4), delete_row(1, 3))
+    past.write(drop_table(1))
+    last = past.write((int(Kind.CREATE_TABLE), 8, "t1", "d", "orders", "id", {}), put_row(8, 1), put_row(8, 5))
+    past.ship()
+    [table] = compared(past, first, last)["tables"]
+    assert [(one["key"], one["change"]) for one in table["keys"]] == [(2, DELETED), (4, DELETED), (5, INSERTED)]
+
+
 def test_a_restore_under_way_at_the_first_moment_brings_its_rows_and_no_others(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(1)
