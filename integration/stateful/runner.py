@@ -1,0 +1,129 @@
+"""Combines the groups of rules into one state machine, and runs histories."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from itertools import count
+
+from hypothesis import HealthCheck, Phase, Verbosity, assume, seed, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, precondition, rule, run_state_machine_as_test
+
+from integration.stateful.rules.branches import BranchRules
+from integration.stateful.rules.clients import ClientRules
+from integration.stateful.rules.restart import RestartRules
+from integration.stateful.rules.restore import RestoreRules
+from integration.stateful.rules.time_travel import TimeTravelRules
+from integration.stateful.rules.undo import UndoOptionRules, UndoRules
+from integration.stateful.rules.vaults import VaultRules
+from integration.stateful.server import Server
+
+GROUPS = {
+    "clients": ClientRules,
+    "undo": UndoRules,
+    "undo_options": UndoOptionRules,
+    "restore": RestoreRules,
+    "time_travel": TimeTravelRules,
+    "branches": BranchRules,
+    "vaults": VaultRules,
+    "restart": RestartRules,
+}
+BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
+STEPS = 12  # per history; a step may be several commands
+
+
+@dataclass
+class Failure:
+    error: Exception
+    transcript: list[str]
+    server_errors: list[str]
+
+    @property
+    def kind(self):
+        return getattr(self.error, "kind", type(self.error).__name__)
+
+    def __str__(self):
+        return "\n".join([*self.transcript, f"{type(self.error).__name__}: {self.error}"])
+
+
+@dataclass
+class Report:
+    """passed: histories that ran all of their steps. steps: how often each rule ran."""
+
+    passed: int = 0
+    steps: Counter = field(default_factory=Counter)
+    failures: list[Failure] = field(default_factory=list)
+
+
+def run_batch(command, report, batch_seed, groups=tuple(GROUPS), shrink=False):
+    """Runs the histories of one seed on a new server. Raises the error of the first that fails.
+
+    In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
+    independent of each other, as long as a health check is enabled.
+    """
+    machine = _machine_class(report, [GROUPS[name] for name in groups])
+    options = settings(
+        max_examples=BATCH,
+        stateful_step_count=STEPS + 1,
+        phases=[Phase.generate, Phase.shrink] if shrink else [Phase.generate],
+        database=None,
+        deadline=None,
+        derandomize=False,
+        report_multiple_bugs=False,
+        suppress_health_check=[check for check in HealthCheck if check != HealthCheck.large_base_example],
+        verbosity=Verbosity.quiet,
+    )
+    server = Server(command)
+    try:
+        run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
+    finally:
+        server.discard()
+
+
+def _machine_class(report, groups):
+    class History(*reversed(groups)):  # a group may extend an earlier one
+        enabled = frozenset()
+        steps = 0
+        has_failed = False
+
+        @initialize(data=st.data())
+        def begin(self, data):
+            self.data = data
+            assume(self.choose(range(1000)))  # skips the example of all zeros, with which every batch would begin
+            self.enabled = {group for group in groups if self.choose(range(100)) >= 100 * (1 - group.share)}
+            self.run_step(type(self).set_up)
+
+        def run_step(self, method):
+            try:
+                method(self)
+                self.check_state()
+            except Exception as error:
+                self.has_failed = True
+                report.failures.append(Failure(error, self.transcript, self.server.errors[-3:]))
+                error.add_note("\n".join(["The history:", *self.transcript]))
+                raise
+
+        def teardown(self):
+            if self.has_failed:
+                self.server.discard()
+            elif self.transcript:
+                self.clean_up()
+                report.passed += self.steps == STEPS
+
+    def as_rule(group, method, name):
+        def run(self, data):
+            self.data = data
+            self.run_step(method)
+            self.steps += 1
+            report.steps[method.__name__] += 1
+
+        run.__name__ = name
+        return precondition(lambda self: group in self.enabled and method.step.when(self))(rule(data=st.data())(run))
+
+    numbers = count()
+    for group in groups:
+        for method in [member for member in vars(group).values() if hasattr(member, "step")]:
+            # Hypothesis picks among rules uniformly, and shrinks towards the first by name.
+            for _ in range(method.step.weight):
+                name = f"rule_{next(numbers):03d}_{method.__name__}"
+                setattr(History, name, as_rule(group, method, name))
+    return History

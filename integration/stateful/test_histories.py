@@ -1,0 +1,24 @@
+"""Random histories of commands agree with the model. HYPOTHESIS_PROFILE=explore runs more, with new seeds.
+
+To minimize a failure: `python -m integration.stateful --seed SEED --histories 1 --shrink`.
+"""
+
+import os
+import random
+
+import pytest
+
+from integration.stateful.runner import Report, run_batch
+from rewinddb.server.process.server_process import COMMAND
+
+IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
+BATCHES = 100 if IS_EXPLORING else 10
+FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
+
+
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_server_agrees_with_model(batch):
+    print(f"seed {FIRST_SEED + batch}")  # noqa: T201
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED + batch)
+    assert report.passed
