@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from itertools import count
 
-from integration.stateful.runner import BATCH, GROUPS, Report, run_batch
+from integration.stateful.runner import BATCH, GROUPS, RULES, Report, run_batch
 from rewinddb.server.process.server_process import COMMAND
 
 
@@ -19,7 +19,9 @@ def parse_arguments():
         "--seed", type=int, default=random.randrange(1 << 32), help=f"increases by one after each {BATCH} histories"
     )
     parser.add_argument("--program", help="the `rewinddb` executable to test; default: this build")
-    parser.add_argument("--rules", nargs="+", choices=GROUPS, default=list(GROUPS), help="groups besides `clients`")
+    parser.add_argument(
+        "--rules", nargs="+", choices=[*GROUPS, *RULES], default=list(GROUPS), help="groups, or single rules"
+    )
     parser.add_argument("--max-failures", type=int, default=1, help="continue with the next seed until so many failed")
     parser.add_argument("--shrink", action="store_true", help="minimize a failing history, which takes minutes")
     return parser.parse_args()
@@ -29,11 +31,10 @@ def main():
     arguments = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the server's data is deleted
     command = [arguments.program] if arguments.program else COMMAND
-    groups = [name for name in GROUPS if name == "clients" or name in arguments.rules]
     report, failures, started_s = Report(), Counter(), time.monotonic()
     for seed in count(arguments.seed):
         try:
-            run_batch(command, report, seed, groups, arguments.shrink)
+            run_batch(command, report, seed, arguments.rules, arguments.shrink)
         except Exception:
             if not report.failures:  # not in a step, so a fault of the test itself
                 raise

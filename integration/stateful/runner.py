@@ -1,6 +1,7 @@
 """Combines the groups of rules into one state machine, and runs histories."""
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
 
@@ -31,6 +32,20 @@ BATCH = 9  # histories per seed and server. Every job reads the whole log, so mo
 STEPS = 12  # per history; a step may be several commands
 
 
+@dataclass(frozen=True)
+class Rule:
+    group_name: str
+    method: Callable
+
+
+RULES = {
+    name: Rule(group_name, member)
+    for group_name, group in GROUPS.items()
+    for name, member in vars(group).items()
+    if hasattr(member, "step")
+}
+
+
 @dataclass
 class Failure:
     error: Exception
@@ -54,13 +69,15 @@ class Report:
     failures: list[Failure] = field(default_factory=list)
 
 
-def run_batch(command, report, batch_seed, groups=tuple(GROUPS), shrink=False):
+def run_batch(command, report, batch_seed, names=tuple(GROUPS), shrink=False):
     """Runs the histories of one seed on a new server. Raises the error of the first that fails.
+
+    names: the groups and single rules to use.
 
     In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
     independent of each other, as long as a health check is enabled.
     """
-    machine = _machine_class(report, [GROUPS[name] for name in groups])
+    machine = _machine_class(report, [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)])
     options = settings(
         max_examples=BATCH,
         stateful_step_count=STEPS + 1,
@@ -79,7 +96,9 @@ def run_batch(command, report, batch_seed, groups=tuple(GROUPS), shrink=False):
         server.discard()
 
 
-def _machine_class(report, groups):
+def _machine_class(report, rules):
+    groups = list(dict.fromkeys(GROUPS[one.group_name] for one in rules))
+
     class History(*reversed(groups)):  # a group may extend an earlier one
         enabled = frozenset()
         steps = 0
@@ -120,10 +139,8 @@ def _machine_class(report, groups):
         return precondition(lambda self: group in self.enabled and method.step.when(self))(rule(data=st.data())(run))
 
     numbers = count()
-    for group in groups:
-        for method in [member for member in vars(group).values() if hasattr(member, "step")]:
-            # Hypothesis picks among rules uniformly, and shrinks towards the first by name.
-            for _ in range(method.step.weight):
-                name = f"rule_{next(numbers):03d}_{method.__name__}"
-                setattr(History, name, as_rule(group, method, name))
+    for one in rules:
+        for _ in range(one.method.step.weight):  # Hypothesis picks uniformly, and shrinks towards the first by name
+            name = f"rule_{next(numbers):03d}_{one.method.__name__}"
+            setattr(History, name, as_rule(GROUPS[one.group_name], one.method, name))
     return History
