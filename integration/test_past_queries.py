@@ -8,6 +8,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped
+from integration.following_kit import rewinddb
 
 
 def now():
@@ -141,3 +142,25 @@ def test_views_show_the_current_date(start):
     SYSTEM.table("views").insert({"id": "v"}).run(conn)
     view = SYSTEM.table("views").get("v").run(conn)
     assert earliest <= view["opened"] == view["last_read"] <= r.now().run(conn)
+
+
+def test_restore_into_another_server_uses_the_newest_drop(start, tmp_path):
+    server, target = start(), start(data_dir=tmp_path / "target")
+    conn, target_conn = server.connect(), target.connect()
+    flags = "--into", f"rethinkdb://127.0.0.1:{target.port}", "-c", f"127.0.0.1:{server.port}", "--replace"
+    for generation in (1, 2):
+        r.table_create("t").run(conn)
+        r.table("t").insert({"id": generation}).run(conn)
+        r.table_drop("t").run(conn)
+        rewinddb("restore", "--to", "before-drop:test.t", "-i", "test.t", *flags)
+        assert list(r.table("t").run(target_conn)) == [{"id": generation}]
+
+
+def test_any_user_can_resolve_a_recovery_target(start):
+    server = start()
+    SYSTEM.table("users").insert({"id": "ann", "password": False}).run(server.connect())
+    conn = server.connect(user="ann")
+    assert SYSTEM.table("recovery_targets").get("index:2").run(conn) == {"id": "index:2", "log_index": 2}
+    for wrong in ("yesterday", 5, "before-drop:test.never"):
+        with pytest.raises(ReqlOpFailedError):
+            SYSTEM.table("recovery_targets").get(wrong).run(conn)
