@@ -15,7 +15,7 @@ NET = "10.77.0"
 @functools.cache
 def can_be_made():
     """Whether this machine lets us make networks of our own."""
-    script = "ip link add b type bridge && mount --bind /etc/hosts /etc/hosts"
+    script = "ip link add name probe type bridge && mount --bind /etc/hosts /etc/hosts"
     return not subprocess.run(["unshare", "-rnm", "sh", "-c", script], check=False, capture_output=True).returncode
 
 
