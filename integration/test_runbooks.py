@@ -123,7 +123,8 @@ def test_two_survivors_of_five_become_one_cluster_with_the_newer_data(servers):
     assert [len(list(pod.volume.glob("*/superseded-*/identity.json"))) for pod in servers.pods] == [0, 0, 0, 0, 1]
 
 
-@pytest.mark.parametrize("removes_members", [True, pytest.param(False, marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("removes_members", [True, False])
 def test_three_servers_that_were_five_survive_the_loss_of_one(servers, removes_members):
     servers.run(*runbook("From three servers to five")[0])
     one_cluster(servers)
