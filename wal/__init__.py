@@ -1,1 +1,1 @@
-"""The log on disk: Raft log, write-ahead log and backup stream in one."""
+"""The on-disk log, which serves as the Raft log, the write-ahead log (WAL) and the source for log archiving."""

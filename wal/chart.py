@@ -1,7 +1,7 @@
-"""The index of a log: which entries count, their Raft terms, and where they are in the files.
+"""In-memory index of the WAL: the range of valid entries, their Raft terms and their file positions.
 
-One rule: entries follow each other without a gap. An index comes again only after a record that makes the old entry
-void (`TRUNCATE`, `RESTART`); anything else is damage.
+Invariant: entry indexes are contiguous. An index may repeat only after a `TRUNCATE` or `RESTART` record has invalidated
+the old entry; anything else is corruption.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _ANCHOR_EVERY_BYTES: Final = 32 << 10
 
 
 class Anchor(NamedTuple):
-    """The entry `log_index` begins at `offset` of segment number `segment`."""
+    """The position of an entry: `log_index` starts at `offset` in segment number `segment`."""
 
     log_index: int
     segment: int
@@ -24,10 +24,10 @@ class Anchor(NamedTuple):
 
 
 class EntryMap:
-    """Where entries are: an anchor every so many bytes, in ascending order of index and of place.
+    """Sparse index of entry positions, with anchors in ascending order of log index and file position.
 
-    From an anchor on, files hold the entries one after the other up to the next anchor's index: the first
-    entry after a truncation is always an anchor, so void entries lie behind that index.
+    The entries from one anchor up to the next anchor's index are stored consecutively. The first entry after a
+    truncation always gets an anchor, so a scan stops before it reaches truncated entries.
     """
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class EntryMap:
         self._must_note = True
 
     def note(self, index: int, segment: int, offset: int) -> None:
-        """The entry `index` is there; called for all entries in the order of the log."""
+        """Records an entry's position. Must be called for every entry, in log order."""
         if not self._must_note:
             last = self._anchors[-1]
             if last.segment == segment and offset - last.offset < _ANCHOR_EVERY_BYTES:
@@ -44,12 +44,11 @@ class EntryMap:
         self._must_note = False
 
     def truncate_after(self, index: int) -> None:
-        """Forgets the entries after `index`."""
         del self._anchors[bisect_right(self._anchors, index, key=_index_of) :]
         self._must_note = True
 
     def release_before(self, segment: int) -> None:
-        """Forgets what the segments below number `segment` hold."""
+        """Drops the anchors of segments numbered below `segment`."""
         del self._anchors[: bisect_left(self._anchors, segment, key=_segment_of)]
         self._must_note = self._must_note or not self._anchors
 
@@ -71,22 +70,21 @@ class TermRuns:
     """The raft_term of each entry, kept as the index at which each raft_term begins."""
 
     def __init__(self, index: int = 0, raft_term: int = 0) -> None:
-        """An empty log after the entry `index` of `raft_term`."""
+        """Starts with an empty log that follows entry `index` of `raft_term`."""
         self._starts = [index]
         self._terms = [raft_term]
 
     @property
     def last_term(self) -> int:
-        """The raft_term of the last entry."""
         return self._terms[-1]
 
     def restart(self, index: int, raft_term: int) -> None:
-        """Forgets all but that the log goes on after the entry `index` of `raft_term`."""
+        """Resets to an empty log that follows entry `index` of `raft_term`."""
         self._starts = [index]
         self._terms = [raft_term]
 
     def note(self, index: int, raft_term: int) -> None:
-        """The entry `index`, the last one so far, is of `raft_term`."""
+        """Records the term of a newly appended entry."""
         if raft_term != self._terms[-1]:
             self._starts.append(index)
             self._terms.append(raft_term)
@@ -102,7 +100,7 @@ class TermRuns:
         self._starts[0] = max(self._starts[0], index)
 
     def term(self, index: int) -> int:
-        """The raft_term of entry `index`, which the caller knows to be in the log."""
+        """The raft_term of entry `index`, which must be in the log."""
         return self._terms[bisect_right(self._starts, index) - 1]
 
     def runs(self, low: int, high: int) -> list[tuple[int, int]]:
@@ -112,9 +110,9 @@ class TermRuns:
 
 
 class Chart:
-    """The state after all records so far, which are taken in the order of the files.
+    """The state of the log, built by replaying its records in file order.
 
-    The valid entries are `first_index` to `last_index`. The log is empty if the first is larger.
+    The valid entries are `first_index` to `last_index`. The log is empty if `first_index` is larger.
     """
 
     def __init__(self) -> None:
@@ -125,11 +123,11 @@ class Chart:
         self.map = EntryMap()
         self.hard_state: Record | None = None
         self.conf_states: list[Record] = []  # ascending by index
-        self.special: list[int] = []  # entries of other kinds than the usual one: what changes configurations
+        self.special: list[int] = []  # indexes of configuration change entries
         self._is_begun = False
 
     def add_record(self, record: Record, segment: int, offset: int) -> None:
-        """Adds the next record. Raises Corrupt, without a place, if it does not follow from those before."""
+        """Adds the next record. Raises Corrupt, without a file position, if it is inconsistent with earlier ones."""
         kind, raft_term, index, _ = record
         if kind >= FIRST_ENTRY_KIND:
             if index != self.last_index + 1 or raft_term < self.last_term:
@@ -157,7 +155,7 @@ class Chart:
             raise Corrupt(f"a record is of kind {kind}, which this version does not know")
 
     def _take_conf_state(self, record: Record) -> None:
-        """A later one replaces those of the same or a later index; a new segment repeats the newest."""
+        """Replaces any state with the same or a higher index, since each new segment repeats the latest state."""
         while self.conf_states and self.conf_states[-1].log_index >= record.log_index:
             self.conf_states.pop()
         self.conf_states.append(record)
@@ -173,7 +171,7 @@ class Chart:
             )
 
     def _continue_after(self, index: int, raft_term: int) -> None:
-        if index < self.first_index - 1:  # the entries in between were in a segment that is released
+        if index < self.first_index - 1:  # the entries in between were in a released segment
             self._restart_after(index, raft_term)
             return
         self.map.truncate_after(index)

@@ -1,7 +1,4 @@
-"""The commands of the log writer, in the order in which it has to carry them out.
-
-One rule: they are plain values. The writer knows what they mean.
-"""
+"""The items in the log writer's queue: plain values that the writer executes in order."""
 
 from __future__ import annotations
 
@@ -25,12 +22,12 @@ class Release:
 
 
 class Close:
-    """Everything before it is written, then the thread ends."""
+    """Write everything queued earlier, then stop the thread."""
 
 
 @dataclass(slots=True)
 class Group:
-    """Written records that are not synced. The thread has to sync them."""
+    """Records that have been written and still have to be synced."""
 
     end: int
     notes: list[tuple[int, int]]
@@ -41,4 +38,4 @@ class Group:
 
 
 Item = tuple[Sequence[Record], Done | None] | Roll | Release | Close | Group
-"""Records to append with their callbacks, or a command."""
+"""Records to append with their callback, or a command."""

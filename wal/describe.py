@@ -1,6 +1,6 @@
-"""The content of a log for people: one dict per effect, and whether the log is whole.
+"""Lists the effects in a WAL and verifies its integrity, for `rewinddb log show` and `rewinddb log verify`.
 
-One rule: it only reads, also while a server writes the log. What is being written at that moment is left out.
+Read-only, and safe to use while a server writes the log. A write in progress is left out.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _OF_TABLE: Final = frozenset(range(Kind.CREATE_TABLE, Kind.PUT_SYSTEM)) | set(_R
 
 
 def scan(folder: Path, files: Files | None = None) -> OpenedLog:
-    """The log in `folder` as it is now, without changing anything. Raises Corrupt.
+    """Scans the log in `folder` without modifying it. Raises Corrupt.
 
-    A server that writes may release or reuse a file while it is read; then the log is read anew.
+    The scan is retried on failure, because a running server may release or recycle a segment while it is read.
     """
     for _ in range(_ATTEMPTS - 1):
         with suppress(Corrupt, FileNotFoundError):
@@ -40,7 +40,7 @@ def scan(folder: Path, files: Files | None = None) -> OpenedLog:
 
 
 def _scan(folder: Path, files: Files) -> OpenedLog:
-    synced = read_synced_end(files, folder)  # first: a server that writes may be further on afterwards
+    synced = read_synced_end(files, folder)  # read first: a running server may advance it during the scan
     opened = OpenedLog(folder, None, [], [], Chart(), synced)
     segments = list_segments(files, folder, synced)
     for segment in segments:
@@ -57,11 +57,11 @@ def _decode(files: Files, segment: Segment) -> Decoded:
 
 
 def describe(folder: Path, from_index: int | None = None, limit: int | None = None) -> Iterator[dict[str, Any]]:
-    """One dict per effect of the entries that count, from `from_index` on, at most `limit` of them.
+    """Yields one dict per effect of the valid entries, starting at `from_index`, up to `limit` dicts.
 
-    Keys: index, raft_term, time (ISO 8601, None for Raft's own entries), kind (lower case), table
-    ("database.table" where the log says so, else the table's number, None where there is none), key, bytes
-    (of the row), detail (of other effects, a dict). Raises Corrupt.
+    Keys: index, raft_term, time (ISO 8601; None for Raft's own entries), kind (lower case), table ("database.table" if
+    the log contains the name, else the table ID; None if not applicable), key, bytes (row size), detail (a dict, for
+    effects other than row writes). Raises Corrupt.
     """
     opened = scan(folder)
     reader = EntryReader(opened.chart.map, {segment.number: segment.path for segment in opened.segments})
@@ -80,7 +80,7 @@ def describe(folder: Path, from_index: int | None = None, limit: int | None = No
 
 
 class _Names:
-    """Names of databases and tables, as the effects so far gave them."""
+    """Tracks database and table names from the effects seen so far."""
 
     def __init__(self) -> None:
         self._databases: dict[str, str] = {}
@@ -125,7 +125,7 @@ def _of_effect(effect: Effect, names: _Names) -> dict[str, Any]:
     if kind in _ROW_KINDS:
         return told | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
     if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-        # Its document may hold keys to vaults and passwords' checks: never shown.
+        # Never show the document: it may contain vault keys and password verifiers.
         return told | {"key": effect[2], "detail": {"collection": effect[1]}}
     return told | {"detail": {"fields": list(effect[1:])}}
 
@@ -139,10 +139,11 @@ def _printable(key: bytes) -> Any:
 
 
 def verify(folder: Path) -> dict[str, Any]:
-    """Reads the whole log: {"folder", "segments", "first_index", "last_index", "records", "bytes", "problems"}.
+    """Checks the whole log. Returns {"folder", "segments", "first_index", "last_index", "records", "bytes",
+    "problems"}.
 
-    Each segment and each problem is a dict; no problems: the log is whole. A torn tail is a note, not a
-    problem, in "torn_tail": a server cuts it when it starts.
+    Each segment and each problem is a dict. The log is intact if there are no problems. A torn tail is reported in
+    "torn_tail" and is not a problem, because the server truncates it at startup.
     """
     files = OsFiles()
     report: dict[str, Any] = {"folder": str(folder), "segments": [], "first_index": None, "last_index": None}
@@ -163,7 +164,7 @@ def verify(folder: Path) -> dict[str, Any]:
 
 
 def _verify_segment(files: Files, segment: Segment, report: dict[str, Any]) -> None:
-    """Adds what one segment holds to the report, whatever the others hold."""
+    """Adds one segment to the report, independently of the other segments."""
     try:
         decoded = _decode(files, segment)
     except OSError as error:

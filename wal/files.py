@@ -1,6 +1,6 @@
-"""The file operations that the log needs, as a port. Tests replace it with a disk whose power can be cut.
+"""The file system interface of the WAL. Tests replace it with a disk that simulates power loss.
 
-One rule: nothing is decided here; each method is one system call and raises its OSError.
+Each method is a thin wrapper around a system call and raises its OSError.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _FULL: Final = NO_SPACE | {errno.EROFS}
 
 
 class Files(Protocol):
-    """What is written is durable after `datasync` (bytes, length) or `sync_folder` (names), not before."""
+    """Changes are durable only after `datasync` (contents, length) or `sync_folder` (names)."""
 
     def names(self, folder: Path) -> list[str]: ...
     def make_folder(self, folder: Path) -> None: ...
@@ -36,7 +36,7 @@ class Files(Protocol):
 
 
 class OsFiles:
-    """The operating system's files."""
+    """`Files` implemented with real system calls."""
 
     def names(self, folder: Path) -> list[str]:
         return [path.name for path in folder.iterdir()]
@@ -89,7 +89,7 @@ def read_all(files: Files, handle: int, offset: int = 0) -> bytes:
 
 
 def write_all(files: Files, handle: int, data: bytes, offset: int) -> None:
-    """All of `data` at `offset`, however many calls the system makes of it. Raises OSError."""
+    """Writes all of `data` at `offset`, continuing after short writes. Raises OSError."""
     done = 0
     while done < len(data):
         written = files.pwrite(handle, data[done:] if done else data, offset + done)
@@ -99,13 +99,13 @@ def write_all(files: Files, handle: int, data: bytes, offset: int) -> None:
 
 
 def write_zeros(files: Files, handle: int, begin: int, end: int, piece_bytes: int) -> None:
-    """Fills the file from `begin` to `end`, piece by piece. Raises OSError."""
+    """Zero-fills the file from `begin` to `end` in chunks of `piece_bytes`. Raises OSError."""
     for at in range(begin, end, piece_bytes):
         write_all(files, handle, bytes(min(piece_bytes, end - at)), at)
 
 
 def final_error(error: OSError, folder: Path) -> RewindError:
-    """What a failed write or sync means: DiskFull or SyncFailed, both with what to do."""
+    """Converts a failed write or sync to DiskFull or SyncFailed, with a hint for the operator."""
     if error.errno in _FULL:
         return DiskFull(
             f"The log in {folder} cannot grow: {error.strerror}.",

@@ -1,10 +1,10 @@
-"""Follows the log in a data folder from another process, while the server writes it.
+"""Tails the WAL from another process while the server writes it.
 
-One rule: an entry is given out only if its `raft_term` is the one that the server names for its index. Index and term
-together name an entry, so entries that a lost leader wrote and had to take back are skipped.
+Invariant: an entry is returned only if its `raft_term` matches the one that the server reports for its index. Index and
+term identify an entry, so the truncated entries of a deposed leader are skipped.
 
-The server says up to where the log is committed and synced, and keeps what was not read yet. Reading is sequential:
-the place in a file is kept between calls, and the folder is looked at only where the open file has nothing more.
+The server reports how far the log is committed and synced, and retains unread entries. Reading is sequential: the file
+position is kept between calls, and the directory is listed only when the open segment is exhausted.
 """
 
 from __future__ import annotations
@@ -23,14 +23,16 @@ READ_BYTES: Final = 1 << 20
 
 
 class EntriesGone(RewindError):
-    """The log no longer holds the entry that is to be read next."""
+    """The next entry to read is no longer in the log."""
 
 
 class Known(NamedTuple):
-    """What the server says of its log: entries up to `last_index` are committed and synced.
+    """The state of the log as reported by the server.
 
-    first_index: the oldest entry that is still there. terms: (first entry, raft_term) by ascending entry, covering
-    all that is read.
+    Attributes:
+        first_index: The oldest retained entry.
+        last_index: Entries up to this one are committed and synced.
+        terms: (first index, raft_term) pairs in ascending order, covering all entries to be read.
     """
 
     first_index: int
@@ -38,15 +40,17 @@ class Known(NamedTuple):
     terms: Sequence[tuple[int, int]]
 
     def term(self, index: int) -> int | None:
-        """The raft_term of an entry; None if nothing is said of it."""
+        """The raft_term of an entry, or None if unknown."""
         at = bisect_right(self.terms, index, key=lambda start: start[0]) - 1
         return self.terms[at][1] if at >= 0 else None
 
 
 class LogTail:
-    """The log from one entry on. read_bytes: of a file at a time; few for who reads entry after entry as they come.
+    """A sequential reader of log entries.
 
-    older: where files are that the server has released, if they are kept. They may be moved there at any time.
+    Args:
+        read_bytes: Size of each file read. Use a small value when entries are consumed as they arrive.
+        older: Directory in which released segments are retained, if any. They may be moved there at any time.
     """
 
     def __init__(
@@ -59,8 +63,8 @@ class LogTail:
         self._handle = -1
         self._number = 0  # of the segment that is open
         self._offset = 0
-        self._next = 0  # the entry that the place in the file is for
-        self._is_seeking = False  # that place: all before it is passed over
+        self._next = 0  # the entry expected at the current file position
+        self._is_seeking = False  # still skipping the entries before `_next`
 
     def read(self, first: int, known: Known, max_bytes: int) -> list[Record]:
         """Entries from `first` to `known.last_index`, up to `max_bytes` of payload but at least one if there is any.
@@ -85,7 +89,7 @@ class LogTail:
             self._handle = -1
 
     def _segments(self) -> list[tuple[int, int, Path]]:
-        """(number, first entry, path), oldest first. One that is moved meanwhile may be there twice."""
+        """(number, first index, path) of each segment, oldest first. One that is being moved may appear twice."""
         parsed = ((parse_name(name), folder / name) for folder in self._folders for name in self._names(folder))
         return sorted((*numbers, path) for numbers, path in parsed if numbers)
 
@@ -95,10 +99,10 @@ class LogTail:
         except FileNotFoundError:
             if folder == self.folder:
                 raise
-            return []  # no file was moved there yet; one may be at any time
+            return []  # no segment has been moved there yet
 
     def _find(self, first: int) -> None:
-        """Opens the newest segment that begins at or before the entry: what is wanted lies there or further on."""
+        """Opens the newest segment that starts at or before entry `first`, which is in that segment or a later one."""
         fit = [segment for segment in self._segments() if segment[1] <= first]
         if not fit:
             raise EntriesGone(f"No file of the log holds entry {first} any more.")
@@ -121,12 +125,12 @@ class LogTail:
         self._offset = 0
 
     def _read_some(self, known: Known, found: list[Record], max_bytes: int) -> bool:
-        """Takes one read's worth of entries; False where the log ends for now."""
+        """Appends the entries of one file read to `found`. Returns False if no more can be read for now."""
         records, offsets, end = self._records()
         following: list[tuple[int, int, Path]] = []
         if not records:
             following = [segment for segment in self._segments() if segment[0] > self._number]
-            # If there is a later segment, this one has all it will ever have; but maybe more than a moment ago.
+            # A later segment means that this one is sealed, but it may have grown since the last read.
             records, offsets, end = self._records() if following else (records, offsets, end)
         size = sum(len(record.payload) for record in found)
         for record, offset in zip(records, offsets, strict=True):
@@ -152,7 +156,7 @@ class LogTail:
         return True
 
     def _records(self) -> tuple[list[Record], list[int], int]:
-        """The whole records at the place in the file, with their offsets from there, and where they end."""
+        """Reads the complete records at the current position. Returns (records, relative offsets, relative end)."""
         data = self._files.pread(self._handle, READ_BYTES if self._is_seeking else self._read_bytes, self._offset)
         records, offsets, end, needed = read_run(data, self._number)
         if not records and needed > len(data):

@@ -1,16 +1,16 @@
-"""Opens a log: reads every segment, cuts a torn tail, refuses damage. Reads entries back.
+"""WAL recovery and reading: scans the segments at startup, truncates a torn tail and reads entries by index.
 
-One rule: nothing is skipped. Only a torn tail is given up, the part of the last group that nothing proves was ever
-synced, and it is copied to a `.broken` file first. Anything else that cannot be read raises Corrupt with the file,
-the offset and what to do.
+Invariant: no record is skipped. Only a torn tail is discarded (the part of the last group that is not known to have
+been synced), and it is copied to a `.broken` file first. Anything else that is unreadable raises Corrupt with the file,
+the offset and a recovery hint.
 
-A torn tail can only be at the very end. A bad spot is damage if a record of a later group, or the name of a later
-segment, exists: the writer makes either only once everything before it is synced. So is an end before the one that
-`wal.synced_end` tells, whatever stands there.
+A torn tail can occur only at the end of the log. An invalid record is corruption if a record of a later group or a
+later segment exists, because the writer creates those only after syncing everything before them. A log that ends before
+the position recorded by `wal.synced_end` is also corrupt.
 
-The last group is written again before it is synced and used. The process before may have ended because a sync failed.
-Linux then counts the group's pages as written although they may not be: they can be read while they are in memory,
-and syncs skip them.
+The last group is rewritten before it is synced and used, because the previous process may have exited after a failed
+sync. Linux then marks the group's pages clean even if they never reached the disk: they stay readable from the page
+cache, and later syncs skip them.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ DAMAGE_HINT: Final = (
 _ANCHORS_AT_ONCE: Final = 64
 _READ_BYTES: Final = 64 << 10
 _ZERO_BYTES: Final = 1 << 20
-_PIECE_BYTES: Final = 4 << 20  # of a segment that is scanned
+_PIECE_BYTES: Final = 4 << 20  # read size when scanning a segment
 
 
 @dataclass(slots=True)
@@ -61,17 +61,17 @@ class OpenedLog:
     segments: list[Segment]
     spares: list[Path]
     chart: Chart
-    synced: SyncedEnd | None = None  # what its folder tells
-    broken: list[Path] = field(default_factory=list)  # copies of what was cut now
+    synced: SyncedEnd | None = None  # from the `synced` file
+    broken: list[Path] = field(default_factory=list)  # copies of the torn tails discarded by this open
 
 
 def damage(path: Path, offset: int, what: str) -> Corrupt:
-    """The error for stored bytes at `offset` of `path` that are not what was written there."""
+    """Builds the error for corruption at `offset` in `path`."""
     return Corrupt(f"The log is damaged: file {path}, offset {offset}: {what}.", DAMAGE_HINT)
 
 
 def list_segments(files: Files, folder: Path, synced: SyncedEnd | None = None) -> list[Segment]:
-    """The segments that `folder` has by name, oldest first; raises Corrupt if one up to `synced` is missing."""
+    """Lists the segments by file name, oldest first. Raises Corrupt if one is missing, up to that of `synced`."""
     found = sorted((parsed, name) for name in files.names(folder) if (parsed := parse_name(name)))
     segments = [Segment(number, first, folder / name, 0) for (number, first), name in found]
     for before, after in pairwise(segments):
@@ -96,9 +96,9 @@ def _end_hint(folder: Path) -> str:
 
 
 def open_log(folder: Path, files: Files | None = None) -> OpenedLog:
-    """Scans the whole log in `folder` (made if need be), cuts a torn tail, makes the rest durable.
+    """Scans the log in `folder` (created if missing), truncates a torn tail and syncs the rest.
 
-    Raises Corrupt, or DiskFull or SyncFailed. The caller is the only process that uses the folder.
+    The caller must have exclusive use of the directory. Raises Corrupt, DiskFull or SyncFailed.
     """
     files = files or OsFiles()
     try:
@@ -109,7 +109,7 @@ def open_log(folder: Path, files: Files | None = None) -> OpenedLog:
 
 def _open_log(folder: Path, files: Files) -> OpenedLog:
     files.make_folder(folder)
-    files.sync_folder(folder)  # the process before may have ended between a change of names and its sync
+    files.sync_folder(folder)  # the previous process may have exited between a rename and its sync
     synced = read_synced_end(files, folder)
     segments = list_segments(files, folder, synced)
     spares = [folder / name for name in sorted(files.names(folder)) if is_spare(name)]
@@ -136,9 +136,9 @@ def _open_log(folder: Path, files: Files) -> OpenedLog:
 
 
 def decode_file(files: Files, handle: int, number: int) -> Decoded:
-    """As `decode` of all of segment `number`, without the entries' payloads.
+    """Decodes segment `number` like `decode`, without entry payloads.
 
-    Only where something other than zeros follows the records is the whole needed to say what it is.
+    The whole file is loaded into memory only if non-zero bytes follow the valid records.
     """
     records, offsets, end = _read_records(files, handle, number, 0)
     if end >= files.size(handle):
@@ -149,9 +149,9 @@ def decode_file(files: Files, handle: int, number: int) -> Decoded:
 
 
 def _read_records(files: Files, handle: int, number: int, begin: int) -> tuple[list[Record], list[int], int]:
-    """The whole records from `begin` on, without the entries' payloads, their offsets, and where they end.
+    """Reads the complete records from `begin`, without entry payloads. Returns (records, offsets, end).
 
-    They are read in pieces, so that a start takes memory for one of them and not for a segment.
+    Reads in chunks, so that startup does not hold a whole segment in memory.
     """
     records: list[Record] = []
     offsets: list[int] = []
@@ -171,7 +171,7 @@ def _read_records(files: Files, handle: int, number: int, begin: int) -> tuple[l
 
 
 def _read_last(files: Files, handle: int, number: int) -> Decoded:
-    """As `decode_file`, of a segment that nothing proves to be synced: its last group is written anew."""
+    """Like `decode_file`, but also rewrites the last group, which is not known to have been synced."""
     while True:
         decoded = decode_file(files, handle, number)
         if decoded.why is Why.DAMAGED or not decoded.offsets:
@@ -180,11 +180,11 @@ def _read_last(files: Files, handle: int, number: int) -> Decoded:
         _write_anew(files, handle, begin, decoded.good_until)
         if _read_records(files, handle, number, begin)[2] == decoded.good_until:
             return decoded
-        # Else a part of it left the memory before it was written, and the disk holds something older.
+        # Part of the group was evicted from the page cache before the rewrite, exposing older data. Decode again.
 
 
 def _write_anew(files: Files, handle: int, begin: int, end: int) -> None:
-    """Writes what stands there once more, in whole pages, and with the zeros behind it that belong to its group."""
+    """Rewrites a range with its current contents, in whole pages, including the group's zero padding."""
     offset, until = begin - begin % PAGE_BYTES, min(page_end(end), files.size(handle))
     while data := files.pread(handle, min(_PIECE_BYTES, until - offset), offset):
         write_all(files, handle, data, offset)
@@ -201,9 +201,10 @@ def _is_zero_from(files: Files, handle: int, offset: int) -> bool:
 
 
 def take_segment(opened: OpenedLog, segment: Segment, decoded: Decoded, is_last: bool) -> bool:
-    """Takes a segment's records into `opened`; False if it is the last one and its first group never reached the disk.
+    """Adds a segment's records to `opened`. Returns False for a last segment whose first group never reached disk.
 
-    That group is only the first record and copies of what the segment before holds, so one has to be there.
+    That group holds only the header and state copied from the previous segment, so a previous segment must exist
+    (unless this is segment 1).
     """
     if decoded.why is Why.DAMAGED:
         raise damage(
@@ -249,7 +250,7 @@ def _check_head(opened: OpenedLog, segment: Segment, decoded: Decoded) -> None:
 
 
 def _take_records(chart: Chart, segment: Segment, decoded: Decoded) -> None:
-    """Adds a segment's records to `chart`; raises Corrupt with the place."""
+    """Adds a segment's records to `chart`. Raises Corrupt with the file and offset."""
     for record, offset in zip(decoded.records, decoded.offsets, strict=True):
         try:
             chart.add_record(record, segment.number, offset)
@@ -258,7 +259,7 @@ def _take_records(chart: Chart, segment: Segment, decoded: Decoded) -> None:
 
 
 def _settle_tail(files: Files, handle: int, opened: OpenedLog, segment: Segment, decoded: Decoded) -> None:
-    """Cuts the last segment's torn tail, if it has one; then syncs what the process before may have left unsynced."""
+    """Truncates the last segment's torn tail, if any, and syncs what the previous process may have left unsynced."""
     if decoded.why is Why.TORN:
         opened.broken.append(_copy_tail(files, handle, segment))
         write_zeros(files, handle, segment.end, files.size(handle), _ZERO_BYTES)
@@ -286,8 +287,8 @@ def _copy_tail(files: Files, handle: int, segment: Segment) -> Path:
 def _drop_unbegun(files: Files, opened: OpenedLog, segment: Segment, data: bytes) -> None:
     """Removes a last segment whose first group never fully reached the disk, so nothing in it was acknowledged.
 
-    Its number is taken again, so its bytes must never be found under that number: parts of records of
-    its own are kept as a `.broken` file, anything else is what the file held before.
+    Its number will be reused, so its records must not remain under that number. The file is renamed to `.broken` if it
+    has any valid record of its own. Otherwise it holds only recycled contents and is deleted.
     """
     if find_leftover(data, segment.number, 0) is None:
         files.remove(segment.path)
@@ -298,7 +299,7 @@ def _drop_unbegun(files: Files, opened: OpenedLog, segment: Segment, data: bytes
 
 
 class EntryReader:
-    """Reads entries back by index, from any thread. Whoever calls sees to it that they are not released meanwhile."""
+    """Reads entries by index, from any thread. The caller must ensure that they are not released concurrently."""
 
     def __init__(self, entry_map: EntryMap, paths: dict[int, Path], files: Files | None = None) -> None:
         self._map = entry_map
@@ -319,7 +320,7 @@ class EntryReader:
         return found
 
     def _read_some(self, low: int, high: int) -> Iterator[Record]:
-        """Entries from `low` on, as far as the anchors taken at once lead, at least one."""
+        """Yields at least one entry starting at `low`, as far as one batch of anchors reaches."""
         anchors = self._map.anchors(low, _ANCHORS_AT_ONCE)
         if not anchors or anchors[0].log_index > low:
             raise Corrupt(f"Entry {low} is missing from the log.", DAMAGE_HINT)
@@ -347,7 +348,7 @@ class EntryReader:
                 self._files.close(handle)
 
     def _entries_from(self, handle: int, anchor: Anchor, size: int) -> Iterator[Record]:
-        """Entries from `anchor` on, read `size` bytes at a time; the caller stops at the last that must be there."""
+        """Yields entries from `anchor` on, reading `size` bytes at a time. The caller must stop at the last entry."""
         offset, expected = anchor.offset, anchor.log_index
         while True:
             data = self._files.pread(handle, size, offset)

@@ -1,25 +1,25 @@
-"""The log's record format: bytes to records and back, and why a run of bytes stops being a log.
+"""The WAL record format: encoding, decoding, and distinguishing a torn tail from corruption. Performs no I/O.
 
-One rule: pure. No file, clock or thread; `decode` says what it found and never decides what to do.
-
-A segment is a run of records from offset 0. Each record, little-endian:
+A segment is a sequence of records starting at offset 0. Each record is little-endian:
 
     offset  size  field
-    0       4     magic b"\\xf5RwL"; never valid UTF-8, so no row holds it
+    0       4     magic b"\\xf5RwL"; invalid UTF-8, so it does not occur in row text
     4       4     crc32c of everything after this field, payload included
     8       4     length of the payload
     12      1     kind (`Kind`), then 3 zero bytes
-    16      4     group: offset in this segment where the write began that carried this record
+    16      4     group: offset in this segment of the start of the write that contained this record
     20      4     segment: number of the segment that the record belongs to
     24      8     raft_term
     32      8     log_index
     40      …     payload
 
-`segment` tells a record from what a recycled file held before. `group` tells a torn tail from damage:
-the writer has at most one group not yet synced, so a valid record whose group began after a bad spot
-proves that the bad spot was once synced, hence damage. Valid records behind a bad spot but of the same
-group prove nothing: a power cut keeps any subset of a group's pages. After each group come zeros, at
-least a header's length, so the end of the log is never read as what was there before.
+`segment` distinguishes current records from the old contents of a recycled file.
+
+`group` distinguishes a torn tail from corruption. The writer has at most one unsynced group, so a valid record whose
+group starts after an invalid record proves that the invalid one had been synced. Later valid records of the same group
+prove nothing, because a power loss can preserve any subset of a group's pages.
+
+Each group is followed by at least a header's length of zeros, so old contents are never mistaken for the log's tail.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ class Kind(IntEnum):
     SEGMENT = 1  # first in a segment: raft_term and log_index of the entry before it; payload: segment.SegmentHead
     HARD_STATE = 2  # raft_term, and the commit index as `log_index`; payload: the vote, 8 bytes
     CONF_STATE = 3  # the membership as of `log_index`; payload belongs to consensus
-    TRUNCATE = 4  # all entries after `log_index`, whose raft_term this is, are void
-    RESTART = 5  # entries begin anew after `log_index`, whose raft_term this is: a snapshot came from the leader
+    TRUNCATE = 4  # invalidates all entries after `log_index`, which has this raft_term
+    RESTART = 5  # a snapshot was installed: the log restarts after `log_index`, which has this raft_term
     ENTRY = 16  # a Raft entry; payload: a batch of effects, or empty for a leader's first entry
-    CONF_ENTRY = 17  # a Raft entry that changes the membership, here and below: payload belongs to consensus
+    CONF_ENTRY = 17  # this kind and the next: a Raft membership change; payload belongs to consensus
     CONF_ENTRY_V2 = 18
 
 
@@ -74,7 +74,7 @@ class Why(Enum):
 
 
 class Decoded(NamedTuple):
-    """`records` with their `offsets`; `good_until`: offset behind the last whole record."""
+    """The result of `decode`. `good_until` is the end offset of the last complete record."""
 
     records: list[Record]
     offsets: list[int]
@@ -84,7 +84,7 @@ class Decoded(NamedTuple):
 
 
 def encode(record: Record, segment: int, group: int) -> bytes:
-    """The bytes of `record`, for a write that begins at offset `group` of segment number `segment`."""
+    """Encodes `record` for a write that starts at offset `group` of segment number `segment`."""
     kind, raft_term, log_index, payload = record
     checked = _CHECKED.pack(len(payload), kind, group, segment, raft_term, log_index) + payload
     crc: int = google_crc32c.value(checked)
@@ -92,14 +92,14 @@ def encode(record: Record, segment: int, group: int) -> bytes:
 
 
 def encode_all(records: Sequence[Record], segment: int, group: int) -> bytes:
-    """One write: the records joined."""
+    """Encodes the records of one group."""
     return b"".join([encode(record, segment, group) for record in records])
 
 
 def decode(data: bytes, segment: int, keep_payloads: bool = True) -> Decoded:
-    """All whole records of segment number `segment` in `data`, and why they stop.
+    """Decodes all complete records of segment number `segment` and reports why decoding stopped.
 
-    `data` is the segment from its start to any point. Without `keep_payloads`, entries come without theirs.
+    `data` is a prefix of the segment. If `keep_payloads` is false, entries are returned with empty payloads.
     """
     records, offsets, end, _ = read_run(data, segment, keep_payloads)
     later = find_later(data, segment, end)
@@ -109,9 +109,9 @@ def decode(data: bytes, segment: int, keep_payloads: bool = True) -> Decoded:
 
 
 def read_run(data: bytes, segment: int, keep_payloads: bool = True) -> tuple[list[Record], list[int], int, int]:
-    """The whole records at the start of `data`: (records, their offsets, end, bytes the next one needs at least).
+    """Decodes the complete records at the start of `data`, without diagnosing why they end.
 
-    For readers that know that the log goes on: it does not ask why the run ends.
+    Returns (records, offsets, end, minimum size of the next record). The size is 0 if the next record is invalid.
     """
     records: list[Record] = []
     offsets: list[int] = []
@@ -135,22 +135,22 @@ def read_run(data: bytes, segment: int, keep_payloads: bool = True) -> tuple[lis
 
 
 def group_of(head: bytes) -> int:
-    """The offset at which the write began that brought the record with this header."""
+    """Returns the `group` field of a record header."""
     group: int = _HEAD.unpack_from(head)[4]
     return group
 
 
 def find_later(data: bytes, segment: int, bad: int) -> int | None:
-    """The offset of a valid record behind `bad` whose group began after it, or None.
+    """The offset of a valid record whose group starts after `bad`, or None.
 
-    Such a record was written once everything before its group was synced: what stands at `bad` is
-    no torn write but damage.
+    Such a record was written only after everything before its group was synced, so `bad` is corruption and not a torn
+    write.
     """
     return _find_valid(data, segment, bad + 1, bad)
 
 
 def find_leftover(data: bytes, segment: int, end: int) -> int | None:
-    """The offset of any valid record of this segment behind `end`, or None: the rest of a torn write."""
+    """The offset of any valid record of this segment after `end` (the remains of a torn write), or None."""
     return _find_valid(data, segment, end + 1, -1)
 
 

@@ -1,6 +1,6 @@
-"""What becomes of the log's files that are no longer needed: others may take them, a few are used again, the rest goes.
+"""Disposes of released WAL segments: hands them over for retention, recycles a few and deletes the rest.
 
-One rule: a file is used again only under a new name, and only if nobody took it.
+A file is recycled only under a new name, and only if it was not handed over.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from rewinddb.wal.files import Files
 from rewinddb.wal.segment import Segment, spare_name
 
 TakeFile = Callable[[Segment], bool]
-"""Moves the file of a released segment elsewhere; False if it is not wanted. Called on the writer's thread."""
+"""Moves a released segment's file elsewhere, or returns False to decline. Called on the writer thread."""
 
 
 def not_wanted(segment: Segment) -> bool:
-    """For logs that nobody reads once they are released."""
+    """The default `TakeFile`: retains no segment."""
     return False
 
 
 class ReleasedFiles:
-    """All on the writer's thread, but for `keep_none`. spares: files that wait to be used again."""
+    """The pool of spare files kept for reuse. Only `keep_none` may be called from outside the writer thread."""
 
     def __init__(self, files: Files, folder: Path, spares: Sequence[Path], most_spares: int, take: TakeFile) -> None:
         self._files = files
@@ -31,7 +31,7 @@ class ReleasedFiles:
         self._take = take
 
     def keep_none(self) -> None:
-        """From now on their space is given back, with the next call of `trim`."""
+        """Stops keeping spares. The next `trim` deletes the existing ones."""
         self._most_spares = 0
 
     def trim(self) -> None:
@@ -39,14 +39,14 @@ class ReleasedFiles:
             self._files.remove(self._spares.pop())
 
     def use_again(self, path: Path) -> bool:
-        """Gives a spare file this path, if there is one."""
+        """Renames a spare file to `path`. Returns False if there is none."""
         if not self._spares:
             return False
         self._files.rename(self._spares.pop(), path)
         return True
 
     def add(self, segment: Segment, has_usual_size: bool) -> None:
-        """A segment was released. What is done with its file is durable at the end."""
+        """Hands over, recycles or deletes the file of a released segment. The caller syncs the directory."""
         if self._take(segment):
             return
         if len(self._spares) < self._most_spares and has_usual_size:

@@ -1,12 +1,12 @@
-"""Segments: the files of the log, their names and their first record.
+"""WAL segment files: naming and the header record.
 
-One rule: a segment's number grows by one and never comes back, even where its file is used again
-under a new name. Names: `<number, 8 hex>-<first entry, 16 hex>.wal`; `spare-<number>.wal` is a
-released file that waits for its next use, its old records still in it.
+Invariant: segment numbers increase by one and are never reused, even when a file is recycled. A segment is named
+`<number, 8 hex>-<first entry, 16 hex>.wal`. `spare-<number>.wal` is a released file awaiting reuse, which still
+contains its old records.
 
-The first record of each segment (`Kind.SEGMENT`) names the log it belongs to, says where the segment
-before it ends, and, through its index and raft_term, which entry came before. After it stand the hard
-state and the membership as they were, so that older segments can go.
+The first record of a segment (`Kind.SEGMENT`) holds the log ID, the end offset of the previous segment, and the index
+and raft_term of the preceding entry. Copies of the hard state and the membership follow it, so that older segments can
+be deleted.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class SegmentHead(NamedTuple):
 
     log_id: bytes  # the same in all segments of one log
     created_ms: int
-    previous_end: int  # offset behind the last record of the segment before; 0 if there never was one
+    previous_end: int  # end offset of the previous segment's last record; 0 for the first segment of a log
 
     def encode(self) -> bytes:
         packed: bytes = msgpack.packb((FORMAT_VERSION, *self), use_bin_type=True)
@@ -43,7 +43,7 @@ class SegmentHead(NamedTuple):
 
 
 def decode_head(record: Record, where: str) -> SegmentHead:
-    """The content of a segment's first record; `where` names the file for the error."""
+    """Decodes a segment's first record. `where` names the file in error messages."""
     try:
         version, *fields = msgpack.unpackb(record.payload, raw=False)
         if record.kind == Kind.SEGMENT and version == FORMAT_VERSION:
@@ -58,7 +58,7 @@ def decode_head(record: Record, where: str) -> SegmentHead:
 
 @dataclass(slots=True)
 class Segment:
-    """One file of the log. `end`: offset behind its last record; final once the segment is sealed."""
+    """One file of the log. `end` is the end offset of its last record, final once the segment is sealed."""
 
     number: int
     first_index: int
@@ -67,7 +67,7 @@ class Segment:
 
 
 def page_end(end: int) -> int:
-    """Where the zeros behind a group end: at the end of a page, at least the length of a header away."""
+    """The end of a group's zero padding: the first page boundary at least a header's length after `end`."""
     return -(-(end + HEAD_BYTES) // PAGE_BYTES) * PAGE_BYTES
 
 
@@ -76,13 +76,12 @@ def segment_name(number: int, first_index: int) -> str:
 
 
 def parse_name(name: str) -> tuple[int, int] | None:
-    """(number, first_index), or None if the name is no segment's."""
+    """Returns (number, first_index), or None if `name` is not a segment name."""
     match = _NAME.fullmatch(name)
     return (int(match[1], 16), int(match[2], 16)) if match else None
 
 
 def spare_name(number: int) -> str:
-    """The name of the file of segment `number` once it is released and waits for its next use."""
     return f"{SPARE_PREFIX}{number:08x}.wal"
 
 

@@ -1,7 +1,4 @@
-"""The text of `rewinddb log show` and `rewinddb log verify`.
-
-One rule: only text is made here; what the log holds comes from `describe`.
-"""
+"""Formats the output of `rewinddb log show` and `rewinddb log verify` from the results of `wal.describe`."""
 
 from __future__ import annotations
 
@@ -43,7 +40,7 @@ def _line(effect: dict[str, Any]) -> str:
 
 
 def verify(folder: Path, as_json: bool) -> tuple[bool, str]:
-    """Whether the log is whole, and the text that says so."""
+    """Returns whether the log is intact, and the report to print."""
     report = describe.verify(folder)
     is_whole = not report["problems"]
     if as_json:

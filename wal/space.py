@@ -1,10 +1,10 @@
-"""Waits for free space on the log's disk.
+"""Retries WAL writes while the disk is full.
 
-One rule: only a write that found no space is repeated, from the same offset, by the thread that may wait. Nothing of it
-was synced or acknowledged. Every other failure of the disk is final.
+Only a write that failed for lack of space is retried, from the same offset, on the writer thread. None of it has been
+synced or acknowledged. Every other disk failure is fatal.
 
-What is free may be for somebody else, too: while the storage engine cannot write its rows, the log does not take the
-space that the engine needs, since without the engine no log can be removed.
+The storage engine has priority: while it cannot write its rows, the log leaves any free space to it, because no log can
+be released until the engine has flushed.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ T = TypeVar("T")
 
 
 class SpaceWait:
-    """`begin` may be called by any thread. After `end`, nobody waits any more.
+    """Blocks the writer thread until a write finds free space. `begin` may be called from any thread.
 
-    make_room: called by the waiting thread before each new attempt.
+    Args:
+        make_room: Called by the waiting thread before each retry.
     """
 
     def __init__(self, folder: Path, make_room: Callable[[], None]) -> None:
@@ -40,23 +41,24 @@ class SpaceWait:
         self.is_waiting = False
 
     def begin(self, gives_way: Callable[[], bool] = lambda: False) -> None:
-        """From now on, writes wait while the disk is full. Before, a full disk is a failure like others.
+        """Enables waiting. Until this is called, a full disk is a fatal error like any other.
 
-        gives_way: whether what is free is for somebody else at the moment; called by any thread.
+        Args:
+            gives_way: Returns whether the storage engine currently needs the free space. Called from any thread.
         """
         self._gives_way = gives_way
         self._is_patient = True
 
     def end(self) -> None:
-        """Ends all waits, since the log is being closed."""
+        """Ends current and future waits because the log is closing."""
         self._ended.set()
 
     def may_wait(self, error: Exception) -> bool:
-        """Whether what failed with `error` may be written again later."""
+        """Whether a write that failed with `error` may be retried."""
         return self._is_patient and isinstance(error, OSError) and error.errno in NO_SPACE and not self._ended.is_set()
 
     def patiently(self, write: Callable[[], T]) -> T:
-        """Calls `write` until it finds space. Raises OSError."""
+        """Calls `write`, retrying while the disk is full. Raises OSError."""
         while True:
             try:
                 if self._gives_way() and not self._ended.is_set():

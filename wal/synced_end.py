@@ -1,14 +1,14 @@
-"""How far the log was synced, told by a file of its own.
+"""The `synced` file, which records how far the WAL has been synced so that a lost tail can be detected.
 
-What a disk gives back as zeros, as older blocks or as a shorter file looks like a part of the log that was never
-written. Nothing in the log can tell that, since nothing follows its end.
+If the disk returns zeros, stale blocks or a shortened file, the end of the log looks as if it was never written. The
+log alone cannot reveal this, because nothing follows its end.
 
-One rule: it never tells more than what is on disk. It is written after each sync of the log and not synced itself: it
-is exact when a process ends, and after a power cut it is as old as what the system had not yet written back (on Linux
-half a minute). A log without it, as earlier versions left it, is read as it is.
+Invariant: the recorded position never exceeds what is on disk. The file is written after each log sync but is not
+itself synced. It is exact after a process exit, and after a power loss it lags by the kernel's writeback delay (half a
+minute on Linux). A log without the file, as written by earlier versions, is read without this check.
 
-Who copies the folder of a server that runs may copy this file later than the log. A copy has another inode than the
-one that it names, and where the log was not changed after it, it tells nothing.
+A copy of a running server's directory may contain a `synced` file that is newer than the log. The file stores its own
+inode number to detect this: a copy is ignored unless the segment was modified after it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class SyncedEnd(NamedTuple):
 
 
 def read_synced_end(files: Files, folder: Path) -> SyncedEnd | None:
-    """What the log's folder tells of its end; None if it tells nothing. Raises OSError."""
+    """Returns the recorded position, or None if the file is missing or cannot be trusted. Raises OSError."""
     if NAME not in files.names(folder):
         return None
     handle = files.open(folder / NAME, writable=False)
@@ -58,7 +58,7 @@ def read_synced_end(files: Files, folder: Path) -> SyncedEnd | None:
 
 
 def _changed_ns(files: Files, folder: Path, segment: int) -> int:
-    """When the file of a segment was written last; 0 if there is none."""
+    """The modification time of a segment's file, or 0 if there is none."""
     for name in files.names(folder):
         if (parse_name(name) or (0,))[0] == segment:
             handle = files.open(folder / name, writable=False)
@@ -70,7 +70,7 @@ def _changed_ns(files: Files, folder: Path, segment: int) -> int:
 
 
 class SyncedEndFile:
-    """Writes it. A failure is logged: the log itself is on disk, and goes on."""
+    """Writes the `synced` file. Failures are only logged, since the log itself is durable."""
 
     def __init__(self, files: Files, folder: Path) -> None:
         self._files = files
@@ -80,7 +80,7 @@ class SyncedEndFile:
         self._has_failed = False
 
     def note(self, segment: int, offset: int) -> None:
-        """The log is on disk up to there."""
+        """Records that the log is synced up to this position."""
         try:
             if self._handle < 0:
                 self._handle = self._files.open(self._path, writable=True, create=True)
@@ -91,7 +91,7 @@ class SyncedEndFile:
             self._tell(error)
 
     def sync(self) -> None:
-        """Makes it durable, where no later write will."""
+        """Makes the file durable, for use after the last write."""
         try:
             if self._handle >= 0:
                 self._files.datasync(self._handle)

@@ -1,10 +1,10 @@
-"""Syncs that the kernel makes in the background, so that no thread waits for the disk.
+"""Asynchronous fdatasync through Linux AIO, so that no thread blocks on the disk.
 
-One rule: at most one sync is under way, and its end is reported on the thread that began it. Every outcome but
-success is reported as an error: the library only prints what a callback raises, and goes on.
+At most one sync is in flight, and its completion is reported on the thread that started it. Every outcome other than
+success is passed on as an error value, because the library only prints exceptions raised by callbacks.
 
-Only Linux has them (`io_submit` with `IOCB_CMD_FDSYNC`, since 4.18), not for every file system, and containers may
-forbid them. Without them the log writer's thread syncs.
+This needs `io_submit` with `IOCB_CMD_FDSYNC` (Linux 4.18 or later). Some file systems lack it and containers may forbid
+it; the log writer's thread then performs the syncs.
 """
 
 from __future__ import annotations
@@ -22,36 +22,36 @@ _log = logging.getLogger("rewinddb.wal")
 
 Ended = Callable[[OSError | None], None]
 
-_AT_ONCE: Final = 2  # one is under way; the kernel's limit leaves a margin
+_AT_ONCE: Final = 2  # one sync in flight, plus a margin
 _MAX_ERRNO: Final = 4095  # Linux's MAX_ERRNO
 
 
 class Syncs(Protocol):
-    """What the log writer needs of it."""
+    """The asynchronous sync interface used by the log writer."""
 
     def begin(self, handle: int, ended: Ended) -> bool:
-        """Begins to sync the data of an open file; `ended` is called once, with what failed. False: not now."""
+        """Starts syncing a file, or returns False if it cannot. `ended` is called once, with the error or None."""
 
     def wait(self) -> None:
-        """Waits until `ended` was called. For the thread of `is_here`."""
+        """Blocks until `ended` has been called. Requires `is_here`."""
 
     @property
     def is_here(self) -> bool:
         """Whether this is the thread that `ended` is called on."""
 
     def soon(self, call: Callable[[], None]) -> object:
-        """Has that thread call `call`; from any thread."""
+        """Schedules `call` on the completion thread. May be called from any thread."""
 
 
 class Loop(Protocol):
-    """What is needed of an event loop (`asyncio.AbstractEventLoop`)."""
+    """The required subset of `asyncio.AbstractEventLoop`."""
 
     def add_reader(self, fd: int, callback: Callable[[], None]) -> object: ...
     def call_soon_threadsafe(self, callback: Callable[[], None]) -> object: ...
 
 
 class KernelSyncs:
-    """Linux's own, told through an eventfd. Made and used on the loop's thread."""
+    """`Syncs` on Linux AIO, with completion signalled by an eventfd. Created and used on the event loop thread."""
 
     def __init__(self, context: Any, operation: Any, loop: Loop) -> None:
         self._context = context
@@ -63,26 +63,23 @@ class KernelSyncs:
         self.soon = loop.call_soon_threadsafe
 
     def begin(self, handle: int, ended: Ended) -> bool:
-        """See `Syncs`."""
         operation = self._operation.fdsync(handle)
         operation.set_callback(self._told)
         self._ended = ended
         try:
             if self._context.submit(operation) == 1:
                 return True
-        except Exception as error:  # the library raises a class of its own for each errno
+        except Exception as error:  # the library raises a different class for each errno
             _log.info("the kernel does not take a sync (%s): the log's thread makes it", error)
         self._ended = None
         return False
 
     def wait(self) -> None:
-        """See `Syncs`."""
         while self._ended is not None:
             self._take_answers(1, -1)
 
     @property
     def is_here(self) -> bool:
-        """See `Syncs`."""
         return threading.get_ident() == self._thread
 
     def _poll(self) -> None:
@@ -99,7 +96,7 @@ class KernelSyncs:
         try:
             self._context.process_events(_AT_ONCE, at_least, wait_s)
         except Exception as error:
-            if error.args[:1] != (errno.EINTR,):  # after a signal, it is asked again
+            if error.args[:1] != (errno.EINTR,):  # interrupted by a signal: the call is retried
                 self._end(_unexpected(error))
 
     def _told(self, result: object) -> None:
@@ -112,7 +109,7 @@ class KernelSyncs:
 
 
 def kernel_syncs(folder: Path, loop: Loop) -> KernelSyncs | None:
-    """The kernel's syncs if they work for the files of `folder`: tried with the folder itself, and None if not."""
+    """Probes AIO support by syncing `folder` itself. Returns None if it does not work there."""
     try:
         from caio.linux_aio import Context, Operation
     except ImportError:  # another system, an old kernel, or a container that forbids it
@@ -133,8 +130,10 @@ def kernel_syncs(folder: Path, loop: Loop) -> KernelSyncs | None:
 
 
 def _error_of(result: object) -> OSError:
-    """What failed. The kernel tells an error as its number less than zero; some versions of the library pass that on,
-    others make 64 bits without a sign of it."""
+    """Converts a failed result to OSError.
+
+    The kernel returns a negative errno. Some library versions pass it on, others convert it to unsigned 64 bits.
+    """
     if isinstance(result, int):
         number = -result if result < 0 else (1 << 64) - result
         if 0 < number <= _MAX_ERRNO:
@@ -147,7 +146,7 @@ def _unexpected(answer: object) -> OSError:
 
 
 class SyncTimes:
-    """How long syncs take. One that has not ended counts, too: a disk may not answer for long."""
+    """Measures sync latency. A sync still in flight is included, so that a stalled disk shows up."""
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self._seconds = seconds
@@ -155,13 +154,13 @@ class SyncTimes:
         self._longest_s = 0.0
 
     def take(self, sync: Callable[[int], object], handle: int) -> None:
-        """Makes a sync that returns at its end."""
+        """Runs and times a blocking sync."""
         self._began_s = self._seconds()
         sync(handle)
         self._end()
 
     def told(self, ended: Ended) -> Ended:
-        """For a sync that begins: what is to be called at its end."""
+        """Starts timing an asynchronous sync. Returns the completion callback to use instead of `ended`."""
         self._began_s = self._seconds()
 
         def end(error: OSError | None) -> None:
@@ -176,7 +175,7 @@ class SyncTimes:
             self._longest_s = max(self._longest_s, self._seconds() - began_s)
 
     def longest_s(self) -> float:
-        """The longest one since the last call."""
+        """The duration of the longest sync since the previous call."""
         longest_s, self._longest_s = self._longest_s, 0.0
-        began_s = self._began_s  # the log's thread may end it meanwhile
+        began_s = self._began_s  # the writer thread may clear it concurrently
         return longest_s if began_s is None else max(longest_s, self._seconds() - began_s)

@@ -1,16 +1,16 @@
-"""Writes the log: all records that wait go to disk in one write and one fdatasync, a group.
+"""The WAL writer, with group commit: all pending records (a group) go to disk in one write and one fdatasync.
 
-One rule: a failure is final. After a failed write or sync nobody knows what is on disk. So nothing is tried again,
-nothing more is acknowledged, and the process has to stop and recover. The one exception is a write that finds no free
-space: nothing of it was synced or acknowledged (`wal.space`).
+Invariant: a failed write or sync is fatal, because the on-disk state is then unknown. Nothing is retried or
+acknowledged afterwards, and the process must stop and recover. The only exception is a write that finds no free space,
+since none of it was synced or acknowledged (`wal.space`).
 
-Records keep the order of the calls, and one group is under way at a time. Zeros follow each group up to the end of
-the page, so that no old record of a reused file is read, and no page has to be read from disk. A file that still
-grows is filled with zeros a step ahead before the same sync, since syncing a growing file costs more.
+Records are written in call order, one group at a time. Each group is zero-padded to a page boundary, so that stale
+records in a recycled file are never read and no page has to be read from disk. A growing file is zero-filled one step
+ahead, within the same sync, because syncing a growing file costs more.
 
-Either the caller or the thread writes, never both at a time. A short group that has its place in the open file is
-written by the caller, and the kernel syncs it (`wal.syncs`), so no thread has to be woken. The thread does everything
-else, and everything where the kernel has no such syncs.
+The caller and the writer thread never write concurrently. A short group that fits in the open file is written by the
+caller and synced asynchronously (`wal.syncs`), which avoids waking a thread. The thread does all other work, and all
+writes where asynchronous syncs are unavailable.
 """
 
 from __future__ import annotations
@@ -46,24 +46,24 @@ from rewinddb.wal.syncs import Syncs, SyncTimes
 _log = logging.getLogger("rewinddb.wal")
 
 GROW_BYTES: Final = 1 << 20
-# In pieces, since Linux keeps the pages of one write together and looks at all of them for each later write to any:
-# after one write of 1 MiB that is 9 µs, after these 6, and it counts 64 KiB as written each time, not 1 MiB.
+# Zero-fill in chunks: Linux keeps the pages of one write together and visits them all on each later write to any. Such
+# a write takes 9 µs and is accounted as 1 MiB after a 1 MiB fill, but 6 µs and 64 KiB with this chunk size.
 PIECE_BYTES: Final = 64 << 10
 _ZEROS: Final = bytes(GROW_BYTES)
 SHORT_BYTES: Final = 256 << 10
-"""A group up to this size is short: to check and to copy it takes the caller a tenth of a millisecond."""
+"""Maximum size of a short group. Checksumming and copying one takes the caller about 0.1 ms."""
 DEFAULT_SPARES: Final = 2
 
 _TRUNCATE: Final = int(Kind.TRUNCATE)
-_VOIDING: Final = (_TRUNCATE, int(Kind.RESTART))  # plain numbers, as those of records are
+_VOIDING: Final = (_TRUNCATE, int(Kind.RESTART))  # plain ints, like the kinds of records
 
 
 class LogWriter:
     """Appends to an opened log.
 
-    `append`, `truncate_after`, `release_before`, `roll` and `close` are called by one thread and never
-    wait for a sync (`close` does, unless told otherwise). `on_synced` and `on_failure` are called on the writer's
-    thread or, with `syncs`, on the one on which those tell their end; never before `append` has returned.
+    `append`, `truncate_after`, `release_before`, `roll` and `close` must be called from one thread. Only `close` waits
+    for a sync, by default. `on_synced` and `on_failure` run on the writer thread or on the completion thread of
+    `syncs`, and never before `append` has returned.
     """
 
     def __init__(
@@ -97,26 +97,26 @@ class LogWriter:
         self._synced_end = SyncedEndFile(self._files, opened.folder)
         self._handle = -1
         self._size = 0  # of the open file
-        self._head_end = 0  # offset behind what begins the open segment; 0 if this process did not begin it
+        self._head_end = 0  # end of the open segment's header group; 0 if this process did not create the segment
         self._queue: SimpleQueue[Item] = SimpleQueue()
         self._bytes_in = 0  # written by the caller's thread only
-        self._bytes_out = 0  # written by whoever writes the log
+        self._bytes_out = 0  # written by the thread that is writing the log
         self._syncs = syncs
         self.sync_times = SyncTimes()
-        self._under_way: Group | None = None  # the kernel syncs it
-        self._held: list[Item] = []  # waits for the end of that, or of the thread's work
+        self._under_way: Group | None = None  # the group whose asynchronous sync is in flight
+        self._held: list[Item] = []  # items waiting for that sync or for the writer thread to go idle
         self._given = 0  # items put into the queue; written by the caller's thread only
-        self._finished = 0  # of those; written by the writer's thread only. The caller may write if all are
+        self._finished = 0  # items completed; written by the writer thread only. The caller may write when all are
         self._is_closed = False
         self.space = SpaceWait(opened.folder, self._make_room)
         self._may_go = 0  # entries before it are no longer needed
         self._thread = threading.Thread(target=self._run, name="log-writer", daemon=True)
 
     def start(self) -> None:
-        """Starts the thread; what was appended before is written now."""
+        """Starts the writer thread, which first writes any records already queued."""
         self._thread.start()
 
-    # -- called from outside
+    # -- public interface
 
     @property
     def queued_bytes(self) -> int:
@@ -129,11 +129,11 @@ class LogWriter:
         return tuple(self._segments)
 
     def reader(self) -> EntryReader:
-        """Reads synced entries back."""
+        """Returns a reader of synced entries."""
         return EntryReader(self.entry_map, self.paths, self._files)
 
     def append(self, records: Sequence[Record], on_synced: Done | None = None) -> None:
-        """Queues `records`; once they are on disk `on_synced` is called. Raises the failure, if there was one."""
+        """Queues `records` and calls `on_synced` once they are on disk. Raises the stored error after a failure."""
         if self.failed is not None:
             raise self.failed
         size = 0
@@ -147,12 +147,12 @@ class LogWriter:
                 self._hand_to_thread((records, on_synced))
         elif self._syncs is None or size > SHORT_BYTES:
             self._hand_to_thread((records, on_synced))
-        else:  # else the thread, which would find this in its queue, would go on for as long as more comes
+        else:  # queueing this would keep the writer thread busy for as long as appends keep arriving
             self._held.append((records, on_synced))
             self._thread_rests()
 
     def truncate_after(self, index: int, raft_term: int) -> None:
-        """Makes the entries after `index`, whose raft_term is given, void."""
+        """Invalidates the entries after `index`. `raft_term` is the term of entry `index`."""
         self.append([Record(Kind.TRUNCATE, raft_term, index)])
 
     def release_before(self, index: int) -> None:
@@ -161,7 +161,7 @@ class LogWriter:
         self._in_order(Release(index))
 
     def drop_spares(self) -> None:
-        """Gives the space of released files back, and of those to come."""
+        """Deletes the spare files and stops recycling released segments."""
         self._released.keep_none()
         self._in_order(Release(0))
 
@@ -170,7 +170,7 @@ class LogWriter:
         self._in_order(Roll())
 
     def close(self, wait: bool = True) -> None:
-        """Writes what is queued, seals nothing, ends the thread."""
+        """Writes the queued records and stops the thread, without sealing the segment."""
         if not self._is_closed:
             self._is_closed = True
             self.space.end()
@@ -189,12 +189,12 @@ class LogWriter:
             self._hand_to_thread(command)
 
     def _hand_to_thread(self, item: Item) -> None:
-        """To the thread, which may have something to do already, while the kernel has not."""
+        """Queues an item for the writer thread. No asynchronous sync may be in flight."""
         self._given += 1
         self._queue.put(item)
 
     def _thread_rests(self) -> None:
-        """Goes on with what is held, if nobody writes. The loop calls it, which does not stop for what it raises."""
+        """Resumes the held items if no write is in progress. Catches all errors, which the loop would only log."""
         try:
             if self._held and self._under_way is None and self._given == self._finished:
                 self._go_on()
@@ -202,14 +202,14 @@ class LogWriter:
             self._stop(error)
 
     def _go_on(self) -> None:
-        """Writes what is held, as a short group or through the thread; nothing once the log has failed."""
+        """Writes the held items, as a short group or through the thread. Does nothing once the log has failed."""
         held, self._held = self._held, []
         if self.failed is None and not self._write_short(held):
             for item in held:
                 self._hand_to_thread(item)
 
     def _hand_over(self) -> None:
-        """Gives all that is held to the thread, once the kernel has nothing of this log under way."""
+        """Waits for any asynchronous sync, then passes all held items to the writer thread."""
         while self._under_way is not None and self._syncs is not None:
             self._syncs.wait()
         held, self._held = self._held, []
@@ -217,8 +217,7 @@ class LogWriter:
             self._hand_to_thread(item)
 
     def _write_short(self, items: Sequence[Item]) -> bool:
-        """Writes what `items` append, and has the kernel sync it; False, and nothing was done, if they are no short
-        group or have no place in the open file as it is."""
+        """Writes `items` and starts an async sync. Returns False unless they are a short group that fits the file."""
         syncs = self._syncs
         if syncs is None or self._handle < 0:
             return False
@@ -247,12 +246,12 @@ class LogWriter:
         except Exception as error:
             self._under_way = None
             if self.space.may_wait(error):
-                return False  # the thread waits
+                return False  # the writer thread waits for space
             self._stop(error)
         return True
 
     def _short_synced(self, group: Group, error: OSError | None) -> None:
-        """The kernel's answer. What was held goes on first, since those who are called may append more."""
+        """Completes an asynchronous sync. Held items go first, because the callbacks may append more records."""
         self._under_way = None
         try:
             if error is not None:
@@ -283,17 +282,17 @@ class LogWriter:
             self._synced_end.close()
             if handle >= 0:
                 self._files.close(handle)
-        except OSError as error:  # all that was acknowledged was synced before
+        except OSError as error:  # everything acknowledged is already synced
             _log.warning("a file of the log could not be closed: %s", error)
 
     def _write_next(self) -> bool:
-        """Waits for work and does all of it that is there; False after a `Close`."""
+        """Waits for work and drains the queue. Returns False after a `Close` or a failure."""
         queue = self._queue
         item = queue.get()
         records: list[Record] = []
         callbacks: list[Done] = []
         taken = 0
-        while self.failed is None:  # else the caller's thread found it out
+        while self.failed is None:  # the caller's thread may have recorded a failure
             taken += 1
             if type(item) is tuple:
                 records += item[0]
@@ -304,17 +303,17 @@ class LogWriter:
                 records, callbacks = [], []
                 if not self._execute(item):
                     return False
-            if queue.empty():  # nobody else takes from it
+            if queue.empty():  # this is the only consumer
                 self._write_group(records, callbacks)
                 self._finished += taken
-                if self._held and self._syncs is not None:  # the caller looks at both, too, once it holds something
+                if self._held and self._syncs is not None:  # the caller makes the same check after holding an item
                     self._syncs.soon(self._thread_rests)
                 return True
             item = queue.get()
         return False
 
     def _execute(self, command: Item) -> bool:
-        """False after a `Close`."""
+        """Returns False after a `Close`."""
         if isinstance(command, Group):
             self.sync_times.take(self._files.datasync, self._handle)
             self._settle(command.end, command.notes)
@@ -338,7 +337,7 @@ class LogWriter:
             done()
 
     def _write_records(self, records: list[Record]) -> None:
-        """Writes and syncs `records`, in as many groups as segments take part and as entries become void."""
+        """Writes and syncs `records`, starting a new group at each segment boundary and each truncation."""
         if self._handle < 0:
             self._open_last()
         begun, offset = 0, self._segments[-1].end
@@ -357,14 +356,14 @@ class LogWriter:
         self._write_synced(records[begun:])
 
     def _write_synced(self, records: Sequence[Record]) -> None:
-        """One group: one write, one fdatasync; then the entries in it can be read."""
+        """Writes and syncs one group, after which its entries are readable."""
         if not records:
             return
         begun = self._segments[-1].end
         end, notes = self.space.patiently(lambda: self._write(records))
         until = page_end(end)
         if until > self._size:
-            # Behind a large group others will follow that are: each piece would wait for the interpreter anew.
+            # More large groups are likely to follow a large one, and each chunk has to reacquire the GIL.
             piece_bytes = PIECE_BYTES if end - begun < PIECE_BYTES else GROW_BYTES
             self.space.patiently(lambda: self._grow(until, piece_bytes))
         self.sync_times.take(self._files.datasync, self._handle)
@@ -373,7 +372,7 @@ class LogWriter:
     # -- the caller and the thread
 
     def _write(self, records: Sequence[Record]) -> tuple[int, list[tuple[int, int]]]:
-        """Writes a group that has its place in the open segment: (where it ends, index and offset of its entries)."""
+        """Writes a group that fits in the open segment. Returns its end and the (index, offset) of each entry."""
         segment = self._segments[-1]
         number, group = segment.number, segment.end
         offset = group
@@ -396,7 +395,7 @@ class LogWriter:
         return offset, notes
 
     def _settle(self, end: int, notes: list[tuple[int, int]]) -> None:
-        """A group is on disk."""
+        """Updates the segment end and the entry index after a group has been synced."""
         segment = self._segments[-1]
         segment.end = end
         self._synced_end.note(segment.number, end)
@@ -406,7 +405,7 @@ class LogWriter:
             note(index, number, offset)
 
     def _stop(self, error: Exception) -> None:
-        """Ends the log because of `error`; a bug leaves the disk's state as unknown as a failed sync does."""
+        """Marks the log as failed. A bug leaves the on-disk state as uncertain as a failed sync does."""
         if self.failed is not None:
             return
         if isinstance(error, OSError):
@@ -416,7 +415,7 @@ class LogWriter:
             failed = SyncFailed(f"The log writer stopped: {error!r}.", "Restart the server and report this.")
             _log.error("%s", failed, exc_info=error)
         self.failed = failed
-        self._queue.put(Close())  # wakes the thread, if it was not the one
+        self._queue.put(Close())  # wakes the writer thread if the failure occurred elsewhere
         if self._on_failure is not None:
             try:
                 self._on_failure(failed)
@@ -424,13 +423,13 @@ class LogWriter:
                 _log.critical("nobody could be told that the log has failed", exc_info=True)
 
     def _grow(self, until: int, piece_bytes: int) -> None:
-        """Fills the file with zeros a step ahead, piece by piece; it has been written up to `until`."""
+        """Zero-fills the file one step ahead of `until`, the end of what has been written."""
         size = max(until, min(self._size + GROW_BYTES, self._segment_bytes))
         write_zeros(self._files, self._handle, until, size, piece_bytes)
         self._size = size
 
     def _mark_end(self) -> None:
-        """A group of its own at a regular end: it proves that all before it was synced, so damage there will show."""
+        """Writes a final group on clean shutdown, so that corruption before it is not mistaken for a torn tail."""
         hard_state = self._carried[Kind.HARD_STATE]
         if self.synced_groups and hard_state is not None:
             self._write_records([hard_state])
@@ -452,7 +451,7 @@ class LogWriter:
         self._size = self._files.size(self._handle)
 
     def _begin_segment(self) -> Segment:
-        """Seals the open segment, which is synced, and begins the next with its first record and the states."""
+        """Seals the open segment, already synced, and starts the next with its header, hard state and membership."""
         before = self._segments[-1] if self._segments else None
         number = before.number + 1 if before else 1
         index, raft_term = self._last
@@ -475,12 +474,12 @@ class LogWriter:
         return segment
 
     def _make_room(self) -> None:
-        """The thread waits for space. Commands to release log may come later in its queue, so they are done first."""
+        """Frees space while the thread waits for it, by running early any release that is still queued."""
         self._released.keep_none()
         self._release(self._may_go)
 
     def _release(self, index: int) -> None:
-        """Removes segments from the oldest on, each removal made durable before the next: never a gap."""
+        """Removes segments oldest first, syncing each removal before the next so that a crash leaves no gap."""
         self._released.trim()
         while len(self._segments) > 1 and self._segments[1].first_index <= index:
             segment = self._segments[0]
