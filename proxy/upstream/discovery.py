@@ -14,15 +14,14 @@ from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.frames import parse_query
 from rewinddb.proxy.reql.ids import Term
+from rewinddb.proxy.reql.terms import has
+from rewinddb.proxy.reql.traits import ADMINISTERS, FOR_LEADER, READS_NO_ROWS, WRITES_ROWS
 from rewinddb.proxy.upstream.own_queries import system_table_name
 
 SERVER_STATUS: Final = "server_status"
 _VARIABLE: Final = 1 << 40  # drivers count their variables from 1
 _SELECTIONS: Final = (Term.GET, Term.GET_ALL, Term.BETWEEN)
-_NEED_THE_TABLE: Final = (
-    Term.INFO, Term.TYPE_OF, Term.CONFIG, Term.STATUS, Term.WAIT, Term.SYNC, Term.GRANT, Term.INDEX_LIST,
-    Term.INDEX_STATUS, Term.INDEX_WAIT, Term.INSERT, Term.UPDATE, Term.REPLACE, Term.DELETE,
-)  # fmt: skip
+_NEEDS_THE_TABLE: Final = WRITES_ROWS | ADMINISTERS | READS_NO_ROWS | FOR_LEADER
 
 
 class ProxyAddress(NamedTuple):
@@ -62,7 +61,8 @@ class _Rewriter:
             return _term(Term.DEFAULT, merged, None) if kind == Term.GET else merged
         if kind == Term.CHANGES and self._is_selection(arguments[0]):
             return self._patch_changes(raw)
-        table_at = 0 if kind in _NEED_THE_TABLE else 2 if kind == Term.EQ_JOIN else None
+        is_about_table = isinstance(kind, int) and (has(kind, _NEEDS_THE_TABLE) or kind == Term.TYPE_OF)
+        table_at = 0 if is_about_table else 2 if kind == Term.EQ_JOIN else None
         arguments = [
             one if at == table_at and self._is_selection(one) else self.rewrite(one) for at, one in enumerate(arguments)
         ]
