@@ -1,1 +1,1 @@
-"""The rows of images: packed, stored, read, and deleted once others are sound."""
+"""Base backups (images): writing, reading, verifying and expiring them."""

@@ -1,9 +1,6 @@
-"""Reads the blocks of an image: the rows of a table, in the order of their keys.
+"""Reads the row blocks of a base backup and verifies their hashes and row counts against the manifest.
 
-    image_loading   takes the rows of blocks into a folder
-    row_chunks      hands them to a running server, packed as they are in the vault where that can be
-
-One rule: what is read has the hashes and the number of rows that the manifest says.
+`image_loading` uses this to fill a data directory, and `past/row_chunks` to send rows to a running server.
 """
 
 from __future__ import annotations
@@ -22,18 +19,18 @@ from rewinddb.model.packed_rows import rows_in
 
 Found = TypeVar("Found")
 
-READ_AHEAD: Final = 4  # blocks fetched and unpacked while one is being used
+READ_AHEAD: Final = 4  # blocks fetched and decompressed while one is being used
 
 
 class BlockContent(NamedTuple):
-    """What a block holds. packed: its frame of zstd as in the vault, if it is one; plain: what that unpacks to."""
+    """A block's content: `packed` is its zstd frame, if it is compressed, and `plain` the uncompressed bytes."""
 
     block: Block
     packed: bytes | None
     plain: bytes
 
     def rows(self) -> tuple[list[bytes], list[bytes]]:
-        """(keys, rows). Raises UnfitArchive unless there are as many as the manifest says."""
+        """Returns (keys, rows). Raises UnfitArchive if the row count differs from the manifest."""
         block = self.block
         try:
             keys, rows = rows_in(self.plain)
@@ -45,7 +42,7 @@ class BlockContent(NamedTuple):
 
 
 def read_content(vault: Vault, block: Block) -> BlockContent:
-    """The content of a block. Raises UnfitArchive unless it is what was packed into it."""
+    """Reads a block. Raises UnfitArchive if a hash does not match."""
     stored = vault.get_stored(block.name, block.sha256)
     body, is_compressed = open_sealed(block.name, stored, vault.keyring, is_known=True)
     plain = decompress(block.name, body) if is_compressed else body
@@ -55,12 +52,12 @@ def read_content(vault: Vault, block: Block) -> BlockContent:
 
 
 def read_block(vault: Vault, block: Block) -> tuple[list[bytes], list[bytes]]:
-    """(keys, rows) of a block."""
+    """Returns (keys, rows) of a block."""
     return read_content(vault, block).rows()
 
 
 def read_ahead(read: Callable[[Vault, Block], Found], vault: Vault, blocks: Sequence[Block]) -> Iterator[Found]:
-    """What `read` gives of each block, in order; some are read ahead in threads."""
+    """Yields `read(vault, block)` for each block in order, prefetching in threads."""
     with ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault") as pool:
         under_way = deque(pool.submit(read, vault, block) for block in blocks[:READ_AHEAD])
         following = iter(blocks[READ_AHEAD:])
@@ -74,7 +71,7 @@ def read_ahead(read: Callable[[Vault, Block], Found], vault: Vault, blocks: Sequ
 
 
 def check_count(table: TableImage, count: int) -> None:
-    """Raises UnfitArchive unless that many rows are the table's."""
+    """Raises UnfitArchive if `count` differs from the table's row count in the manifest."""
     if count != table.rows:
         raise UnfitArchive(
             f"Table {table.database}.{table.name} does not come back as it was: {count} rows for {table.rows}."

@@ -1,7 +1,7 @@
-"""Takes an image: reads a checkpoint, packs its rows into blocks, stores them, reads them back, writes the manifest.
+"""Takes a base backup: writes the rows of a checkpoint to a vault as blocks, followed by the manifest.
 
-One rule: the manifest is written last, after every block was read back from the vault and had the right hash. So an
-image that can be listed was complete.
+Invariant: the manifest is written only after every block has been read back and verified, so any listed backup was
+complete.
 """
 
 from __future__ import annotations
@@ -28,7 +28,12 @@ from rewinddb.storage.image import Image
 
 @dataclass(frozen=True, slots=True)
 class CaptureRequest:
-    """What image to take. selection: "db" or "db.table" names, empty for all. max_bytes_per_s: 0 for no limit."""
+    """Parameters of a base backup.
+
+    Attributes:
+        selection: "db" or "db.table" names; empty for everything.
+        max_bytes_per_s: rate limit; 0 for none.
+    """
 
     image: str
     cluster_id: str
@@ -37,11 +42,11 @@ class CaptureRequest:
     server_version: str
     selection: tuple[str, ...] = ()
     max_bytes_per_s: int = 0
-    parent: str | None = None  # the image that the checkpoint was rebuilt from, away from the server
+    parent: str | None = None  # for a synthetic backup, the base backup from which the checkpoint was rebuilt
 
 
 def selected_tables(catalog: Catalog, selection: Sequence[str]) -> list[Table]:
-    """The tables that a selection means, by id; raises UnfitArchive for names that there are not."""
+    """Returns the selected tables, sorted by ID. Raises UnfitArchive for an unknown name."""
     tables = sorted(catalog.tables.values(), key=lambda table: table.table_id)
     if not selection:
         return tables
@@ -58,7 +63,7 @@ def selected_tables(catalog: Catalog, selection: Sequence[str]) -> list[Table]:
 
 
 def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool) -> list[Effect]:
-    """The effects that make the catalog of an image: all of it, or without the other tables and databases."""
+    """Returns the effects that recreate the catalog, limited to `tables` and their databases unless `everything`."""
     effects = creation_effects(catalog)
     if everything:
         return effects
@@ -76,7 +81,7 @@ def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool
 
 
 def left_out(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str], ...]:
-    """The numbers and names of the tables that are not among these."""
+    """Returns the IDs and names of the tables that are not in `tables`."""
     ids = {table.table_id for table in tables}
     return tuple(
         (table_id, f"{catalog.databases_by_uuid[table.database].name}.{table.name}")
@@ -86,19 +91,21 @@ def left_out(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str]
 
 
 class Captured(NamedTuple):
-    """An image that is whole in its vault, and the hash of its manifest as it is stored there."""
+    """A completed base backup and the hash of its stored manifest."""
 
     manifest: ImageManifest
     sha256: str
 
 
 def capture(image: Image, vault: Vault, order: CaptureRequest, progress: Progress) -> Captured:
-    """Stores an image of the checkpoint. Raises VaultUnavailable, UnfitArchive or Corrupt; then nothing of it stays,
-    as far as the vault lets it be deleted: one that is full has to take the log all the same."""
+    """Stores a base backup of a checkpoint. Raises VaultUnavailable, UnfitArchive or Corrupt.
+
+    On failure it tries to delete the partial backup, so that a full vault still has room for the log.
+    """
     try:
         return _capture(image, vault, order, progress)
     except RewindError:
-        with suppress(RewindError):  # the error that counts is the first
+        with suppress(RewindError):  # keep the original error
             delete_image(vault, order.image)
         raise
 

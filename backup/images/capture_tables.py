@@ -1,7 +1,7 @@
-"""Brings the rows of a checkpoint into a vault, with as many processes as there are free cores.
+"""Writes the rows of a checkpoint to a vault in parallel, using spare CPU cores.
 
-One rule: each process reads, packs and stores key ranges by itself, and they exchange only names, sizes and hashes of
-blocks. The blocks come out in the order of their keys and hold all rows, whichever process made them.
+Each process reads, compresses and stores key ranges independently; only block names, sizes and hashes are exchanged.
+The resulting blocks are in key order and cover all rows.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.storage.image import Image
 
 BLOCK_BYTES: Final = 4 << 20
-RANGE_BYTES: Final = 16 << 20  # so much of a key range is read before an idle process may take the rest
-RANGE_BLOCKS: Final = 100  # numbers for the blocks of a range; it has not more than RANGE_BYTES / BLOCK_BYTES + 1
-APART_ROWS: Final = 100_000  # with fewer, processes that help would cost more than they bring
-APART_BYTES_PER_S: Final = 64 << 20  # within a lower limit one process is fast enough
+RANGE_BYTES: Final = 16 << 20  # bytes read from a key range before an idle process may take the rest
+RANGE_BLOCKS: Final = 100  # block numbers reserved per range, which has at most RANGE_BYTES / BLOCK_BYTES + 1 blocks
+APART_ROWS: Final = 100_000  # with fewer rows, worker processes cost more than they save
+APART_BYTES_PER_S: Final = 64 << 20  # below this rate limit, one process is fast enough
 SIGN_OF_LIFE_S: Final = 5.0
 
 Progress = Callable[[str, int, int], None]
-"""Called with (what, rows done, bytes done) now and then."""
+"""Called periodically with (table name, rows done, bytes done)."""
 
 
 def capture_tables(
     image: Image, vault: Vault, tables: Sequence[Table], folder: str, max_bytes_per_s: int, progress: Progress
 ) -> list[TableImage]:
-    """Stores the blocks of tables in a folder of the vault. max_bytes_per_s: 0 for no limit.
+    """Stores the blocks of `tables` under `folder` in the vault. `max_bytes_per_s` is 0 for no limit.
 
     Raises VaultUnavailable, UnfitArchive or Corrupt.
     """
@@ -59,7 +59,7 @@ def capture_tables(
 
 
 def _table_image(image: Image, table: Table, stored: list[Stored]) -> TableImage:
-    """The blocks in the order of their keys. Raises UnfitArchive if they do not hold all rows."""
+    """Builds a table's manifest entry with its blocks in key order. Raises UnfitArchive if rows are missing."""
     stored.sort(key=lambda one: one.low)
     rows, counted = sum(one.block.rows for one in stored), image.count(table.table_id)
     if rows != counted:
@@ -77,17 +77,17 @@ def _table_image(image: Image, table: Table, stored: list[Stored]) -> TableImage
 
 
 class Read(NamedTuple):
-    """The blocks that have arrived in the vault meanwhile, of whichever ranges; where the rest of the range begins."""
+    """Result of one read: the blocks (of any range) uploaded meanwhile, and the key at which the range continues."""
 
     arrived: list[Stored]
     rest: bytes | None
 
 
 class RangeReader:
-    """Reads ranges in one process, not faster than allowed."""
+    """Reads key ranges in one process and uploads them, within a rate limit."""
 
     def __init__(self, image: Image, vault: Vault, folders: dict[int, str], bytes_per_s: int) -> None:
-        """folders: where in the vault the blocks of each table are to be. bytes_per_s: 0 for no limit."""
+        """`folders` maps table IDs to directories in the vault. `bytes_per_s` is 0 for no limit."""
         self._image = image
         self._writer = BlockWriter(vault)
         self._folders = folders
@@ -96,9 +96,9 @@ class RangeReader:
         self._began_s = time.monotonic()
 
     def read(self, key_range: KeyRange, tell: Callable[[int, int], None]) -> Read:
-        """Reads the first RANGE_BYTES or so of a range, and sends its blocks on their way.
+        """Reads about RANGE_BYTES from the start of a range and starts uploading its blocks.
 
-        `tell(rows, bytes)` is called after each block, and now and then while it waits.
+        Calls `tell(rows, bytes)` after each block, and periodically while throttled.
         """
         arrived: list[Stored] = []
         size = 0
@@ -114,7 +114,7 @@ class RangeReader:
         return Read(arrived, None)
 
     def finish(self) -> list[Stored]:
-        """Waits for the blocks that are still on their way."""
+        """Waits for the remaining uploads."""
         return self._writer.finish()
 
     def _wait_for_limit(self, row_bytes: int, tell: Callable[[], None]) -> None:
@@ -131,7 +131,7 @@ class RangeReader:
 
 
 class _Capture:
-    """One run, with the processes that help."""
+    """One backup run and its worker processes."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class _Capture:
         ]
 
     def run(self) -> list[Stored]:
-        """All blocks, in any order."""
+        """Stores all blocks and returns them in no particular order."""
         try:
             for driver in self._drivers:
                 driver.start()
@@ -187,7 +187,7 @@ class _Capture:
         return self._stored
 
     def _drive(self, worker: ProcessPoolExecutor) -> None:
-        """In a thread: has another process read one range after the other."""
+        """Feeds key ranges to one worker process. Runs in a thread."""
         try:
             while (key_range := self._ranges.next_range()) is not None:
                 with interrupts_held():  # the first submission starts the process
@@ -220,7 +220,7 @@ class _Capture:
             self._progress(what, self._rows, self._bytes)
 
 
-_READER: RangeReader | None = None  # of a worker process
+_READER: RangeReader | None = None  # set in worker processes
 
 
 def _begin(vault: Vault, checkpoint: Path, folders: dict[int, str], bytes_per_s: int) -> None:
@@ -230,7 +230,7 @@ def _begin(vault: Vault, checkpoint: Path, folders: dict[int, str], bytes_per_s:
 
 
 def _read_apart(key_range: KeyRange) -> tuple[Read, int, int]:
-    """What was read, and how many rows and bytes that were."""
+    """Reads a range in a worker process. Returns the result and the numbers of rows and bytes read."""
     assert _READER is not None
     told: list[tuple[int, int]] = []
     read = _READER.read(key_range, lambda rows, size: told.append((rows, size)))

@@ -1,9 +1,9 @@
-"""Deletes from a vault what its retention does not keep.
+"""Deletes expired base backups and archived log segments from a vault.
 
-One rule: nothing is deleted because it was not seen. An object goes if a manifest that was read names it, or by the
-age in its own name, and only after the vault was asked for each name that would keep it. A manifest goes before its
-blocks, so an image is listed whole or not at all. The next run finds what an interrupted deletion or backup left
-behind.
+Invariant: nothing is deleted merely because a listing omitted something. An object is deleted on the basis of a
+manifest that was read or of the timestamp in its own name, and only after a direct check for each object that would
+protect it. A manifest is deleted before its blocks, so a listed backup is always complete. The next run cleans up after
+an interrupted deletion or backup.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ from rewinddb.backup.vaults.vault_contents import (
 from rewinddb.backup.vaults.vault_time import dated, end_of
 from rewinddb.model.errors import UnfitArchive
 
-LEFT_OVER_MS: Final = 2 * DAY_MS  # an image without a manifest that is older than that is nobody's any more
+LEFT_OVER_MS: Final = 2 * DAY_MS  # age at which a backup without a manifest counts as abandoned
 _STAMP: Final = re.compile(r"(\d{8}T\d{6}Z)-")
 
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """What was deleted, or would be. leftovers: images that were never finished."""
+    """What was deleted, or would be in a dry run. `leftovers` are base backups that were never finished."""
 
     expiry: Expiry
     leftovers: tuple[str, ...]
@@ -64,23 +64,24 @@ def expire(
     running_since_ms: int | None = None,
     progress: Progress = lambda what, done, total: None,
 ) -> Expired:
-    """Does what the policy says. Raises VaultUnavailable, or UnfitArchive while an image is damaged.
+    """Applies a retention policy. Raises VaultUnavailable, or UnfitArchive while a base backup is damaged.
 
-    now_ms: nothing is older because of it than at the end of the vault's log. running_since_ms: when the oldest backup
-    began that is still running, if one is; it may take days.
+    Args:
+        now_ms: the current time; capped at the end of the vault's log.
+        running_since_ms: start time of the oldest running backup, if any. A backup may take days.
     """
     contents = _look(vault)
     now_ms = _no_later(vault, contents, now_ms)
     begun_before_ms = now_ms - LEFT_OVER_MS
     if running_since_ms is not None:
-        begun_before_ms = min(begun_before_ms, running_since_ms - 1000)  # names of images have whole seconds
+        begun_before_ms = min(begun_before_ms, running_since_ms - 1000)  # backup names have a resolution of 1 s
     if contents.damaged:
         raise _damaged(vault, *contents.damaged[0])
     only_history(contents)
     slices = (*contents.slices, *contents.cut_off)
     expiry = plan_expiry(contents.images, slices, contents.held, policy, now_ms)
     held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
-    if held:  # since the holds were listed
+    if held:  # held after the listing
         expiry = plan_expiry(contents.images, slices, contents.held | held, policy, now_ms)
     relied_on = _relied_on(contents.images, expiry.images, policy, now_ms)
     for image, why in damaged_among(vault, relied_on, progress, is_noted=not dry_run).items():
@@ -98,7 +99,7 @@ def expire(
 
 
 def _no_later(vault: Vault, contents: VaultContents, now_ms: int) -> int:
-    """The time, but not after the end of what the vault knows: this machine's clock may be ahead."""
+    """Caps `now_ms` at the end of the vault's log, because this machine's clock may be ahead."""
     return min(now_ms, end_of(vault, contents.marks, contents.slices, contents.images))
 
 
@@ -110,8 +111,10 @@ def _damaged(vault: Vault, image: str, why: str) -> UnfitArchive:
 
 
 def _look(vault: Vault) -> VaultContents:
-    """What there is, all of it from the same place. Images that lack blocks are among the damaged ones: no promise is
-    kept by them. Raises PlaceLost if the vault went away meanwhile."""
+    """Lists the vault, counting base backups with missing blocks as damaged so that they satisfy no retention rule.
+
+    Raises PlaceLost if the vault disappeared during the listing.
+    """
     label = vault.label()
     contents = look(vault)
     hollow = {
@@ -133,10 +136,13 @@ def delete_images(
     dry_run: bool = False,
     progress: Progress = lambda what, done, total: None,
 ) -> None:
-    """Deletes images by request. Raises StillRequired for those that a retention or a hold covers, and those not there.
+    """Deletes the named base backups.
 
-    An image that is damaged cannot be restored, so no promise covers it, and it does not count for others. One that
-    there is no key for may be as good as any: UnknownKey.
+    A damaged backup cannot be restored, so retention neither protects it nor counts it.
+
+    Raises:
+        StillRequired: retention or a hold covers a backup, or it does not exist.
+        UnknownKey: a backup cannot be decrypted here, and may be intact.
     """
     contents = _look(vault)
     now_ms = _no_later(vault, contents, now_ms)
@@ -165,14 +171,14 @@ def delete_images(
 def _relied_on(
     images: Sequence[ImageManifest], leaving: Collection[str], policy: Policy, now_ms: int
 ) -> list[ImageManifest]:
-    """The images that stay and because of which others may go, which are of the same databases and tables."""
+    """Returns the remaining base backups that justify deleting those in `leaving`, within the same selections."""
     parts = {frozenset(image.selection) for image in images if image.image in leaving}
     staying = [image for image in images if image.image not in leaving]
     return [image for image in counted(staying, policy, now_ms) if frozenset(image.selection) in parts]
 
 
 def _check_damaged(vault: Vault, image: str) -> None:
-    """Raises UnknownKey for a manifest that only cannot be opened here."""
+    """Raises UnknownKey if the manifest is unreadable only because its key is missing."""
     try:
         read_manifest(vault, image)
     except UnknownKey:
@@ -182,13 +188,13 @@ def _check_damaged(vault: Vault, image: str) -> None:
 
 
 def _leftovers(vault: Vault, contents: VaultContents, begun_before_ms: int) -> tuple[str, ...]:
-    """Images that have blocks but no manifest, and whose backup cannot be running any more."""
+    """Returns the base backups that have blocks but no manifest and are too old to be still running."""
     old = [image for image in unfinished_images(contents) if _time_of(image) < begun_before_ms]
     return tuple(image for image in old if not vault.exists(manifest_name(image)))
 
 
 def _tidy(vault: Vault, contents: VaultContents, begun_before_ms: int) -> None:
-    """Removes the folders that images left when they were deleted by versions that did not see to it."""
+    """Removes the empty directories that earlier versions left behind when they deleted a base backup."""
     begun = {name.split("/")[1] for name in contents.sizes}
     for image in vault.folders(IMAGES):
         if image not in begun and _time_of(image) < begun_before_ms:
@@ -196,7 +202,7 @@ def _tidy(vault: Vault, contents: VaultContents, begun_before_ms: int) -> None:
 
 
 def _time_of(image: str) -> float:
-    """When an image was begun, as its name tells; far in the future where it tells nothing, so that it stays."""
+    """Returns the start time in a base backup's name, or infinity if it has none, so that it is kept."""
     stamp = _STAMP.match(image)
     if not stamp:
         return float("inf")
@@ -204,7 +210,7 @@ def _time_of(image: str) -> float:
 
 
 def delete_image(vault: Vault, image: str) -> None:
-    """Deletes all that there is of an image. Raises VaultUnavailable; the rest is a leftover then."""
+    """Deletes all objects of a base backup. After VaultUnavailable, a later `expire` removes the rest."""
     vault.delete(manifest_name(image))
     for name, _ in vault.names(f"{IMAGES}/{image}"):
         vault.delete(name)

@@ -1,8 +1,8 @@
-"""Loads the blocks of an image into a folder of rows, in threads, or in processes where that is faster.
+"""Bulk-loads the blocks of a base backup into a storage directory, using threads or worker processes.
 
-One rule: a table counts as loaded only when every block had its hash from the manifest, in its order, and the number
-of rows is right. The hash over all rows would prove no more and take a fifth of the time; verification and drills
-compare it (`backup/past/verify`).
+A table counts as loaded only if every block, in order, matches its hash in the manifest and the row count is right.
+Checking the hash over all rows would prove no more and take a fifth of the time; verification and restore drills check
+it (`backup/past/verify`).
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from rewinddb.model.errors import RewindError
 from rewinddb.storage.bulk import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
-RUN_BYTES: Final = 48 << 20  # of rows that one process makes one file of
-APART_ROWS: Final = 300_000  # with fewer, processes that help would cost more than they bring
+RUN_BYTES: Final = 48 << 20  # bytes of rows per file that a worker process writes
+APART_ROWS: Final = 300_000  # with fewer rows, worker processes cost more than they save
 MAX_WORKERS: Final = 8
 
 Progress = Callable[[str, int, int], None]
 
 
 def all_workers() -> int:
-    """How many processes may help where nothing else is to be served: one for each core."""
+    """Returns the number of worker processes to use when no server needs the CPU: one per core."""
     cores = core_count()
     return min(cores, MAX_WORKERS) if cores > 1 else 0
 
 
 class Loading:
-    """How tables are loaded. workers: processes; 0 for threads of this one. is_packed: see storage/bulk."""
+    """Loads tables with `workers` processes, or in threads if that is 0. For `is_packed`, see `storage/bulk`."""
 
     def __init__(self, vault: Vault, workers: int, settings: RocksSettings = DEFAULT_SETTINGS, is_packed: bool = True):
         self._vault = vault
@@ -64,7 +64,7 @@ class Loading:
             check_count(table, loaded - before)
 
     def _load_apart(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
-        """Processes make a file of each run of blocks; they are adopted in the order of their keys."""
+        """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
         pool = ProcessPoolExecutor(self._workers, get_context("spawn"), begin_worker, (self._vault,))
         try:
             runs = ((table, run) for table in tables for run in runs_of(table.blocks))
@@ -97,7 +97,7 @@ class Loading:
 
 
 def runs_of(blocks: Sequence[Block]) -> Iterator[tuple[Block, ...]]:
-    """The blocks of a table in their order, in runs of about RUN_BYTES of rows."""
+    """Splits a table's blocks into consecutive runs of about RUN_BYTES of rows."""
     run: list[Block] = []
     size = 0
     for block in blocks:
@@ -113,7 +113,7 @@ def runs_of(blocks: Sequence[Block]) -> Iterator[tuple[Block, ...]]:
 def _load_run(
     run: tuple[Block, ...], table_id: int, path: Path, settings: RocksSettings, is_packed: bool
 ) -> SortedFile | None:
-    """In a worker process: a file of the rows of a run of blocks; None if they hold none."""
+    """Writes a run of blocks to a sorted file, in a worker process. Returns None if there are no rows."""
     return write_sorted(path, table_id, read_ahead(read_block, worker_vault(), run), settings, is_packed)
 
 

@@ -1,7 +1,7 @@
-"""Packs and stores blocks of rows, and starts worker processes for it.
+"""Compresses and uploads blocks of rows, and manages the worker processes of backups and restores.
 
-One rule: a block that is reported was read back. Worker processes get what they need through pipes, since arguments
-can be listed and keys of vaults are secret. They end when the process that started them does.
+A block is reported only after it has been read back. Workers receive their parameters through pipes, because command
+lines are public and vault keys are secret. They exit when their parent does.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from rewinddb.backup.vaults.sealing import content_hash, seal
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
 
-UPLOADS: Final = 4  # blocks on their way to the vault at the same time, of each process
+UPLOADS: Final = 4  # concurrent uploads per process
 MAX_WORKERS: Final = 4
 
 
 class Stored(NamedTuple):
-    """A block that is in the vault, of which table, and its first key."""
+    """An uploaded block with its table and first key."""
 
     block: Block
     table_id: int
@@ -36,18 +36,18 @@ class Stored(NamedTuple):
 
 
 def spare_workers() -> int:
-    """How many processes may help: half of the cores, the other half stays with the server. 0: too few cores."""
+    """Returns the number of worker processes that leaves half of the cores to the server. May be 0."""
     return min(core_count() // 2, MAX_WORKERS)
 
 
 @contextmanager
 def interrupts_held() -> Iterator[None]:
-    """Ctrl-C waits until the end of this; processes that are started meanwhile never get it.
+    """Defers SIGINT until the block ends. Processes started within the block never receive it.
 
-    A terminal sends it to all processes of a command. The parent ends the others: one that ended with the lock of
-    their common pipe in its hands would leave the rest, and the parent, waiting for ever.
+    A terminal sends Ctrl-C to the whole process group, but the parent must stop the workers itself. A worker that died
+    holding the lock of the shared pipe would deadlock the others and the parent.
     """
-    resource_tracker.ensure_running()  # else the first process that is spawned starts it, which ends what is held
+    resource_tracker.ensure_running()  # otherwise the first spawn starts it, which unblocks SIGINT
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
@@ -56,7 +56,7 @@ def interrupts_held() -> Iterator[None]:
 
 
 def end_at_once(workers: ProcessPoolExecutor) -> None:
-    """Ends worker processes whatever they are doing; what they were to do is lost."""
+    """Kills the worker processes and discards their pending work."""
     with interrupts_held():
         for process in active_children():
             process.kill()
@@ -64,17 +64,17 @@ def end_at_once(workers: ProcessPoolExecutor) -> None:
 
 
 class BlockWriter:
-    """Packs blocks in the caller's thread, which is busy with it, and stores them in others, which mostly wait."""
+    """Compresses blocks in the calling thread (CPU-bound) and uploads them in a thread pool (I/O-bound)."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
         self._encoder = msgspec.msgpack.Encoder()
-        self._content = bytearray()  # of one block after the other: memory that was used already costs less
+        self._content = bytearray()  # reused for every block to avoid allocations
         self._uploads = ThreadPoolExecutor(UPLOADS, thread_name_prefix="vault")
         self._under_way: deque[Future[Stored]] = deque()
 
     def write(self, name: str, table_id: int, keys: list[bytes], rows: list[bytes]) -> list[Stored]:
-        """Sends a block on its way, once there are not too many; those that have arrived meanwhile."""
+        """Starts uploading a block, waiting if too many are in flight. Returns the blocks completed meanwhile."""
         self._encoder.encode_into((keys, rows), self._content)
         found = content_hash(self._content)
         stored, sha256 = seal(name, self._content, self._vault.keyring, self._vault.level)
@@ -84,7 +84,7 @@ class BlockWriter:
         return arrived
 
     def finish(self) -> list[Stored]:
-        """Waits for all that are under way."""
+        """Waits for all uploads."""
         return self._arrived(0)
 
     def _arrived(self, most: int) -> list[Stored]:
@@ -100,28 +100,28 @@ class BlockWriter:
         return made
 
     def close(self) -> None:
-        """Ends the threads; what has not begun is given up."""
+        """Stops the threads and cancels uploads that have not started."""
         self._uploads.shutdown(wait=True, cancel_futures=True)
 
 
-_VAULT: Vault | None = None  # of a worker process
+_VAULT: Vault | None = None  # set in worker processes
 
 
 def begin_worker(vault: Vault) -> None:
-    """In a new worker process: what it works on, and that it ends with its parent."""
+    """Initializes a worker process: sets its vault and makes it exit with its parent."""
     global _VAULT
     _VAULT = vault
     threading.Thread(target=_end_with_parent, name="parent", daemon=True).start()
 
 
 def worker_vault() -> Vault:
-    """In a worker process: the vault that it works on."""
+    """Returns the vault of this worker process."""
     assert _VAULT is not None
     return _VAULT
 
 
 def _end_with_parent() -> None:
-    """A worker whose parent was killed would wait for work for ever."""
+    """Exits when the parent does. An orphaned worker would otherwise wait for work forever."""
     parent = parent_process()
     if parent is not None:
         parent.join()

@@ -1,9 +1,9 @@
-"""Whether images can be restored, before another image is deleted because they are there.
+"""Verifies that base backups are readable before retention relies on them to delete others.
 
-    checks/<image>      the image was read whole once
+    checks/<image>      the backup has been read in full once
 
-One rule: an image counts only once all of it was read and had the right hashes. That is done once for each image;
-`verify` finds what was damaged later, and then it does not count any more.
+A backup counts for retention only after all its blocks have been read and their hashes checked. This is done once per
+backup. If `verify` finds damage later, the backup stops counting.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Progress = Callable[[str, int, int], None]
 
 
 def first_damage(vault: Vault, image: ImageManifest, progress: Progress) -> str:
-    """What is wrong with an image, in words; "" if all of it can be read. Raises VaultUnavailable and UnknownKey."""
+    """Describes the first damage in a base backup, or returns "". Raises VaultUnavailable or UnknownKey."""
     blocks = [block for table in image.tables for block in table.blocks]
     try:
         for done, _ in enumerate(read_ahead(_read, vault, blocks), 1):
@@ -42,9 +42,9 @@ def _read(vault: Vault, block: Block) -> int:
 def damaged_among(
     vault: Vault, images: Iterable[ImageManifest], progress: Progress, is_noted: bool = True
 ) -> dict[str, str]:
-    """The images that cannot be restored, with the reason. Those that were read whole before are not read again.
+    """Returns the base backups that cannot be restored, with reasons. Skips those that were verified before.
 
-    is_noted: what is sound now is noted in the vault.
+    With `is_noted`, successful checks are recorded in the vault.
     """
     known = {name.removeprefix(f"{CHECKS}/") for name, _ in vault.names(CHECKS)}
     damaged = {}
@@ -59,7 +59,7 @@ def damaged_among(
 
 
 def forget(vault: Vault, images: Collection[str]) -> None:
-    """These images were found to be damaged, or are gone: they do not count until they were read again."""
+    """Removes the check records of damaged or deleted base backups, so that they must be verified again."""
     for name, _ in vault.names(CHECKS) if images else ():
         if name.removeprefix(f"{CHECKS}/") in images:
             vault.delete(name)

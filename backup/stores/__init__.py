@@ -1,8 +1,9 @@
-"""The stores that vaults use: one small interface, and an implementation for each kind of place.
+"""Storage backends for vaults.
 
-    store    the interface             opening  from a URL to a store
-    folder   folders of this machine   sftp     servers that speak SFTP
-    others   all others: S3, Google Cloud, Azure and what else fsspec reaches
-
-One rule: see `store`.
+store          the interface and its error contract
+opening        opens the backend that a URL names
+folder         local and mounted directories
+sftp           SFTP servers
+fsspec_store   S3, Google Cloud, Azure and other fsspec file systems
+deadlines      timeouts for client libraries that lack them
 """

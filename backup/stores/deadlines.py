@@ -15,19 +15,19 @@ T = TypeVar("T")
 
 PROBE_AFTER_S: Final = 5.0
 ANSWER_S: Final = 15.0
-WRITE_S: Final = 40.0  # a small write has to end before another server may take the vault over (`fence.STILL_S`)
+WRITE_S: Final = 40.0  # a small write must finish before another server may take over the vault (`fence.STILL_S`)
 SLOWEST_BYTES_PER_S: Final = 32 << 10
 
 
 def write_deadline_s(size_bytes: int) -> float:
-    """How long a write may take even while the store answers probes."""
+    """Returns the time limit for a write, which applies even while the store answers probes."""
     return max(WRITE_S, size_bytes / SLOWEST_BYTES_PER_S)
 
 
 async def while_answering(
     request: Awaitable[T], probe: Callable[[], Awaitable[object]], deadline_s: float | None = None
 ) -> T:
-    """The result of the request. Raises TimeoutError if a probe gets no answer, or at the deadline."""
+    """Awaits the request. Raises TimeoutError if a probe goes unanswered or the deadline passes."""
     work, watch = asyncio.ensure_future(request), asyncio.ensure_future(_until_silent(probe))
     try:
         await asyncio.wait((work, watch), timeout=deadline_s, return_when=asyncio.FIRST_COMPLETED)
@@ -41,7 +41,7 @@ async def while_answering(
 
 async def _until_silent(probe: Callable[[], Awaitable[object]]) -> None:
     async def ask() -> None:
-        with suppress(Exception):  # an error is an answer; the request reports its own
+        with suppress(Exception):  # an error response shows that the store is alive; the request reports its own errors
             await probe()
 
     while True:

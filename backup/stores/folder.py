@@ -1,7 +1,7 @@
-"""Objects as files in folders of this machine, mounted ones included.
+"""Vault storage backend for local and mounted directories.
 
-One rule: a file gets its name by a rename once it is on disk, never by a copy. Its folder, and those above that were
-made for it, are synced, so a stored object is found after a power loss.
+A file is written under a temporary name, synced and then renamed, never copied. Its directory and any newly created
+parents are synced too, so that a stored object survives a power loss.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class FolderStore:
-    """Below `root`, files and folders are made for this account alone."""
+    """Stores objects as files. Files and directories below `root` are accessible to their owner only."""
 
     def __init__(self, root: str) -> None:
         self._root = Path(root)
@@ -46,21 +46,21 @@ class FolderStore:
                 sync_file(file.fileno())
             part.replace(path)
         except Exception:
-            with suppress(OSError):  # the error that counts is the first; what is left is swept later
+            with suppress(OSError):  # keep the original error; `Vault.sweep` removes leftovers
                 part.unlink()
             raise
         if is_settled:
             sync_path(folder)
 
     def _make(self, folder: Path) -> None:
-        """Makes a folder and those above it; the name of each is on the disk before anything is in it."""
+        """Creates a directory and its parents, making each durable before anything is created in it."""
         mode = FOLDER_MODE if folder.is_relative_to(self._root) else 0o777
         try:
             try:
                 folder.mkdir(mode)
             except FileNotFoundError:
                 self._make(folder.parent)
-                folder.mkdir(mode)  # fails again where nobody can make a folder, as in /proc
+                folder.mkdir(mode)  # fails again where directories cannot be created, as in /proc
         except FileExistsError:
             return
         sync_path(folder.parent)
@@ -104,7 +104,7 @@ def _files(folder: str) -> Iterator[tuple[str, int]]:
 
 
 def _names(folder: str) -> list[str]:
-    """What is in a folder; nothing if it is not there."""
+    """Lists a directory. A missing directory counts as empty."""
 
     def scan(folder: str) -> list[str]:
         with os.scandir(folder) as found:
@@ -114,21 +114,23 @@ def _names(folder: str) -> list[str]:
 
 
 def _ask(ask: Callable[[str], T], path: str) -> T | None:
-    """What `ask` gives for a path; None if there is nothing. Raises OSError where the place contradicts itself, as a
-    network's folder may do for a moment."""
+    """Returns `ask(path)`, or None if the path does not exist.
+
+    Raises OSError if the path exists but cannot be opened, which can happen briefly on a network file system.
+    """
     try:
         return ask(path)
     except FileNotFoundError:
         if _is_gone(path):
             return None
     try:
-        return ask(path)  # it may have been made just now
+        return ask(path)  # it may just have been created
     except FileNotFoundError as error:
         raise OSError(f"{path} is there, and cannot be opened") from error
 
 
 def _is_gone(path: str) -> bool:
-    """Whether there is nothing. Raises OSError for a link that leads nowhere, as to a volume that is not mounted."""
+    """Whether the path does not exist. Raises OSError for a dangling symlink, such as one to an unmounted volume."""
     try:
         found = os.lstat(path)
     except FileNotFoundError:

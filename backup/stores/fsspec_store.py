@@ -1,7 +1,7 @@
-"""Objects in any place that fsspec reaches: S3, Google Cloud, Azure and others.
+"""Vault storage backend for fsspec file systems: S3, Google Cloud, Azure and others.
 
-One rule: only those functions of fsspec are used that raise when the place does not answer: `info`, `ls`, and `find`
-where the store lists all objects at once.
+Uses only the fsspec functions that raise when the store is unreachable: `info`, `ls`, and `find` where the file system
+implements it natively.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.backup.stores.store import part_of
 
 
 class BoundedFileSystem:
-    """The calls of `FsspecStore` on an asynchronous file system with atomic writes, each bounded by `deadlines`."""
+    """Adds timeouts (see `deadlines`) to the calls of `FsspecStore` on an async file system with atomic writes."""
 
     def __init__(self, fs: Any, root: str) -> None:
         self.wrapped = fs
@@ -47,7 +47,7 @@ class BoundedFileSystem:
 
 
 class FsspecStore:
-    """fs: an fsspec file system. is_whole: an object is there whole or not at all, so that no renaming is needed."""
+    """Stores objects in the fsspec file system `fs`. With `is_whole`, its writes are atomic and need no rename."""
 
     def __init__(self, fs: Any, is_whole: bool) -> None:
         self._fs = fs
@@ -75,15 +75,15 @@ class FsspecStore:
             self._fs.pipe_file(part, content)
             self._fs.mv(part, path)
         except Exception:
-            with suppress(Exception):  # the error that counts is the first; what is left is swept later
+            with suppress(Exception):  # keep the original error; `Vault.sweep` removes leftovers
                 self._fs.rm_file(part)
             raise
 
     def settle(self, folder: str) -> None:
-        """These places answer when an object is kept."""
+        """Does nothing: these stores acknowledge a write once it is durable."""
 
     def delete(self, path: str) -> None:
-        if self.size(path) is not None:  # some raise other errors than FileNotFoundError
+        if self.size(path) is not None:  # some file systems raise other errors than FileNotFoundError
             with suppress(FileNotFoundError):
                 self._fs.rm_file(path)
 
@@ -113,18 +113,18 @@ class FsspecStore:
             return []
 
     def folders(self, folder: str) -> list[str]:
-        """In these places folders come and go with the names of objects."""
+        """Returns nothing: in these stores a directory is only a prefix of object names."""
         return []
 
     def delete_empty(self, folder: str) -> None:
-        """There are none."""
+        """Does nothing: these stores have no empty directories."""
 
     def mode(self, folder: str) -> int | None:
         return None
 
 
 def _lists_at_once(fs: Any) -> bool:
-    """Whether `find` is the store's own: fsspec's goes from folder to folder and leaves out those that fail."""
+    """Whether the file system overrides `find`. The default implementation skips directories that fail to list."""
     from fsspec import AbstractFileSystem  # type: ignore[import-untyped]
     from fsspec.asyn import AsyncFileSystem  # type: ignore[import-untyped]
 

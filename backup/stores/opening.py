@@ -1,7 +1,6 @@
-"""Opens the store that a vault's URL names.
+"""Opens the storage backend that a vault's URL names.
 
-One rule: every opening makes a new connection. fsspec would return the one it has, even if it is lost, with the
-credentials of that time.
+Every call creates a new connection. The instance that fsspec caches may be disconnected or hold outdated credentials.
 """
 
 from __future__ import annotations
@@ -17,17 +16,20 @@ from rewinddb.backup.stores.store import Store
 from rewinddb.model.errors import BadSetting
 
 CACHED_LISTINGS: Final = frozenset({"s3", "s3a", "gs", "gcs", "abfs", "az"})
-# Stores in which an object is there whole or not at all.
+# Stores whose writes are atomic.
 ATOMIC_PUTS: Final = CACHED_LISTINGS | {"memory"}
 SSH: Final = frozenset({"ssh", "sftp"})
 S3: Final = frozenset({"s3", "s3a"})
 S3_ATTEMPTS: Final = 2
-"""Of 20 s at most while nothing moves. A write has to end before another server may take over (`fence.STILL_S`). Who
-writes tries again after a look at whose turn it is."""
+"""Each attempt takes at most 20 s without progress, and a write must finish before another server may take over
+(`fence.STILL_S`).
+
+The writer retries after checking its lease.
+"""
 
 
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
-    """The store, and the path in it that the URL means. Raises BadSetting, or what the place's client raises."""
+    """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
     from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms: not where no vault is opened
 
     kind = urlsplit(url).scheme
@@ -41,7 +43,7 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
     if kind in SSH:
         store = _over_ssh(open_fs, options)
         return store, opened[0]
-    # What these stores' clients keep of listings would show objects that are gone, and hide new ones.
+    # Cached listings would show deleted objects and hide new ones.
     fresh = {"use_listings_cache": False} if kind in CACHED_LISTINGS else {}
     fs = open_fs({**fresh, **(_bounded(options) if kind in S3 else options)})
     if kind in S3:
@@ -55,7 +57,7 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
 
 
 def _bounded(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options of an S3 client that leaves new attempts to others, unless they say otherwise."""
+    """Returns S3 client options with the client's own retries disabled, unless `options` configures them."""
     return {**options, "config_kwargs": {"retries": {"total_max_attempts": 1}, **options.get("config_kwargs", {})}}
 
 

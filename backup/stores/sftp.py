@@ -1,7 +1,7 @@
-"""Objects on an SFTP server, over the connection that sshfs makes with asyncssh.
+"""Vault storage backend for SFTP servers, on the asyncssh connection that sshfs opens.
 
-One rule: the server is checked against `known_hosts`, and a file gets its name by a rename after the server has
-synced it. sshfs by itself would trust any server, and copy where a rename is refused.
+The host key is checked against `known_hosts`, and a file is renamed to its final name after the server has synced it.
+On its own, sshfs would trust any server and would fall back to copying when a rename is refused.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from rewinddb.model.errors import BadSetting
 
 T = TypeVar("T")
 DEFAULTS: Final[Mapping[str, Any]] = {
-    "known_hosts": (),  # asyncssh's word for what ~/.ssh/config says, or else ~/.ssh/known_hosts
-    "keepalive_interval": 5,  # seconds; the connection is given up after four intervals without a byte from the server
+    "known_hosts": (),  # asyncssh's default: the file named in ~/.ssh/config, or else ~/.ssh/known_hosts
+    "keepalive_interval": 5,  # seconds; the connection is closed after four intervals without a byte from the server
     "connect_timeout": 20,  # seconds, including the login
 }
 
 
 def connect(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, Any]) -> SftpStore:
-    """open_fs: makes the file system from options. Raises BadSetting for a server that is not known."""
+    """Connects with `open_fs`, which builds a file system from options. Raises BadSetting for an unknown host key."""
     try:
         return SftpStore(open_fs({**DEFAULTS, **options}), options.get("sftp_client_kwargs") or {})
     except HostKeyNotVerifiable as error:
@@ -46,14 +46,14 @@ def connect(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, A
 
 
 class SftpStore:
-    """fs: an sshfs file system that is connected."""
+    """Stores objects through `fs`, a connected sshfs file system."""
 
     def __init__(self, fs: Any, client_options: Mapping[str, Any]) -> None:
         self._fs = fs
         self._sftp: SFTPClient = sync(fs.loop, lambda: fs.client.start_sftp_client(**client_options))
 
     def _do(self, work: Callable[[SFTPClient], Awaitable[T]]) -> T:
-        """Runs it on the connection's loop, and waits."""
+        """Runs `work` on the connection's event loop and waits for the result."""
 
         async def run() -> T:
             try:
@@ -85,7 +85,7 @@ class SftpStore:
         self._do(lambda sftp: _write(sftp, path, content))
 
     def settle(self, folder: str) -> None:
-        """SFTP has no way to sync a folder: names are on the disk when the server's file system brings them there."""
+        """Does nothing: SFTP cannot sync a directory, so durability depends on the server's file system."""
 
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
@@ -103,7 +103,7 @@ class SftpStore:
     def delete_empty(self, folder: str) -> None:
         for name in self.folders(folder):
             self.delete_empty(f"{folder}/{name}")
-        with suppress(FileNotFoundError, SFTPFailure):  # a failure without a reason is what servers say of full ones
+        with suppress(FileNotFoundError, SFTPFailure):  # servers report a non-empty directory as a generic failure
             self._do(lambda sftp: sftp.rmdir(folder))
 
     def mode(self, folder: str) -> int | None:
@@ -127,7 +127,7 @@ async def _write(sftp: SFTPClient, path: str, content: bytes) -> None:
         except SFTPOpUnsupported:
             await sftp.rename(part, path)
     except BaseException:
-        with suppress(SFTPError, OSError):  # the error that counts is the first; what is left is swept later
+        with suppress(SFTPError, OSError):  # keep the original error; `Vault.sweep` removes leftovers
             await sftp.remove(part)
         raise
 
@@ -135,7 +135,7 @@ async def _write(sftp: SFTPClient, path: str, content: bytes) -> None:
 async def _write_synced(sftp: SFTPClient, path: str, content: bytes) -> None:
     async with sftp.open(path, "wb", SFTPAttrs(permissions=FILE_MODE)) as file:
         await file.write(content)
-        with suppress(SFTPOpUnsupported):  # an extension of OpenSSH; other servers cannot be asked for it
+        with suppress(SFTPOpUnsupported):  # fsync is an OpenSSH extension
             await file.fsync()
 
 
@@ -151,7 +151,7 @@ async def _files(sftp: SFTPClient, folder: str) -> list[tuple[str, int]]:
 
 
 async def _entries(sftp: SFTPClient, folder: str) -> list[tuple[str, SFTPAttrs]]:
-    """(name, attributes) of all that is in a folder, links followed; nothing if it is not there."""
+    """Lists a directory as (name, attributes), following symlinks. A missing directory counts as empty."""
     try:
         found = await sftp.readdir(folder)
     except SFTPNoSuchFile:

@@ -1,8 +1,8 @@
-"""The interface to the place where a vault's objects are.
+"""The interface of a vault's storage backend.
 
-One rule: only the place itself can say that an object is missing. If it cannot be asked or listed, that is an error,
-since backups are deleted for what is missing in a list. fsspec's `exists`, `isdir`, `walk` and `find` report errors
-as absence, so they are not used for that.
+Invariant: an object counts as missing only if the store says so. A failed request or listing is an error, because
+backups are deleted on the basis of what a listing lacks. fsspec's `exists`, `isdir`, `walk` and `find` report errors as
+absence and must not be used for this.
 """
 
 from __future__ import annotations
@@ -10,43 +10,43 @@ from __future__ import annotations
 import secrets
 from typing import Final, Protocol
 
-PART: Final = ".part-"  # in the names of files that are not whole yet
-FOLDER_MODE: Final = 0o700  # vaults hold all data, and the keys of users
+PART: Final = ".part-"  # marks the names of incomplete files
+FOLDER_MODE: Final = 0o700  # vaults hold all data and the users' credentials
 FILE_MODE: Final = 0o600
 OTHERS: Final = 0o077
 
 
 class Store(Protocol):
-    """Objects by path. Every method raises OSError, or what the place's client raises, when it cannot tell or do it."""
+    """Objects addressed by path. On failure, every method raises OSError or an error of the client library."""
 
     def read(self, path: str) -> bytes:
-        """Raises FileNotFoundError if the place says that there is none."""
+        """Raises FileNotFoundError if the store reports that the object does not exist."""
 
     def size(self, path: str) -> int | None:
-        """None if the place says that there is no such object."""
+        """Returns None if the store reports that the object does not exist."""
 
     def write(self, path: str, content: bytes, is_settled: bool) -> None:
-        """Stores an object whole, or not at all under that path. Not settled: its name may be lost with the power."""
+        """Stores an object atomically. Unless `is_settled`, a power loss before `settle` may lose it."""
 
     def settle(self, folder: str) -> None:
-        """From now on no power loss takes away the names in a folder."""
+        """Makes the entries of a directory durable."""
 
     def delete(self, path: str) -> None:
-        """It is no error if it is not there."""
+        """Deletes an object if it exists."""
 
     def files(self, folder: str) -> list[tuple[str, int]]:
-        """(path, size) of all objects below a folder; none if the place says that there is no such folder."""
+        """Lists (path, size) of all objects below a directory. A missing directory counts as empty."""
 
     def folders(self, folder: str) -> list[str]:
-        """The names of the folders in a folder, empty ones too; none where a folder is only a part of names."""
+        """Lists subdirectories, including empty ones. Returns nothing if directories are only name prefixes."""
 
     def delete_empty(self, folder: str) -> None:
-        """Removes a folder and those in it, as far as there are no objects in them."""
+        """Recursively removes the directories that contain no objects, including `folder` itself."""
 
     def mode(self, folder: str) -> int | None:
-        """Which accounts of its machine may use a folder (permission bits); None where the place has none."""
+        """Returns the permission bits of a directory, or None if the store has none."""
 
 
 def part_of(path: str) -> str:
-    """A new name for what is to be at a path when it is whole."""
+    """Returns a unique temporary name for an object that is being written to `path`."""
     return f"{path}{PART}{secrets.token_hex(4)}"

@@ -1,1 +1,1 @@
-"""What lies in a vault, and who may write there: images and the shipped log by name, their order in time, retention."""
+"""Vaults (backup repositories): their format, writer lease, log archiving, restore planning and retention."""

@@ -1,7 +1,7 @@
-"""How to open a vault: the fields of its row in `rethinkdb.vaults`, checked.
+"""Validates a vault's settings (its row in `rethinkdb.vaults`) and opens the vault.
 
-One rule: secrets never appear here. Rows, jobs, logs and manifests name files and environment variables, and whoever
-opens the vault reads those.
+Invariant: the settings contain no secrets. Rows, jobs, logs and manifests only name files and environment variables,
+which the process that opens the vault reads.
 """
 
 from __future__ import annotations
@@ -40,11 +40,14 @@ _SECRET_VALUE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class VaultAccess:
-    """A vault by name and place.
+    """The settings needed to open a vault.
 
-    level: zstd's, 0 for none. key_file, passphrase_file: encryption. options_file: JSON object, options of the
-    fsspec file system. environment: option -> name of the environment variable that holds it. options: those that
-    are no secrets.
+    Attributes:
+        level: zstd compression level, 0 for none.
+        key_file, passphrase_file: source of the encryption keys; at most one is set.
+        options_file: file with a JSON object of fsspec options.
+        environment: option name -> environment variable that holds its value.
+        options: fsspec options that are not secret.
     """
 
     name: str
@@ -57,7 +60,7 @@ class VaultAccess:
     options: Mapping[str, Any] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Names of files and folders are whole from here on, wherever the process that opens the vault is started."""
+        """Validates the settings and makes paths absolute, so that they do not depend on the working directory."""
         _check(self)
         object.__setattr__(self, "url", settled_url(self.url))
         for name in FILE_FIELDS:
@@ -65,7 +68,7 @@ class VaultAccess:
                 object.__setattr__(self, name, str(Path(with_home(file)).absolute()))
 
     def as_plain(self) -> dict[str, Any]:
-        """For a job of a child process: `access_from` gives it back."""
+        """Serializes the settings for a child process's job; `access_from` is the inverse."""
         return asdict(self)
 
 
@@ -74,7 +77,7 @@ ACCESS_FIELDS: Final = tuple(f.name for f in fields(VaultAccess))
 
 
 def access_from(plain: Mapping[str, Any]) -> VaultAccess:
-    """The access in a row or a job; fields that belong to something else are left alone. Raises BadSetting."""
+    """Parses the settings in a row or job, ignoring unrelated fields. Raises BadSetting."""
     given = {name: plain[name] for name in ACCESS_FIELDS if plain.get(name) is not None}
     lacking = next((name for name in ("name", "url") if name not in given), None)
     if lacking is not None:
@@ -83,23 +86,25 @@ def access_from(plain: Mapping[str, Any]) -> VaultAccess:
 
 
 def stored_access(document: Mapping[str, Any]) -> VaultAccess:
-    """The access in a document that the log keeps. Earlier versions kept names of files as they were written, and took
-    those that do not begin at `/` from the folder where the server was started."""
+    """Parses the settings in a stored system document.
+
+    Earlier versions stored paths as typed and resolved relative ones against the server's working directory.
+    """
     files = {name: f"./{file}" for name in FILE_FIELDS if (file := document.get(name) or "").startswith("~")}
     return access_from({**document, **files, "url": url_as_stored(document["url"])})
 
 
 def access_to_url(url: str, key_file: str = "", passphrase_file: str = "", options_file: str = "") -> VaultAccess:
-    """The access to a vault of which only the URL is known, as on a command line. Raises BadSetting."""
+    """Builds the settings for a vault that is given by URL, as on a command line. Raises BadSetting."""
     check_new_url(url)
     check_no_secrets({"url": url})
     return VaultAccess("vault", url, key_file=key_file, passphrase_file=passphrase_file, options_file=options_file)
 
 
 def open_vault(access: VaultAccess) -> Vault:
-    """Reads the key and option files, and opens the vault. Raises BadSetting or VaultUnavailable.
+    """Reads the key and option files and opens the vault. Raises BadSetting or VaultUnavailable.
 
-    Options are read anew whenever the vault has to connect anew.
+    The options are read again on every reconnect.
     """
     files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
     with _reading_files_of(access):
@@ -108,7 +113,7 @@ def open_vault(access: VaultAccess) -> Vault:
 
 
 def _options_of(access: VaultAccess) -> dict[str, Any]:
-    """The options of the place's client, secrets among them."""
+    """Returns all options for the storage client, including secrets."""
     with _reading_files_of(access):
         options = {**access.options, **_options_in(access.options_file)}
     for option, variable in access.environment.items():
@@ -131,23 +136,23 @@ def _reading_files_of(access: VaultAccess) -> Iterator[None]:
 
 
 def versions_of_files(access: VaultAccess) -> list[tuple[int, int, int] | None]:
-    """What is other when one of the files that an access names was changed, replaced or removed since."""
+    """Returns a fingerprint that changes when a key or options file is modified, replaced or removed."""
     versions: list[tuple[int, int, int] | None] = []
     for file in filter(None, (access.key_file, access.passphrase_file, access.options_file)):
         try:
             found = Path(file).stat()
         except OSError:
-            versions.append(None)  # who opens the vault then says what is wrong
+            versions.append(None)  # `open_vault` reports the error
         else:
             versions.append((found.st_ino, found.st_size, found.st_mtime_ns))
     return versions
 
 
 class PlaceLost(VaultUnavailable):
-    """What lies under the vault's URL is not the vault: the volume is not mounted, or another one is."""
+    """The URL no longer leads to the vault: its volume is not mounted, or a different one is."""
 
     def __init__(self, vault: Vault, owner: str = "") -> None:
-        """owner: the other cluster whose vault is there, if there is one."""
+        """`owner` is the cluster whose vault was found there instead, if any."""
         if owner:
             super().__init__(
                 f"The vault {vault.url} belongs to the cluster {owner}, not to this one.",
@@ -167,9 +172,13 @@ class UnusableAccess(BadSetting):
 
 
 def vault_of(job: Mapping[str, Any]) -> Vault:
-    """Opens the `vault` of a child's job. Raises UnusableAccess or VaultUnavailable.
+    """Opens the vault named in a child process's job.
 
-    PlaceLost: it is not there although it `is_known` to have been, or it is not the `cluster_id`'s, if the job has one.
+    Raises:
+        UnusableAccess: its files, variables or options cannot be used.
+        PlaceLost: the job has `is_known` and the vault is missing, or it has a `cluster_id` and the vault belongs to
+            another cluster.
+        VaultUnavailable: the store cannot be reached.
     """
     try:
         vault = open_vault(access_from(job["vault"]))
@@ -184,10 +193,13 @@ def vault_of(job: Mapping[str, Any]) -> Vault:
 
 
 def enter(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
-    """Before anything is written: claims a new vault for this cluster. is_known: it was claimed before.
+    """Prepares a vault for writing, and claims it for this cluster if it is new.
 
-    Raises UnfitArchive if it is another cluster's, UnknownKey if its key is not at hand, PlaceLost if it is not the
-    place that it was: an empty mount point must not be taken for a new vault.
+    Raises:
+        UnfitArchive: the vault belongs to another cluster.
+        UnknownKey: its encryption key is not available.
+        PlaceLost: it was claimed before (`is_known`) but has no label. An empty mount point must not be mistaken for a
+            new vault.
     """
     if is_known and vault.label() is None:
         raise PlaceLost(vault)
@@ -197,8 +209,10 @@ def enter(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
 
 @contextmanager
 def staying(vault: Vault) -> Iterator[None]:
-    """Raises PlaceLost if the vault, which was entered, is gone when all is done: a folder takes files all the same,
-    mounted or not."""
+    """Raises PlaceLost on exit if the vault's label is missing or has changed.
+
+    Writes to a mount point succeed even after the volume is unmounted.
+    """
     label = vault.label()
     yield
     if label is None or vault.label() != label:
@@ -206,7 +220,7 @@ def staying(vault: Vault) -> Iterator[None]:
 
 
 def secret_in(vault: Mapping[str, Any]) -> str:
-    """The path of a field of a vault's `url` or `options` that looks like a secret; "" if there is none."""
+    """Returns the path of a field in `url` or `options` that looks like a secret, or "" if there is none."""
     pending: list[tuple[str, Any]] = [(name, vault.get(name)) for name in ("url", "options")]
     while pending:
         path, value = pending.pop()
@@ -224,7 +238,7 @@ def secret_in(vault: Mapping[str, Any]) -> str:
 
 
 def check_no_secrets(vault: Mapping[str, Any]) -> None:
-    """Raises BadSetting for a vault that would put a secret into the log. Vaults that are stored already still open."""
+    """Raises BadSetting if storing these settings would put a secret into the log. Stored vaults are not checked."""
     if path := secret_in(vault):
         raise _secret_refused(path)
 

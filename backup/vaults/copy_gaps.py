@@ -1,12 +1,12 @@
-"""When the tables that follow another server were not in step with it, as the log tells.
+"""Reconstructs from the log the periods in which a replicated table was out of sync with its source.
 
-Each such table has a system document. Its times may be earlier than its entry of the log: that a connection was dead is
-noticed later, and a server that was down says so when it is back.
+Each such table has a system document. Its timestamps may precede its log entry, because a dead connection is detected
+late and a server reports its downtime only after it restarts.
 
-    {"in_step": true, "since_ms", "lost_ms"}   in step since then, and not known to be from `lost_ms` to then
-    {"in_step": false, "since_ms"}             not known to be in step from then on; 0: it never was
+    {"in_step": true, "since_ms", "lost_ms"}   in sync since `since_ms`; not known to be from `lost_ms` until then
+    {"in_step": false, "since_ms"}             not known to be in sync since then; 0 if it never was
 
-One rule: whoever restores, compares or lists versions says which of these times it concerns.
+Restores, diffs and version listings report the gaps that affect them.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
 
-LINES: Final = 3  # for the gaps of one table; more are counted
-COPY_STATES: Final = "copy_states"  # by the table's number
-SEEN: Final = "seen"  # the key of {"seen_ms"}: that the server which follows was there then
+LINES: Final = 3  # maximum gaps listed per table; more are summarized
+COPY_STATES: Final = "copy_states"  # collection of system documents, keyed by table ID
+SEEN: Final = "seen"  # key of {"seen_ms"}, the last time that the replicating server was known to be up
 
 
 Told = dict[str, Any]
-"""A gap as commands and tables tell it: {"table", "since", "until"}, times as text; `until` is None if not known."""
+"""A gap as reported to users: {"table", "since", "until"}, with times as text. `until` is None if unknown."""
 
 
 @dataclass(slots=True)
 class Gap:
-    """A time in which a copy was not in step. since_ms: 0 for the first copy. until_ms: None if it is not known."""
+    """A period in which a table was out of sync. `since_ms` is 0 for the initial copy, `until_ms` None if unknown."""
 
     since_ms: int
     until_ms: int | None = None
 
 
 class CopyGaps:
-    """The gaps of each table, in order, as far as the log was read. catalog: where that began."""
+    """Collects each table's gaps in order while the log is read, starting from `catalog`."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._gaps: dict[int, list[Gap]] = {}
@@ -45,11 +45,11 @@ class CopyGaps:
 
     @property
     def tables(self) -> Collection[int]:
-        """The numbers of all tables that have followed another server."""
+        """The IDs of all tables that have been replicated from another server."""
         return self._gaps.keys()
 
     def note(self, time_ms: int, effects: Iterable[Effect]) -> None:
-        """The effects of the next entry."""
+        """Processes the effects of the next log entry."""
         for effect in effects:
             if effect[0] == Kind.PUT_SYSTEM and effect[1] == COPY_STATES:
                 self._take(effect[2], effect[3])
@@ -57,7 +57,7 @@ class CopyGaps:
                 self._close(effect[2], time_ms)
 
     def between(self, table_id: int, first_ms: int, last_ms: int) -> list[Gap]:
-        """A table's gaps that have a part between two times, or contain the one time."""
+        """Returns a table's gaps that overlap a time interval, which may be a single instant."""
         return [
             gap
             for gap in self._gaps.get(table_id, ())
@@ -78,14 +78,14 @@ class CopyGaps:
             gaps.append(Gap(document["lost_ms"], document["since_ms"]))
 
     def _close(self, key: str, time_ms: int) -> None:
-        """The table follows no more: what is in it from then on is its own."""
+        """Ends the open gap of a table whose replication has stopped."""
         gaps = self._gaps.get(int(key)) if key != SEEN else None
         if gaps and gaps[-1].until_ms is None:
             gaps[-1].until_ms = time_ms
 
 
 def continue_gaps(known: list[Gap], later: Sequence[Gap]) -> None:
-    """Adds a table's gaps of a later part of the log, whose first one may be the last one that is known."""
+    """Appends a table's gaps from a later part of the log. The first may continue the last gap in `known`."""
     last = known[-1] if known else None
     rest = list(later)
     if rest and last is not None and last.until_ms in (None, rest[0].until_ms):
@@ -94,12 +94,12 @@ def continue_gaps(known: list[Gap], later: Sequence[Gap]) -> None:
 
 
 def noted(told: Sequence[Told]) -> dict[str, Sequence[Told]]:
-    """The field `not_in_step` of an answer about the past, which is there only if there is something to tell."""
+    """Returns the `not_in_step` field for a result, or no field if there are no gaps."""
     return {"not_in_step": told} if told else {}
 
 
 def in_words(answer: Mapping[str, Any]) -> list[str]:
-    """What an answer's field `not_in_step` tells people: all gaps of a table, or how many there are."""
+    """Formats the `not_in_step` field of a result as lines of text."""
     tables: dict[str, list[Told]] = {}
     for gap in answer.get("not_in_step", ()):
         tables.setdefault(gap["table"], []).append(gap)

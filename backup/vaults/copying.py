@@ -1,7 +1,7 @@
-"""Copies from one vault to another.
+"""Copies base backups and the archived log from one vault to another.
 
-One rule: objects are copied as they are stored, encrypted and verified, and an image's manifest comes last. So both
-vaults need the same keys.
+Objects are verified and copied in their stored, encrypted form, so both vaults need the same keys. A backup's manifest
+is copied last.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Progress = Callable[[str, int, int], None]
 
 @dataclass(frozen=True, slots=True)
 class Copied:
-    """What was copied just now; what was there already is not counted. problems: what could not be, in words."""
+    """What one run copied, not counting existing objects. `problems` describes what could not be copied."""
 
     images: int
     objects: int
@@ -29,7 +29,10 @@ class Copied:
 
 
 def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None = None) -> Copied:
-    """Copies what the target lacks: all images or those named, and the log. Raises UnfitArchive for what is damaged."""
+    """Copies what the target lacks: the log, and all base backups or those in `images`.
+
+    Raises UnfitArchive for a damaged object.
+    """
     label = source.label()
     if label is None:
         raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
@@ -53,13 +56,13 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
     def copy(name: str, sha256: str | None = None) -> None:
         nonlocal objects, size
         stored = source.get_stored(name, sha256)
-        content = source.get(name) if sha256 is None else b""  # opened, so that damage is not copied
-        key_for(name, stored, target.keyring)  # else nobody could read it with the key of the vault that it is in
+        content = source.get(name) if sha256 is None else b""  # unsealed so that damage is not copied
+        key_for(name, stored, target.keyring)  # it must be readable with the target's keys
         try:
             target.put_stored(name, stored)
         except UnfitArchive:
             if sha256 is None and target.get(name) == content:
-                return  # the target's own shipping was faster, and sealed it in its own way
+                return  # the target's own archiver stored the same content first, sealed differently
             raise
         target.read_back(name, stored)
         objects += 1
@@ -78,8 +81,8 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
         except NotInVault:
             if name.startswith(f"{LOG}/"):
                 raise
-            # a mark that a newer one has replaced, or a hold that has ended, since they were listed
+            # The mark was replaced, or the hold released, after the listing.
     if contents.expired_index and not any(name.startswith(f"{LOG}/") for name in there):
-        note_expired(target, contents.expired_index)  # a copy that had more of the log follows its own retention
+        note_expired(target, contents.expired_index)  # a target that already had log follows its own retention
     problems = tuple(f"{name} is not copied: {why}" for name, why in contents.damaged)
     return Copied(len(chosen), objects, size, problems)

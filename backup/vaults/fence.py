@@ -1,16 +1,16 @@
-"""Makes sure that one server at a time writes into a vault, also where data folders were copied.
+"""The writer lease, which lets only one server at a time write to a vault, even if data directories were copied.
 
-    writers/<epoch>-<writer>-<beat>      the newest mark counts; the server that writes puts a new one every RENEW_S
+    writers/<epoch>-<writer>-<beat>      lease token (`Sign`); the newest wins, and the holder adds one every RENEW_S
 
-A copied data folder is the same cluster and the same server in every file. Only the marks tell the two apart. A
-server that wants to write takes over at once if the newest mark is its own, or that of the member that led before
-(`Memory`). Otherwise it first has to see that nothing changes in the vault for STILL_S, or for much longer if it saw
-the other one write: that one may just be paused.
+A copied data directory has the same cluster and server identity in every file, so only the tokens distinguish the two
+servers. A server acquires the lease at once if the newest token is its own or the previous leader's (`Memory`).
+Otherwise it must first see the vault unchanged for STILL_S, or for SEEN_STILL_S if it has seen the other server write,
+since that server may only be paused.
 
-One rule: clocks are never compared, and a read that failed means nothing: the wait begins anew. Stores need neither
-locks nor atomic creation for this: two servers that take over at the same time both see both marks, and agree on
-which one stays. The clocks of a paused virtual machine stand still with it, so the mark is read before each write. It
-holds a random number, since clones of a running machine write marks of the same name.
+Clocks of different machines are never compared, and a failed read restarts the wait. The store needs neither locks nor
+atomic creation: two servers that acquire the lease simultaneously see both tokens and agree on the winner. The clocks
+of a paused virtual machine stop with it, so the token is read before every write. It contains a random number because
+clones of a running machine write tokens with the same name.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from rewinddb.os_calls import boot_seconds
 WRITERS: Final = "writers"
 RENEW_S: Final = 10.0
 STILL_S: Final = 45.0
-"""Longer than a writer that lost its connection to the vault waits between two attempts, and its next sign."""
-SEEN_STILL_S: Final = 300.0  # after the other one was seen to write
-STILL_WITHOUT_SIGNS_S: Final = 25.0  # versions that give no signs mark the log's end every 10 s
-LOOK_S: Final = 3.0  # between the looks of a server that waits
-SETTLE_S: Final = 1.5  # until a sign that was given at the same time is seen
-KNOWN_BEATS: Final = 2  # a member may not have heard of the last signs
+"""Longer than a disconnected writer needs to retry and write its next token."""
+SEEN_STILL_S: Final = 300.0  # applies once the other server has been seen writing
+STILL_WITHOUT_SIGNS_S: Final = 25.0  # versions without a lease write a mark every 10 s
+LOOK_S: Final = 3.0  # polling interval while waiting for the lease
+SETTLE_S: Final = 1.5  # time for a concurrently written token to become visible
+KNOWN_BEATS: Final = 2  # a member may have missed this many renewals
 _SIGN: Final = re.compile(rf"{WRITERS}/([0-9a-f]{{8}})-([0-9a-f]{{16}})-([0-9a-f]{{8}})\Z")
 
 AS_NEW_CLUSTER: Final = (
@@ -49,7 +49,7 @@ AS_NEW_CLUSTER: Final = (
 
 
 class OthersWrite(VaultUnavailable):
-    """Another server writes into the vault, or may do so. is_seen: it was seen to do so."""
+    """Another server holds the lease, or may hold it. `is_seen` is true if it was seen writing."""
 
     def __init__(self, message: str, is_seen: bool) -> None:
         super().__init__(message, AS_NEW_CLUSTER)
@@ -58,9 +58,9 @@ class OthersWrite(VaultUnavailable):
 
 @dataclass(frozen=True, slots=True, order=True)
 class Sign:
-    """One sign of a writer. Of several the greatest counts."""
+    """A lease token. The greatest token in a vault identifies the holder."""
 
-    epoch: int  # one more with each writer
+    epoch: int  # incremented on every acquisition
     writer: str
     beat: int
 
@@ -70,44 +70,43 @@ class Sign:
 
 
 def parse_sign(name: str) -> Sign | None:
-    """The sign that an object's name describes; None if it is none."""
+    """Parses an object name. Returns None if it is not that of a lease token."""
     found = _SIGN.match(name)
     return None if found is None else Sign(int(found[1], 16), found[2], int(found[3], 16))
 
 
 def signs_of(vault: Vault) -> list[Sign]:
-    """All signs in a vault, the newest last."""
+    """Lists the lease tokens in a vault, oldest first."""
     return sorted(sign for name, _ in vault.names(WRITERS) if (sign := parse_sign(name)) is not None)
 
 
 class Memory:
-    """The last sign of this server's cluster in one vault, kept in the data folder.
+    """This cluster's last lease token for one vault, stored in the data directory.
 
-    It counts only in the folder in which it was written: a copy of the folder has another inode.
+    It is valid only in the directory in which it was written; a copy is recognized by its inode.
     """
 
     def __init__(self, data_dir: Path, label: Mapping[str, Any] | None) -> None:
-        """label: the vault's vault.json."""
+        """`label` is the content of the vault's vault.json."""
         self.key = blake2b(json.dumps(label, sort_keys=True).encode(), digest_size=8).hexdigest()
         self._data_dir = data_dir
 
     def knows(self, sign: Sign) -> bool:
-        """Whether this server wrote the sign, or the member that led before reported it."""
+        """Whether this server wrote the token or the previous leader reported it."""
         try:
             kept = json.loads(self._file.read_text(encoding="utf-8"))
             last = parse_sign(kept["sign"])
             is_here = kept["folder"] == folder_number(self._data_dir)
         except (OSError, ValueError, KeyError, TypeError):
-            return False  # never written, or cut off by a crash: then the server waits
+            return False  # missing, or truncated by a crash: the server has to wait
         is_same = last is not None and (last.epoch, last.writer) == (sign.epoch, sign.writer)
         return is_here and is_same and last is not None and abs(last.beat - sign.beat) <= KNOWN_BEATS
 
     def keep(self, sign: Sign) -> None:
-        """Remembers a sign; to be called before it is given."""
+        """Records a token. Must be called before the token is written to the vault."""
         remember(self._data_dir, self.key, sign.name)
 
     def forget(self) -> None:
-        """From now on this server knows no sign of its own."""
         self._file.unlink(missing_ok=True)
 
     @property
@@ -120,7 +119,7 @@ def _file_of(data_dir: Path, key: str) -> Path:
 
 
 def remember(data_dir: Path, key: str, sign: str) -> None:
-    """Keeps a sign in a data folder; `key` is that of `Memory`."""
+    """Records a lease token in a data directory. `key` is `Memory.key`."""
     file = _file_of(data_dir, key)
     file.parent.mkdir(mode=0o700, exist_ok=True)
     new = file.with_suffix(".new")
@@ -129,14 +128,14 @@ def remember(data_dir: Path, key: str, sign: str) -> None:
 
 
 def folder_number(data_dir: Path) -> int:
-    """What a copy of the data folder does not have in common with it: the inode of its lock file."""
+    """Returns the inode of the lock file, which distinguishes a data directory from its copies."""
     return (data_dir / "lock").stat().st_ino
 
 
 def check_writer(vault: Vault, data_dir: Path, known: str = "") -> None:
-    """For jobs that write into a vault beside the shipping of the log. Raises OthersWrite if another server writes.
+    """Raises OthersWrite if another server holds the lease. For jobs that write alongside the log archiver.
 
-    known: the newest sign that the leader of this server's cluster gave, if that is known.
+    `known` is the newest token of this cluster's leader, if available.
     """
     signs, mine = signs_of(vault), parse_sign(known)
     is_mine = signs and mine is not None and (signs[-1].epoch, signs[-1].writer) == (mine.epoch, mine.writer)
@@ -145,18 +144,21 @@ def check_writer(vault: Vault, data_dir: Path, known: str = "") -> None:
 
 
 def _who(vault: Vault, sign: Sign | None) -> str:
-    """The server that gave a sign, in words."""
+    """Describes the server that wrote a token, for error messages."""
     try:
         told = json.loads(vault.get(sign.name)) if sign is not None else {}
         return f"Another server, on {told['host']} with the data folder {told['data_dir']},"
     except (RewindError, ValueError, KeyError, TypeError):
-        return "Another server"  # the sign is gone by now, or cannot be read with this server's key
+        return "Another server"  # the token is gone, or cannot be read with this server's keys
 
 
 class Fence:
-    """This server's turn to write into one vault. All calls block, and raise VaultUnavailable.
+    """This server's writer lease on one vault. All methods block and may raise VaultUnavailable.
 
-    on_sign(memory's key, name of the sign): called before each sign is given, for the other members.
+    Args:
+        on_sign: called with `Memory.key` and the token's name before each token is written, to notify the other
+            members.
+        number: returns the random number for a token.
     """
 
     def __init__(
@@ -168,7 +170,6 @@ class Fence:
         pause: Callable[[float], object] = time.sleep,
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:
-        """number: a random one for each sign."""
         self._number = number
         self._vault = vault
         self._label = vault.label()
@@ -180,19 +181,19 @@ class Fence:
         self._own_sign: Sign | None = None
         self._own_text = b""
         self._renewed_s = 0.0
-        self._seen: list[str] = []  # what was in the vault at the last look of a server that waits
+        self._seen: list[str] = []  # the vault's listing at the last poll while waiting
         self._checked_s: float | None = None
         self._still_s = 0.0
-        self._is_seen = False  # whether somebody wrote while this server waited
+        self._is_seen = False  # whether another server wrote during the wait
 
     def acquire(self) -> bool:
-        """Makes this server the one that writes. Gives whether it had to wait. Raises OthersWrite until then."""
+        """Tries to acquire the lease and returns whether a wait was needed. Raises OthersWrite until the wait ends."""
         try:
             return self._try_acquire()
         except OthersWrite:
             raise
         except VaultUnavailable:
-            self._checked_s = None  # the other server may not reach the vault either
+            self._checked_s = None  # the other server may be unable to reach the vault too
             raise
 
     def _try_acquire(self) -> bool:
@@ -209,26 +210,27 @@ class Fence:
         return waits
 
     def is_last_writer(self) -> bool:
-        """Whether this server, or the member that led before, gave the newest sign."""
+        """Whether this server or the previous leader wrote the newest token."""
         signs = signs_of(self._vault)
         return bool(signs) and self._memory.knows(signs[-1])
 
     def other_writer(self) -> str:
-        """The other server that wrote into the vault last, in words; "" if it was this one, or nobody."""
+        """Describes the last lease holder, or returns "" if it was this server or there was none."""
         signs = signs_of(self._vault)
         return _who(self._vault, signs[-1]) if signs and not self._memory.knows(signs[-1]) else ""
 
     def check(self) -> None:
-        """To be called before each write: looks for the own sign, and gives the next one when it is time.
+        """Verifies the lease and renews it if due. Must be called before every write.
 
-        Raises OthersWrite if another server has taken over, PlaceLost if the vault was emptied or is not mounted: a
-        sign there would keep others out.
+        Raises:
+            OthersWrite: another server has taken over.
+            PlaceLost: the vault was emptied or unmounted. A token written there would lock others out.
         """
         self._check_own_sign()
         self.renew()
 
     def renew(self) -> None:
-        """To be called every few seconds while nothing is written. Raises what `check` raises."""
+        """Renews the lease if due. Must be called every few seconds while idle. Raises the same as `check`."""
         if self._own_sign is None:
             raise OthersWrite(f"This server does not write into the vault {self._vault.url}.", False)
         if self._seconds() - self._renewed_s >= RENEW_S:
@@ -238,10 +240,10 @@ class Fence:
             self._put_sign(replace(self._own_sign, beat=self._own_sign.beat + 1))
             self._remove_older()
 
-    # -- inside
+    # -- internals
 
     def _wait_until_still(self, last: Sign | None) -> bool:
-        """Returns once the vault has not changed for long enough. Gives whether there was anything to wait for."""
+        """Raises OthersWrite until the vault has been unchanged for long enough. Returns False if it is empty."""
         seen = [name for folder in (WRITERS, "marks", "log") for name, _ in self._vault.names(folder)]
         if not seen:
             return False
@@ -250,7 +252,7 @@ class Fence:
             self._is_seen = self._is_seen or (self._checked_s is not None and seen != self._seen)
             self._still_s = 0.0
         else:
-            self._still_s += min(now_s - self._checked_s, 3 * LOOK_S)  # not the time that this process slept
+            self._still_s += min(now_s - self._checked_s, 3 * LOOK_S)  # exclude time spent suspended
         self._seen, self._checked_s = seen, now_s
         needed_s = STILL_WITHOUT_SIGNS_S if last is None else SEEN_STILL_S if self._is_seen else STILL_S
         if self._still_s >= needed_s:
@@ -271,7 +273,7 @@ class Fence:
         self._memory.keep(sign)
         self._on_sign(self._memory.key, sign.name)
         given_s = self._seconds()
-        self._own_sign = sign  # also if the vault fails now: the sign may have arrived
+        self._own_sign = sign  # set first: the token may be stored even if the write fails
         self._own_text = json.dumps({**self._about, "number": self._number()}).encode()
         try:
             self._vault.put(sign.name, self._own_text)
@@ -280,7 +282,7 @@ class Fence:
         self._renewed_s = given_s
 
     def _check_own_sign(self) -> None:
-        """Raises OthersWrite unless the own sign is there as it was written, or there is none that is newer."""
+        """Raises OthersWrite unless this server's token is unchanged, or is missing with no newer one present."""
         if self._own_sign is None:
             return
         try:
@@ -292,7 +294,7 @@ class Fence:
             self._yield_to_clone()
 
     def _yield_to_clone(self) -> NoReturn:
-        """Another one gave the very sign that this server was about to give: it has the same memory."""
+        """Gives up the lease to a clone of this server, which has written the same token."""
         self._own_sign = None
         self._memory.forget()
         raise OthersWrite(
@@ -300,7 +302,7 @@ class Fence:
         )
 
     def _check_still_ours(self) -> None:
-        """Raises OthersWrite unless this server's sign is the one that counts."""
+        """Raises OthersWrite if the vault holds a newer token than this server's."""
         mine, signs = self._own_sign, signs_of(self._vault)
         assert mine is not None
         if signs and signs[-1] > mine and signs[-1].writer == mine.writer:

@@ -1,11 +1,10 @@
-"""Tells the entries of two servers apart that wrote into one vault.
+"""Detects a forked log in a vault that two servers wrote to, and separates the histories.
 
-A vault with one writer at a time has one history: its slices follow each other, and where two hold the same entries,
-as after a merge, those are equal. Where they differ, the log forks, and every entry after that belongs to one of
-several histories. Entries are assigned by their content, by `raft_term`, which never goes down in a history, and at
-last by time.
+With one writer at a time, archived segments are consecutive, and any that overlap (as after a merge) hold equal
+entries. Where they differ, the log has forked and each later entry belongs to one of several histories. Entries are
+assigned by content, then by `raft_term`, which never decreases within a history, and finally by time.
 
-One rule: slices are read only where their names are not enough, so a sound vault costs nothing.
+Segments are read only if their names are inconclusive, so a healthy vault needs no reads.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ Read = Callable[[SliceName], LogSlice]
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """One of several. after_index: the last entry that all have in common; forked_ms: when the next ones were made."""
+    """One branch of a forked log. `after_index` is the last common entry, `forked_ms` the time of the next."""
 
     history: str
     after_index: int
@@ -37,7 +36,7 @@ class History:
     images: tuple[ImageManifest, ...]
 
     def describe(self, own: str) -> str:
-        """In words. own: how its last moment is written."""
+        """Returns a one-line summary. `own` is the formatted time of its last entry."""
         newest = max((image for image in self.images), key=lambda image: image.log_index, default=None)
         has_own = newest is not None and newest.log_index > self.after_index
         image = f", newest image {newest.image}" if newest is not None and has_own else ""
@@ -62,7 +61,7 @@ class _Branch:
 
 
 def histories_of(images: Sequence[ImageManifest], slices: Sequence[SliceName], read: Read) -> tuple[History, ...]:
-    """The histories in a vault if there are several, else nothing. Raises what `read` raises."""
+    """Returns the histories of a forked log, or () if there is no fork. Propagates errors of `read`."""
     groups = list(_overlapping(slices))
     known: dict[str, dict[int, tuple[int, bytes]]] = {}
 
@@ -70,7 +69,7 @@ def histories_of(images: Sequence[ImageManifest], slices: Sequence[SliceName], r
         if log_slice.name not in known:
             try:
                 entries = read(log_slice).entries
-            except (NotInVault, UnfitArchive):  # merged since it was listed, or damaged: that is reported elsewhere
+            except (NotInVault, UnfitArchive):  # merged since the listing, or damaged (reported elsewhere)
                 entries = ()
             known[log_slice.name] = {
                 index: (term, blake2b(data, digest_size=16).digest()) for index, term, _, data in entries
@@ -86,12 +85,12 @@ def histories_of(images: Sequence[ImageManifest], slices: Sequence[SliceName], r
 
 
 def contradicting(slices: Iterable[SliceName]) -> Iterator[list[SliceName]]:
-    """The slices in groups that share entries, where their names do not say that these are the same."""
+    """Yields the groups of overlapping segments that a merge does not explain."""
     return (group for group in _overlapping(slices) if not _is_merge(group))
 
 
 def _overlapping(slices: Iterable[SliceName]) -> Iterable[list[SliceName]]:
-    """The slices in groups that share entries, in order."""
+    """Yields the segments in order, in groups that overlap."""
     group: list[SliceName] = []
     for log_slice in sorted(
         slices, key=lambda log_slice: (log_slice.first_index, log_slice.last_index, log_slice.first_ms)
@@ -105,7 +104,7 @@ def _overlapping(slices: Iterable[SliceName]) -> Iterable[list[SliceName]]:
 
 
 def _is_merge(group: Sequence[SliceName]) -> bool:
-    """Whether the names say that there is nothing but one slice, or a merged one beside its parts."""
+    """Whether the names show a single segment, or a merged segment and its parts."""
     if len(group) == 1:
         return True
     whole = max(group, key=lambda log_slice: (log_slice.last_index - log_slice.first_index, log_slice.name))
@@ -137,7 +136,7 @@ def _branches(
         following = [branch for branch in branches if first > branch.end and raft_term >= branch.raft_term]
         if same:
             same[0].add_slice(log_slice, entries)
-        elif following:  # the one that ends right before it, in the same raft_term, at about the same time
+        elif following:  # prefer the branch that ends just before it, in the same raft_term, closest in time
             best = min(
                 following,
                 key=lambda one: (
@@ -155,12 +154,12 @@ def _branches(
 def _fork(
     branches: Sequence[_Branch], common: list[SliceName], log_slice: SliceName, entries: dict[int, tuple[int, bytes]]
 ) -> _Branch:
-    """A new branch that leaves another one before a slice."""
+    """Creates a branch that diverges from an existing one just before `log_slice`."""
     before = log_slice.first_index - 1
     first = entries[log_slice.first_index]
 
     def distance(branch: _Branch) -> tuple[bool, bool, int, int]:
-        """How badly the slice goes on from a branch: by its first entry, by raft_term, and at last by time."""
+        """Ranks a branch as parent (lower is better) by first entry, then raft_term, then time."""
         terms = first[0] - branch.entries[before][0]
         last_ms = next(one.last_ms for one in branch.slices if one.last_index >= before)
         return branch.entries.get(before + 1) != first, terms < 0, terms, abs(log_slice.first_ms - last_ms)
@@ -196,7 +195,7 @@ def _first_difference(one: _Branch, other: _Branch) -> int:
 
 
 def _distance(image: ImageManifest, branch: _Branch) -> tuple[bool, int]:
-    """How badly an image fits into a branch: by the raft_term of its entry, then by time."""
+    """Ranks a branch as the owner of a base backup (lower is better) by raft_term, then time."""
     entry = branch.entries.get(image.log_index)
     raft_term = branch.raft_term if entry is None else entry[0]
     nearest = min(branch.slices, key=lambda log_slice: abs(log_slice.last_index - image.log_index))

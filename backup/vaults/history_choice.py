@@ -1,6 +1,6 @@
-"""Which of a vault's histories (`backup/vaults/histories`) is read.
+"""Selects which history of a forked vault to read (see `histories`).
 
-One rule: a moment after the fork needs the history to be named.
+A recovery target after the fork requires the user to name the history.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from rewinddb.model.errors import RewindError
 
 
 class SeveralHistories(RewindError):
-    """A vault holds several histories, and it was not said which one is meant."""
+    """The vault holds several histories and none was selected."""
 
     is_of_source = True
 
 
 def history_at(contents: VaultContents, moment: Moment, base: str | None, chosen: str | None) -> VaultContents:
-    """The content of the history that a moment is in. Raises SeveralHistories if that may be more than one."""
+    """Returns the contents of the history that contains a recovery target. Raises SeveralHistories if ambiguous."""
     if chosen is None and contents.histories:
         image = base if base is not None else moment.image
         named = [one for one in contents.histories if any(held.image == image for held in one.images)]
@@ -35,7 +35,7 @@ def history_at(contents: VaultContents, moment: Moment, base: str | None, chosen
 
 
 def only_history(contents: VaultContents, chosen: str | None = None, moment: str = "") -> VaultContents:
-    """The vault's content, reduced to one history. Raises SeveralHistories if there are more and none was chosen."""
+    """Restricts a vault's contents to one history. Raises SeveralHistories if the choice is missing or invalid."""
     if not contents.histories:
         if chosen is not None:
             raise SeveralHistories(f"The vault holds one history, so there is no {chosen!r}.", "Leave --history out.")
@@ -47,12 +47,12 @@ def only_history(contents: VaultContents, chosen: str | None = None, moment: str
             "Say which one is meant with --history ID; up to the fork there is no need to.",
         )
     [one] = found
-    marks = tuple(mark for mark in contents.marks if mark.index <= one.last_index)  # of the others are later ones, too
+    marks = tuple(mark for mark in contents.marks if mark.index <= one.last_index)  # later ones belong to others
     return replace(contents, slices=one.slices, images=one.images, marks=marks, histories=())
 
 
 def in_words(histories: Sequence[History]) -> str:
-    """What is wrong with a vault of several histories."""
+    """Describes a fork for the user."""
     told = "; ".join(history.describe(format_time(history.last_ms)) for history in histories)
     return (
         "Two servers wrote into this vault, one of them started from a copy of the other one's data folder. After "
@@ -61,7 +61,7 @@ def in_words(histories: Sequence[History]) -> str:
 
 
 def common_part(contents: VaultContents) -> VaultContents:
-    """The vault's content up to where its histories part, if there are several: for questions that name none."""
+    """Returns a vault's contents up to the fork, if any, for requests that name no history."""
     if not contents.histories:
         return contents
     last = contents.histories[0].after_index

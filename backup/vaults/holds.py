@@ -1,4 +1,4 @@
-"""Images that the retention may not delete. One rule: a hold is an object of its own, written or deleted at once."""
+"""Holds, which exempt base backups from retention. Each hold is one object, so changing it is atomic."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from rewinddb.model.errors import UnfitArchive
 
 
 def hold(vault: Vault, image: str) -> None:
-    """Holds an image; the log after it is not held with it. Raises UnfitArchive if it is not there."""
+    """Holds a base backup, but not the log after it. Raises UnfitArchive if the backup does not exist."""
     if not is_there(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")
     if not vault.exists(f"{HOLDS}/{image}"):
@@ -16,12 +16,12 @@ def hold(vault: Vault, image: str) -> None:
 
 
 def is_there(vault: Vault, image: str) -> bool:
-    """Whether a vault has that image."""
+    """Whether the vault contains the base backup."""
     return vault.exists(f"{IMAGES}/{image}/manifest")
 
 
 def release(vault: Vault, image: str) -> None:
-    """Ends a hold; it is no error if there is none. Raises UnfitArchive if there is no such image."""
+    """Releases the hold on a base backup, if any. Raises UnfitArchive if the backup does not exist."""
     if not is_there(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")
     vault.delete(f"{HOLDS}/{image}")

@@ -1,4 +1,4 @@
-"""A vault's content for people and scripts: images, moments that can be restored, sizes, damage."""
+"""Summarizes a vault as JSON: base backups, restorable ranges, sizes and damage."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from rewinddb.backup.vaults.vault_contents import VaultContents, look
 
 
 def inventory(vault: Vault) -> dict[str, Any]:
-    """Plain JSON. Times in milliseconds. Raises VaultUnavailable."""
+    """Lists the vault and returns its summary, with times in milliseconds. Raises VaultUnavailable."""
     return describe(look(vault), vault)
 
 
 def describe(contents: VaultContents, vault: Vault) -> dict[str, Any]:
-    """As `inventory`, of a look that was taken already."""
+    """Like `inventory`, for an existing listing."""
     label: dict[str, Any] = {}
-    with suppress(DamagedLabel):  # the backups may be whole all the same; `verify` reports the label
+    with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
         label = vault.label() or label
     log_bytes = sum(piece.stored_bytes for piece in contents.slices)
     return {
@@ -62,12 +62,12 @@ def describe(contents: VaultContents, vault: Vault) -> dict[str, Any]:
 
 
 def _ranges(contents: VaultContents) -> list[Range]:
-    """Those of each history, where there are several."""
+    """Returns the restorable ranges of all histories."""
     if not contents.histories:
         return restorable_ranges(contents.images, contents.slices)
     return [found for one in contents.histories for found in restorable_ranges(one.images, one.slices)]
 
 
 def _quiet_until(contents: VaultContents, last_index: int, last_ms: int) -> int:
-    """Until when it is known that nothing followed an entry."""
+    """Returns the latest time at which `last_index` is known to have been the last entry."""
     return max([last_ms, *(mark.time_ms for mark in contents.marks if mark.index == last_index)])

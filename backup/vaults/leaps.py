@@ -1,9 +1,9 @@
-"""Which entry was the last one at a time, in a log that was written by a clock that leapt.
+"""Resolves a recovery target time to a log index when the server's clock has jumped.
 
-What the log tells of its own time is corrected first (`model.clock_steps`). Logs of older versions tell nothing: a leap
-there and back is recognized by its size.
+Timestamps are first corrected with the clock steps recorded in the log (`model.clock_steps`). Logs of older versions
+record none; there, a jump and its reversal are recognized by their similar size.
 
-One rule: nothing is guessed. Where a time may be that of two entries, both are named, and the user chooses.
+An ambiguous time is an error that names both candidate entries.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from rewinddb.model.clock_steps import ClockStep, Wrong, right_ms, steps_told, w
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError, UnfitArchive
 
-CLOSE_MS: Final = 2000  # entries that are in the wrong order by less are of the same moment
-LIKE: Final = 2.0  # a leap there and one back may differ by this factor, since nothing was written for a while
+CLOSE_MS: Final = 2000  # timestamps that are out of order by less than this do not count as a jump
+LIKE: Final = 2.0  # a jump and its reversal may differ by this factor, because they include idle time
 
 
 class TwoMoments(RewindError):
-    """A time that the log has twice."""
+    """The target time occurs twice in the log."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Piece:
-    """A slice of the log, and the times between which its entries are."""
+    """An archived segment and the bounds of its corrected timestamps."""
 
     log_slice: SliceName
     first_ms: int
@@ -41,7 +41,7 @@ class _Piece:
 
 
 def stop_at(contents: VaultContents, wanted_ms: int, read: ReadEntries) -> Stop:
-    """What a plan for a time stops at: the last entry until then, or the time itself where the log is in order."""
+    """Returns the stop for a target time: a log index, or the time itself if the timestamps are in order."""
     newest = max((image for image in contents.images if image.is_whole), key=lambda one: one.log_index, default=None)
     chain = _chain(contents.slices)
     if newest is None or not chain:
@@ -66,14 +66,14 @@ def stop_at(contents: VaultContents, wanted_ms: int, read: ReadEntries) -> Stop:
         return Stop(time_ms=wanted_ms)
     _check_end(contents, entries[at][0], times[at], wanted_ms)
     following = entries[at + 1][0] if at + 1 < len(entries) else entries[at][0] + 1
-    return Stop(index=following - 1)  # entries without a time change nothing, and an image may be of one of them
+    return Stop(index=following - 1)  # entries without a timestamp change nothing, and a base backup may be at one
 
 
-# -- what has to be read
+# -- selecting the segments to read
 
 
 def _chain(slices: Iterable[SliceName]) -> list[SliceName]:
-    """The slices in order, without those that lie inside others."""
+    """Returns the segments in order, without those contained in others."""
     chain: list[SliceName] = []
     for piece in sorted(slices, key=lambda piece: (piece.first_index, -piece.last_index)):
         if not chain or piece.last_index > chain[-1].last_index:
@@ -82,10 +82,10 @@ def _chain(slices: Iterable[SliceName]) -> list[SliceName]:
 
 
 def _told_since(image: ImageManifest, chain: Sequence[SliceName], read: ReadEntries) -> tuple[set[ClockStep], int]:
-    """The steps that the log tells of from where its time first goes back, and the earliest time at its end.
+    """Returns the clock steps logged since time first went backwards, and the earliest time in the last segment.
 
-    That place may be inside a slice, and the step that makes up for it looks like a quiet time: so all that follows is
-    read. A slice that cannot be read is left to those who need it.
+    The jump may be inside a segment, and the step that reverses it looks like idle time, so all later segments are
+    read. Unreadable segments are skipped; an operation that needs them reports the error.
     """
     steps: set[ClockStep] = set()
     end_ms = chain[-1].first_ms
@@ -106,9 +106,9 @@ def _dated(log_slice: SliceName, wrong: Iterable[Wrong]) -> _Piece:
 
 
 def _around(pieces: Sequence[_Piece], wanted_ms: int) -> list[SliceName]:
-    """The slices that tell which entry was the last one at a time; none if their names say enough.
+    """Returns the segments to read in order to resolve a time, or none if their names suffice.
 
-    Slices belong together as long as a later one has an earlier time.
+    Segments are grouped for as long as a later one contains an earlier timestamp.
     """
     highest = list(accumulate((piece.last_ms for piece in pieces), max))
     lowest = list(accumulate((piece.first_ms for piece in reversed(pieces)), min))[::-1]
@@ -117,7 +117,7 @@ def _around(pieces: Sequence[_Piece], wanted_ms: int) -> list[SliceName]:
     begin, end = ends[chosen - 1] if chosen else 0, ends[chosen]
     following = ends[chosen + 1] if end < len(pieces) else end
     if following - end > 1 and highest[end - 1] < wanted_ms:
-        end = following  # the clock may have leapt right behind it
+        end = following  # the clock may have jumped right after this group
     is_moved = pieces[begin].first_ms != pieces[begin].log_slice.first_ms
     if end - begin == 1 and end < len(pieces) and not is_moved:
         return []
@@ -130,7 +130,7 @@ def _plan(image: ImageManifest, pieces: Iterable[SliceName]) -> Plan:
 
 
 def _check_end(contents: VaultContents, log_index: int, time_ms: int, wanted_ms: int) -> None:
-    """Raises EndsEarly if the log may go on, before the wanted time, after what there is of it."""
+    """Raises EndsEarly if entries before the target time may be missing from the end of the archived log."""
     end = max(piece.last_index for piece in contents.slices)
     quiet_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)
     if log_index == end and max(time_ms, quiet_until_ms) < wanted_ms:
@@ -140,13 +140,13 @@ def _check_end(contents: VaultContents, log_index: int, time_ms: int, wanted_ms:
         )
 
 
-# -- times in the wrong order
+# -- out-of-order timestamps
 
 
 def last_at(times: Sequence[int], wanted_ms: int, name: Callable[[int], int]) -> int | None:
-    """The place of the last entry until a time; None if there is none. name: the log index of a place.
+    """Returns the position in `times` of the last entry at or before a time, or None.
 
-    Raises TwoMoments if the log has that time twice, and nothing tells which one is right.
+    `name` maps a position to its log index. Raises TwoMoments if the time is ambiguous.
     """
     right, unknown = straightened(times)
     later = next((at for at, time_ms in enumerate(right) if time_ms > wanted_ms), len(right))
@@ -162,7 +162,7 @@ def last_at(times: Sequence[int], wanted_ms: int, name: Callable[[int], int]) ->
 
 
 def straightened(times: Sequence[int]) -> tuple[list[int], list[int]]:
-    """The times as they would be without leaps there and back; and the places where the time goes back without that."""
+    """Returns the times with reversed jumps removed, and the positions of unexplained backward jumps."""
     right, unknown = list(times), []
     ahead = [at for at in range(1, len(right)) if right[at] - right[at - 1] > CLOSE_MS]
     for at in range(1, len(right)):

@@ -1,6 +1,6 @@
-"""The descriptions of an image and of a slice of the log. One rule: pure data, checked field by field when read.
+"""Stored formats of base backup manifests and archived log segments. Every field is validated on decoding.
 
-A manifest is the last object of an image to be written: where it is, the image is complete.
+The manifest is written last, so its presence shows that a base backup is complete.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ from rewinddb.model.undecodable import UNDECODABLE
 
 FORMAT: Final = 1
 MAX_BLOCKS: Final = 10_000_000
-OWN_LOG: Final = "own-log"  # the name of what stands in the place of an image before a server's own log
+OWN_LOG: Final = "own-log"  # name of the placeholder base backup that precedes a server's local log
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Rows of one table in the order of their keys. sha256 and stored_bytes are of the object as stored.
+    """Rows of one table, in key order.
 
-    content_hash: `backup.sealing` hash of what it unpacks to, made before that was packed; "" in older images.
+    Attributes:
+        stored_bytes, sha256: of the object as stored.
+        content_hash: `sealing.content_hash` of the content before compression; "" in older backups.
     """
 
     name: str
@@ -40,9 +42,9 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class TableImage:
-    """One table in an image.
+    """One table in a base backup.
 
-    row_hash: `storage.rows` hash over all rows; "" where each of the blocks has its `content_hash`.
+    `row_hash` is the `storage.rows` hash of all rows, or "" if every block has a `content_hash`.
     """
 
     table_id: int
@@ -57,10 +59,12 @@ class TableImage:
 
 @dataclass(frozen=True, slots=True)
 class ImageManifest:
-    """A base image: all rows at one log index. `selection` lists "db" or "db.table" names; empty: everything.
+    """Describes a base backup (image): all rows at one log index.
 
-    catalog: the effects that make the catalog of that moment (users and permissions among them).
-    left_out: (table_id, "db.table") of the tables that there were beside the selected ones.
+    Attributes:
+        selection: "db" or "db.table" names; empty for a full backup.
+        catalog: effects that recreate the catalog, including users and permissions.
+        left_out: (table_id, "db.table") of the tables that existed but were not selected.
     """
 
     image: str
@@ -75,8 +79,8 @@ class ImageManifest:
     catalog: tuple[Effect, ...]
     tables: tuple[TableImage, ...]
     format: int = FORMAT
-    parent: str | None = None  # the image that this one was made from, with the log, away from the server
-    next_id: int = 0  # the catalog's smallest number that no table or index ever had
+    parent: str | None = None  # the base backup from which this one was synthesized by replaying the archived log
+    next_id: int = 0  # the catalog's next unused table or index ID
     left_out: tuple[tuple[int, str], ...] = ()
 
     @property
@@ -93,12 +97,12 @@ class ImageManifest:
 
     @property
     def is_whole(self) -> bool:
-        """Whether everything is in it, so that the log can be replayed on it."""
+        """Whether this is a full backup, on which the whole log can be replayed."""
         return not self.selection
 
 
 def image_name(time_ms: int, log_index: int) -> str:
-    """A new image's name: sorts by time, is never used twice."""
+    """Returns a unique name for a new base backup. Names sort by time."""
     stamp = datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
     return f"{stamp}-{log_index}-{secrets.token_hex(3)}"
 
@@ -108,7 +112,7 @@ def encode(manifest: ImageManifest) -> bytes:
 
 
 def decode(text: bytes, name: str) -> ImageManifest:
-    """The manifest in an object; raises UnfitArchive naming the object."""
+    """Decodes and validates a manifest. Raises UnfitArchive, naming the object."""
     try:
         manifest = msgspec.json.decode(text, type=ImageManifest)
     except UNDECODABLE as error:
@@ -123,7 +127,7 @@ def decode(text: bytes, name: str) -> ImageManifest:
 
 @dataclass(frozen=True, slots=True)
 class SliceName:
-    """A slice of the log, as its name tells: entries first_index to last_index, of these times (milliseconds)."""
+    """The name of an archived segment: its range of log indexes and of timestamps."""
 
     first_index: int
     last_index: int
@@ -137,7 +141,7 @@ class SliceName:
 
 
 def parse_slice_name(name: str, stored_bytes: int = 0) -> SliceName | None:
-    """The slice that an object's name describes; None if it is none."""
+    """Parses an object name. Returns None if it is not that of an archived segment."""
     parts = name.removeprefix("log/").split("-")
     if not name.startswith("log/") or len(parts) != 4 or [len(part) for part in parts] != [16, 16, 12, 12]:
         return None
@@ -149,14 +153,14 @@ def parse_slice_name(name: str, stored_bytes: int = 0) -> SliceName | None:
 
 
 def merged_name(log_slices: Sequence[SliceName]) -> SliceName:
-    """The name of the slice that holds what these hold, which follow each other."""
+    """Returns the name of the segment that results from merging consecutive segments."""
     times = (log_slices[0].first_ms, max(log_slice.last_ms for log_slice in log_slices))
     return SliceName(log_slices[0].first_index, log_slices[-1].last_index, *times)
 
 
 @dataclass(frozen=True, slots=True)
 class LogSlice:
-    """Entries of the log in order. entries: (log_index, raft_term, kind, data)."""
+    """An archived segment: consecutive log entries as (log_index, raft_term, kind, data)."""
 
     cluster_id: str
     entries: Sequence[tuple[int, int, int, bytes]]
@@ -174,7 +178,7 @@ class _SliceBody(msgspec.Struct):
 
 
 def decode_slice(content: bytes, name: SliceName) -> LogSlice:
-    """The slice in an object; raises UnfitArchive if it is not the one that its name says, without a gap."""
+    """Decodes a segment. Raises UnfitArchive unless it holds exactly the entries that its name states."""
     try:
         body = msgspec.msgpack.decode(content, type=_SliceBody)
     except UNDECODABLE as error:
@@ -182,14 +186,14 @@ def decode_slice(content: bytes, name: SliceName) -> LogSlice:
     if body.format != FORMAT:
         raise UnfitArchive(f"The log slice {name.name} has format {body.format}; this version reads {FORMAT}.")
     indexes = [entry[0] for entry in body.entries]
-    has_count = len(indexes) == name.last_index - name.first_index + 1  # first: a name may claim any number
+    has_count = len(indexes) == name.last_index - name.first_index + 1  # checked first: the range may be huge
     if not has_count or indexes != list(range(name.first_index, name.last_index + 1)):
         raise UnfitArchive(f"The log slice {name.name} does not hold the entries that its name says.")
     return LogSlice(body.cluster_id, body.entries)
 
 
 def as_plain(manifest: ImageManifest) -> dict[str, Any]:
-    """What a catalog shows of an image."""
+    """Returns the JSON summary of a base backup for listings."""
     return {
         "image": manifest.image,
         "log_index": manifest.log_index,

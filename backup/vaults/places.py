@@ -1,7 +1,6 @@
-"""Where a vault's URL leads, as far as the URL itself tells.
+"""Normalizes vault URLs and checks that a location is suitable for a vault.
 
-One rule: a URL that is kept names its place wholly. `~`, and names that begin in the folder where somebody happened to
-be, are settled or refused before.
+Invariant: a stored URL is absolute. `~` and relative paths are resolved or rejected first.
 """
 
 from __future__ import annotations
@@ -20,19 +19,18 @@ _SAME_KINDS: Final = {"local": "file", "sftp": "ssh", "s3a": "s3", "gcs": "gs", 
 
 
 def url_of(folder: str) -> str:
-    """The URL of a folder of this machine, by its name. No letter of it is written in another way: none would be
-    read back."""
+    """Returns the URL of a local directory. Nothing is percent-encoded, because URLs are never decoded."""
     return f"file://{Path(with_home(folder)).absolute()}"
 
 
 def folder_of(url: str) -> str | None:
-    """The folder of this machine that a vault's URL means; None if it is another kind of place."""
+    """Returns the local directory that a URL names, or None for a remote store."""
     kind, _, rest = url.partition("://")
     return rest if _kind(kind) in FOLDER_KINDS else None
 
 
 def settled_url(url: str) -> str:
-    """The URL with a whole folder name. Raises BadSetting for one that does not begin at `/` or a home folder."""
+    """Returns the URL with an absolute path. Raises BadSetting if it starts at neither `/` nor a home directory."""
     kind, _, rest = url.partition("://")
     if _kind(kind) in SSH_KINDS and rest.partition("/")[2].partition("/")[0].startswith("~"):
         raise BadSetting(f"{url}: the home folder of another machine is not known here.", "Write the whole name.")
@@ -49,8 +47,10 @@ def settled_url(url: str) -> str:
 
 
 def url_as_stored(url: str) -> str:
-    """What a URL meant to versions that kept it as it was written: a name that does not begin at `/` began in the
-    folder where the server was started."""
+    """Interprets a URL that an earlier version stored as typed.
+
+    A relative path is resolved against the server's working directory.
+    """
     folder = folder_of(url)
     if folder is None or folder.startswith("/"):
         return url.replace(":///~", ":///./~", 1) if folder is not None else url
@@ -59,16 +59,18 @@ def url_as_stored(url: str) -> str:
 
 
 def overlap(one: str, other: str) -> bool:
-    """Whether two URLs name the same place, or one a folder inside the other one's, as they are spelled."""
+    """Whether two URLs name the same location or one contains the other. Does not follow symlinks."""
     first, second = _parts(one), _parts(other)
     shorter = min(len(first), len(second))
     return first[:shorter] == second[:shorter]
 
 
 def why_not_there(url: str, others: Mapping[str, str], data_dir: Path) -> str:
-    """Why a new vault cannot be at a URL, in words; "" if nothing speaks against it. Follows links, so it blocks.
+    """Returns the reason why a new vault cannot be at `url`, or "". Blocks, because it follows symlinks.
 
-    others: the URLs of the vaults that there are, by name. data_dir: of this server.
+    Args:
+        others: URLs of the existing vaults, by name.
+        data_dir: this server's data directory.
     """
     place = _real(url)
     if overlap(place, _real(f"file://{data_dir}")):
@@ -86,7 +88,7 @@ def why_not_there(url: str, others: Mapping[str, str], data_dir: Path) -> str:
 
 
 def why_no_folder(url: str) -> str:
-    """Why there can be no folder at a URL, in words, or "". What is made to find that out is removed again."""
+    """Returns the reason why the URL's directory cannot be created, or "". Removes what it creates to find out."""
     folder = folder_of(url)
     if folder is None:
         return ""
@@ -108,18 +110,18 @@ def why_no_folder(url: str) -> str:
 
 
 def _real(url: str) -> str:
-    """The URL with the folder that links lead to."""
+    """Returns the URL with symlinks resolved."""
     folder = folder_of(url)
     return url if folder is None else f"file://{os.path.realpath(folder)}"
 
 
 def _is_same_folder(url: str, other: str) -> bool:
-    """Whether two URLs lead to one folder by ways that names do not tell, such as a second mount of its disk."""
+    """Whether two URLs lead to the same directory under different paths, for example through a second mount."""
     folder, other_folder = folder_of(url), folder_of(other)
     try:
         return folder is not None and other_folder is not None and Path(folder).samefile(other_folder)
     except OSError:
-        return False  # one of them is not there yet, so they are two
+        return False  # one does not exist yet, so they differ
 
 
 def _parts(url: str) -> list[str]:
@@ -131,5 +133,5 @@ def _parts(url: str) -> list[str]:
 
 
 def _kind(kind: str) -> str:
-    """The kind of the place itself, behind what fsspec may put before it (`simplecache::file`)."""
+    """Returns the protocol without any fsspec chaining prefix (`simplecache::file`)."""
     return kind.rpartition("::")[2].lower()

@@ -1,7 +1,6 @@
-"""What a restore will read: which image, which slices of the log, up to where. It is worked out before anything is
-written.
+"""Plans a restore: which base backup to install and which archived log segments to replay.
 
-One rule: pure. Every gap and every missing slice is an error here, with its place, and never later.
+Planning does no I/O. Every gap in the log is reported here, with its position, before anything is written.
 """
 
 from __future__ import annotations
@@ -16,30 +15,30 @@ from rewinddb.model.errors import RewindError
 NEWEST: Final = "latest"
 
 ReadEntries = Callable[["Plan"], Iterable[tuple[int, int, int, bytes]]]
-"""Gives (log_index, raft_term, time_ms or 0, payload) of a plan's replays: `backup.rebuild.entries_of` on a vault."""
+"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `entries_of` in `backup/past`."""
 
 
 class NoBaseImage(RewindError):
-    """There is no image at or before the wanted moment."""
+    """There is no base backup at or before the recovery target."""
 
     is_of_source = True
 
 
 class LogGap(RewindError):
-    """Entries of the log that are needed are not in the vault."""
+    """Required log entries are missing from the vault."""
 
     is_of_source = True
 
 
 class EndsEarly(RewindError):
-    """The vault ends before the wanted moment."""
+    """The archived log ends before the recovery target."""
 
     is_of_source = True
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """The wanted moment: exactly one of them. before_index: the state just before that entry."""
+    """A resolved recovery target. Exactly one field is set."""
 
     index: int | None = None
     time_ms: int | None = None
@@ -48,7 +47,7 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """Apply the entries first to last of a slice. until_ms: stop before the first entry that is later."""
+    """A step that applies the entries `first_index` to `last_index` of a segment."""
 
     log_slice: SliceName
     first_index: int
@@ -57,7 +56,7 @@ class Replay:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Install `image`, then replay. until_ms: entries made after this time are left out, and all that follow."""
+    """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`."""
 
     image: ImageManifest
     replays: tuple[Replay, ...]
@@ -70,11 +69,11 @@ class Plan:
 
     @property
     def stored_bytes(self) -> int:
-        """How much is read."""
+        """The number of bytes to read from the vault."""
         return self.image.stored_bytes + sum(replay.log_slice.stored_bytes for replay in self.replays)
 
     def describe(self) -> list[str]:
-        """The plan in words, a line each."""
+        """Returns one line of text per step."""
         image = self.image
         lines = [f"install image {image.image} (log index {image.log_index}, {image.rows} rows)"]
         for replay in self.replays:
@@ -86,14 +85,14 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """At `time_ms` the last entry of the log was `index`: how a quiet log says that nothing happened."""
+    """A heartbeat of an idle log: at `time_ms`, the last entry was `index`."""
 
     index: int
     time_ms: int
 
 
 def covers(selection: Collection[str], wanted: Collection[str]) -> bool:
-    """Whether an image of a selection holds all that is wanted; both are "db" and "db.table" names, none is all."""
+    """Whether `selection` includes all of `wanted`. Both hold "db" and "db.table" names; empty means everything."""
     if not selection:
         return True
     return bool(wanted) and all(name in selection or name.partition(".")[0] in selection for name in wanted)
@@ -106,9 +105,9 @@ def plan_restore(
     marks: Iterable[Mark] = (),
     wanted: Collection[str] = (),
 ) -> Plan:
-    """The shortest way to the wanted moment. Raises NoBaseImage, LogGap or EndsEarly.
+    """Returns the shortest plan that reaches `stop`. Raises NoBaseImage, LogGap or EndsEarly.
 
-    wanted: "db" and "db.table" names, if not everything is; then images of parts that cover them will do too.
+    `wanted` limits the restore to some "db" and "db.table" names, so that partial backups that cover them qualify too.
     """
     known = list(images)
     fit = [image for image in known if covers(image.selection, wanted)]
@@ -154,7 +153,7 @@ def _base(images: Sequence[ImageManifest], stop: Stop) -> ImageManifest:
 
 
 def _chain(slices: Iterable[SliceName], have: int, stop: Stop) -> tuple[list[Replay], int]:
-    """The replays that follow entry `have` without a gap, and the last entry they reach."""
+    """Returns the replays that follow entry `have` without a gap, and the last entry that they reach."""
     steps: list[Replay] = []
     for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
         if log_slice.last_index <= have:
@@ -177,7 +176,7 @@ def _reaches(chain: Sequence[Replay], base: ImageManifest, time_ms: int) -> bool
 
 
 def _check_time(slices: Iterable[SliceName], end: int) -> None:
-    """The chain ends before the wanted time: fine only if the next entry is there, since then it is later."""
+    """Checks a chain that ends before the target time. It is complete only if the next entry is archived too."""
     later = [log_slice for log_slice in slices if log_slice.first_index > end]
     if not later:
         raise EndsEarly(
@@ -193,7 +192,7 @@ def _check_time(slices: Iterable[SliceName], end: int) -> None:
 
 
 def _check_newest(slices: Iterable[SliceName], marks: Iterable[Mark], end: int) -> None:
-    """Raises LogGap if the vault has entries after those that can be reached."""
+    """Raises LogGap if the vault has evidence of entries beyond the reachable ones."""
     later = [log_slice.first_index for log_slice in slices if log_slice.first_index > end + 1]
     known = max((mark.index for mark in marks), default=0)
     if later or known > end:
@@ -215,7 +214,7 @@ def _missing(slices: Iterable[SliceName], end: int, wanted: int) -> RewindError:
 
 
 def oldest_moments(images: Iterable[ImageManifest], slices: Iterable[SliceName]) -> dict[tuple[str, ...], int]:
-    """selection -> the time of its oldest image from which the log leads to its end without a gap."""
+    """Maps each selection to the time of its oldest base backup from which the log is complete to its end."""
     known, log_slices = sorted(images, key=lambda image: -image.log_index), list(slices)
     last = max([*(image.log_index for image in known), *(log_slice.last_index for log_slice in log_slices)], default=0)
     found: dict[tuple[str, ...], int] = {}
@@ -227,7 +226,7 @@ def oldest_moments(images: Iterable[ImageManifest], slices: Iterable[SliceName])
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """Moments that can be restored: from an image on, without a gap."""
+    """A range of recovery targets: a base backup and the contiguous log after it."""
 
     first_index: int
     last_index: int
@@ -236,12 +235,12 @@ class Range:
 
 
 def restorable_ranges(images: Iterable[ImageManifest], slices: Iterable[SliceName]) -> list[Range]:
-    """All moments that `plan_restore` can reach, as ranges that do not touch."""
+    """Returns all targets that `plan_restore` can reach, as disjoint ranges."""
     log_slices = list(slices)
     found: list[Range] = []
     for image in sorted((image for image in images if image.is_whole), key=lambda image: image.log_index):
         if found and found[-1].last_index >= image.log_index:
-            continue  # the log leads from the image before to this one, and on to the same end
+            continue  # already covered by the previous range
         chain, end = _chain(log_slices, image.log_index, Stop(newest=True))
         last_ms = max((replay.log_slice.last_ms for replay in chain), default=image.time_ms)
         found.append(Range(image.log_index, end, image.time_ms, max(last_ms, image.time_ms)))

@@ -1,8 +1,7 @@
-"""What may be deleted from a vault: images, slices of the log, rests of interrupted backups. It is worked out before
-any is deleted.
+"""Applies a retention policy: decides which base backups and archived log segments may be deleted.
 
-One rule: pure. Whatever the retention or a hold covers stays: a number of images, an age, a window in which every
-moment can be restored, a minimum. Without any retention nothing is deleted.
+Planning does no I/O. Anything covered by a hold or by any rule of the policy is kept. Without a policy, nothing is
+deleted.
 """
 
 from __future__ import annotations
@@ -19,15 +18,18 @@ DAY_MS: Final = 86_400_000
 
 
 class StillRequired(RewindError):
-    """Something that was to be deleted is covered by a promise."""
+    """A base backup cannot be deleted because the retention policy or a hold covers it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """What a vault keeps. An image stays as long as any of them covers it; None covers nothing.
+    """A retention policy. A base backup is kept while any rule covers it; None disables a rule.
 
-    keep_images: the newest so many. keep_days: those not older. window_days: what restores every moment of the last
-    days. minimum_images: the newest so many stay whatever else is said, also of an explicit request.
+    Attributes:
+        keep_images: keep this many of the newest backups.
+        keep_days: keep backups up to this age.
+        window_days: keep what point-in-time recovery needs for this many days.
+        minimum_images: always keep this many of the newest backups, even against an explicit request.
     """
 
     keep_images: int | None = None
@@ -37,7 +39,7 @@ class Policy:
 
     @property
     def is_empty(self) -> bool:
-        """Whether it promises nothing, so that nothing may be judged superfluous."""
+        """Whether no rule is set, in which case nothing expires."""
         return self.keep_images is None and self.keep_days is None and self.window_days is None
 
 
@@ -45,7 +47,7 @@ POLICY_FIELDS: Final = tuple(field.name for field in fields(Policy))
 
 
 def policy_from(plain: Mapping[str, Any]) -> Policy:
-    """The policy in a vault's row. Raises BadSetting."""
+    """Parses the retention policy in a vault's row. Raises BadSetting."""
     unknown = set(plain) - set(POLICY_FIELDS)
     if unknown:
         raise BadSetting(f"A retention has no field `{min(unknown)}`; it may have: {', '.join(POLICY_FIELDS)}.")
@@ -60,10 +62,12 @@ def policy_from(plain: Mapping[str, Any]) -> Policy:
 
 @dataclass(frozen=True, slots=True)
 class Expiry:
-    """What is to be deleted. kept: image -> why it stays.
+    """The base backups and segments to delete.
 
-    gap_until: the last entry of the log that may go although an older image stays, since that one is only held; 0 if
-    there is none. Whoever looks for holes in the log has to know it: `missing_entries`.
+    Attributes:
+        kept: backup name -> reason for keeping it.
+        gap_until: the last log entry that may be deleted although an older backup remains because of a hold; 0 if there
+            is none. `missing_entries` needs it to distinguish expired entries from lost ones.
     """
 
     images: tuple[str, ...]
@@ -79,7 +83,7 @@ def plan_expiry(
     policy: Policy,
     now_ms: int,
 ) -> Expiry:
-    """What the policy does not keep. The log stays from the oldest image on that stays not just for a hold."""
+    """Returns what has expired. The log is kept from the oldest full backup that the policy itself keeps."""
     if policy.is_empty:
         return Expiry((), (), {image.image: "no retention is set" for image in images})
     reasons = requirements(images, held, policy, now_ms)
@@ -94,9 +98,9 @@ def plan_expiry(
 def missing_entries(
     images: Iterable[ImageManifest], slices: Iterable[SliceName], marks: Iterable[Mark], expired_index: int
 ) -> list[tuple[int, int]]:
-    """(first, last) of what the log lacks from the oldest whole image on, but for what a retention has deleted.
+    """Returns the (first, last) ranges missing from the log after the oldest full backup, except expired ones.
 
-    expired_index: `Expiry.gap_until` of the retention that went farthest.
+    `expired_index` is the highest `Expiry.gap_until` applied so far.
     """
     whole = [image.log_index for image in images if image.is_whole]
     if not whole:
@@ -116,7 +120,7 @@ _HELD: Final = "it is held"
 
 
 def counted(images: Sequence[ImageManifest], policy: Policy, now_ms: int) -> list[ImageManifest]:
-    """The images because of which older ones may go: the newest so many, and the one that the window begins with."""
+    """Returns the backups that allow older ones to expire: the newest N, and the base of the recovery window."""
     found: list[ImageManifest] = []
     for newest_first in _by_selection(images):
         number = max(policy.minimum_images, policy.keep_images or 0)
@@ -129,7 +133,7 @@ def counted(images: Sequence[ImageManifest], policy: Policy, now_ms: int) -> lis
 
 
 def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifest]]:
-    """The images of each selection, newest first."""
+    """Groups base backups by selection, newest first."""
     groups: dict[tuple[str, ...], list[ImageManifest]] = {}
     for image in sorted(images, key=lambda image: (image.log_index, image.image), reverse=True):
         groups.setdefault(tuple(sorted(image.selection)), []).append(image)
@@ -137,7 +141,7 @@ def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifes
 
 
 def requirements(images: Sequence[ImageManifest], held: Collection[str], policy: Policy, now_ms: int) -> dict[str, str]:
-    """The images that must stay, with the reason. Partial images count by themselves: per selection."""
+    """Returns the base backups that must be kept, with reasons. Each selection is counted separately."""
     reasons: dict[str, str] = {}
     for newest_first in _by_selection(images):
         for rank, image in enumerate(newest_first):
@@ -163,7 +167,7 @@ def _why(image: ImageManifest, rank: int, policy: Policy, now_ms: int) -> str:
 
 
 def _window(newest_first: Sequence[ImageManifest], begin_ms: int, known: Mapping[str, str]) -> dict[str, str]:
-    """The image that the window begins with, and those inside it."""
+    """Returns the base backup that precedes the recovery window, and those within it."""
     found = {}
     for image in newest_first:
         if image.image not in known:
@@ -176,7 +180,7 @@ def _window(newest_first: Sequence[ImageManifest], begin_ms: int, known: Mapping
 def check_deletion(
     chosen: Collection[str], images: Sequence[ImageManifest], held: Collection[str], policy: Policy, now_ms: int
 ) -> None:
-    """Raises StillRequired if one of the images that are to be deleted by request has to stay."""
+    """Raises StillRequired if a base backup in `chosen` must be kept or does not exist."""
     known = {image.image for image in images}
     reasons = requirements(images, held, policy, now_ms)
     for image in chosen:

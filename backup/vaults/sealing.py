@@ -1,16 +1,24 @@
-"""How every object in a vault is packed: compressed, then encrypted if there is a key.
+"""Compression, encryption and checksums of vault objects ("sealing").
 
-One rule: what is read was written by us, whole, under this very name: the name is authenticated with the content,
-and an object that does not open is damaged, never guessed at.
+An object is compressed, then encrypted if the vault has a key. Its name is authenticated with its content. An object
+that fails a check is reported as damaged.
 
-Format: b"RWND", version 2 (1 byte), flags (1 byte: 1 = zstd, 2 = encrypted), key id (8 bytes, zeros if not
-encrypted), nonce (12 bytes, only if encrypted), body, and a BLAKE2b hash (16 bytes) of the object's name and of the
-SHA-256 of all before it: one pass over an object gives both this and the digest by which manifests know it. In version
-1, which is read as well, that hash is of the name and all before it. The associated data of the AEAD
-(ChaCha20-Poly1305, RFC 8439) is the header and the name, so that objects can neither be forged nor change places; the
-hash finds damage where there is no key.
+Format:
 
-`cryptography` is imported where it is used: every command imports this module, and few open an object.
+    b"RWND"
+    version   1 byte: 2
+    flags     1 byte: 1 = zstd, 2 = encrypted
+    key ID    8 bytes; zeros if not encrypted
+    nonce     12 bytes; only if encrypted
+    body
+    hash      16 bytes: BLAKE2b of the object's name and the SHA-256 of all preceding bytes
+
+One pass over an object yields both this hash and the digest that manifests record. In version 1, which is still read,
+the hash covers the name and the preceding bytes directly. The associated data of the AEAD (ChaCha20-Poly1305, RFC 8439)
+is the header and the name, so encrypted objects can be neither forged nor swapped. The hash detects damage when there
+is no key.
+
+`cryptography` is imported lazily: every command imports this module, but few open an object.
 """
 
 from __future__ import annotations
@@ -39,25 +47,25 @@ HASH_BYTES: Final = 16
 DEFAULT_LEVEL: Final = 2  # of zstd; level 3 takes twice the time and makes rows of JSON no smaller
 FAST_WINDOW_LOG: Final = 18
 FAST_HASH_LOG: Final = 15
-LEAST_BYTES: Final = 14 + HASH_BYTES + 1  # no object is smaller
-MAX_OBJECT_BYTES: Final = 1 << 30  # unpacked; larger ones are refused before they are unpacked
+LEAST_BYTES: Final = 14 + HASH_BYTES + 1  # minimum size of a valid object
+MAX_OBJECT_BYTES: Final = 1 << 30  # uncompressed; checked before decompression
 _CONTENT_KEY: Final = hashlib.blake2b(b"rewinddb contents, version 1", digest_size=32).digest()
-_SCRYPT_SALT: Final = b"rewinddb vault key, version 1"  # a passphrase must give the same key on every server
+_SCRYPT_SALT: Final = b"rewinddb vault key, version 1"  # fixed: a passphrase must give the same key on every server
 
 
 class UnknownKey(UnfitArchive):
-    """An object may be whole, but cannot be opened with the keys at hand."""
+    """An object is encrypted with a key that is not in the keyring. It may be intact."""
 
 
 class Sealed(NamedTuple):
-    """An object as it is stored, and its digest (SHA-256, in hex)."""
+    """An object's stored bytes and their SHA-256 in hex."""
 
     stored: bytes
     sha256: str
 
 
 class Keyring:
-    """The keys of a vault by id. The last one given is used for what is written; all are tried for what is read."""
+    """A vault's keys by ID. The last key encrypts new objects; any of them may decrypt."""
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:
         self._keys = {key_id(key): key for key in keys}
@@ -69,11 +77,11 @@ class Keyring:
 
     @property
     def ids(self) -> list[str]:
-        """The ids of the keys, in hex: what may be shown of them."""
+        """The key IDs in hex, which are safe to display."""
         return [id.hex() for id in self._keys]
 
     def current(self) -> tuple[bytes, bytes]:
-        """(id, key) for writing; only when `encrypts`."""
+        """Returns (ID, key) for encryption. Requires `encrypts`."""
         assert self._current is not None
         return self._current, self._keys[self._current]
 
@@ -82,24 +90,23 @@ class Keyring:
 
 
 def key_id(key: bytes) -> bytes:
-    """A short name of a key that tells nothing about it."""
+    """Returns a short identifier that reveals nothing about the key."""
     return hashlib.blake2b(key, digest_size=8, person=b"rewind key id").digest()
 
 
 def new_key() -> bytes:
-    """A fresh random key of 32 bytes."""
     return os.urandom(32)
 
 
 def key_from_passphrase(passphrase: str) -> bytes:
-    """The key that a passphrase stands for (scrypt, RFC 7914: N = 2**16, r = 8, p = 1; about 0.2 s)."""
+    """Derives a key from a passphrase (scrypt, RFC 7914: N = 2**16, r = 8, p = 1; about 0.2 s)."""
     from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
     return Scrypt(salt=_SCRYPT_SALT, length=32, n=1 << 16, r=8, p=1).derive(passphrase.encode())
 
 
 def read_key_file(path: Path) -> Keyring:
-    """A file with one base64 key of 32 bytes per line, oldest first; lines with # are comments. Raises BadSetting."""
+    """Reads one base64 key of 32 bytes per line, oldest first; `#` starts a comment. Raises BadSetting."""
     keys = []
     for number, line in enumerate(read_text(path).splitlines(), 1):
         text = line.partition("#")[0].strip()
@@ -120,7 +127,7 @@ def read_key_file(path: Path) -> Keyring:
 def seal(
     name: str, content: bytes | bytearray, keyring: Keyring, level: int = DEFAULT_LEVEL, threads: int = 0
 ) -> Sealed:
-    """The object to store under `name`. level: zstd's, 0 for none; threads: for large contents."""
+    """Seals `content` for storage under `name`. `level` (0 for no compression) and `threads` are passed to zstd."""
     flags = 0
     body: bytes | bytearray = content
     if level:
@@ -137,7 +144,10 @@ def seal(
 
 
 def _how_to_pack(level: int, size: int, threads: int) -> zstandard.ZstdCompressionParameters:
-    """Fast levels keep to what the processor's cache holds: a seventh less time, rows of JSON a thirtieth larger."""
+    """Returns zstd parameters.
+
+    Fast levels use tables that fit the CPU cache, which saves 1/7 of the time and makes JSON rows 1/30 larger.
+    """
     window = {"window_log": FAST_WINDOW_LOG, "hash_log": FAST_HASH_LOG} if level <= DEFAULT_LEVEL else {}
     return zstandard.ZstdCompressionParameters.from_level(level, source_size=size, threads=threads, **window)
 
@@ -156,7 +166,7 @@ def _named(name: str, sha256: bytes) -> bytes:
 
 
 def _hash(version: int, name: str, before: bytes | memoryview) -> bytes:
-    """What is to be at the end of an object, behind all that is before."""
+    """Computes the trailing hash of an object from the bytes that precede it."""
     if version != FIRST_VERSION:
         return _named(name, hashlib.sha256(before).digest())
     named = hashlib.blake2b(name.encode(), digest_size=HASH_BYTES, person=b"rewind object")
@@ -165,16 +175,13 @@ def _hash(version: int, name: str, before: bytes | memoryview) -> bytes:
 
 
 def unseal(name: str, stored: bytes, keyring: Keyring, is_known: bool = False) -> bytes:
-    """The content of an object that was stored under `name`; raises UnfitArchive if it is not whole and ours.
-
-    is_known: as for `open_sealed`.
-    """
+    """Verifies, decrypts and decompresses an object. Raises UnfitArchive. For `is_known`, see `open_sealed`."""
     body, is_compressed = open_sealed(name, stored, keyring, is_known)
     return decompress(name, body) if is_compressed else body
 
 
 def decompress(name: str, body: bytes) -> bytes:
-    """What the frame of zstd in the object `name` unpacks to. Raises UnfitArchive."""
+    """Decompresses the zstd frame of the object `name`. Raises UnfitArchive."""
     try:
         size = zstandard.frame_content_size(body)
         if size > MAX_OBJECT_BYTES:
@@ -187,9 +194,9 @@ def decompress(name: str, body: bytes) -> bytes:
 
 
 def open_sealed(name: str, stored: bytes, keyring: Keyring, is_known: bool = False) -> tuple[bytes, bool]:
-    """What was sealed under `name`, decrypted, and whether it is a frame of zstd. Raises UnfitArchive.
+    """Verifies and decrypts an object. Returns its body and whether that is compressed. Raises UnfitArchive.
 
-    is_known: `stored` has the digest that a manifest says `name` has, so nothing is left to find by the hash in it.
+    `is_known` skips the trailing hash, for callers that have already checked the digest against a manifest.
     """
     if len(stored) < 14 + HASH_BYTES or not stored.startswith(MAGIC):
         raise UnfitArchive(f"{name} is not an object of a vault (its first bytes are {stored[:4]!r}).")
@@ -212,7 +219,7 @@ def open_sealed(name: str, stored: bytes, keyring: Keyring, is_known: bool = Fal
 
 
 def key_for(name: str, stored: bytes, keyring: Keyring) -> bytes | None:
-    """The key that opens an object; None if it is not encrypted. Raises UnknownKey if it is not at hand."""
+    """Returns an object's key, or None if it is not encrypted. Raises UnknownKey."""
     if not stored[5] & ENCRYPTED:
         return None
     key = keyring.find(stored[6:14])
@@ -226,15 +233,15 @@ def key_for(name: str, stored: bytes, keyring: Keyring) -> bytes | None:
 
 
 def digest(stored: bytes) -> str:
-    """The hash of an object's stored bytes, in hex (SHA-256)."""
+    """Returns the SHA-256 of an object's stored bytes, in hex."""
     return hashlib.sha256(stored).hexdigest()
 
 
 def content_hash(content: bytes | bytearray) -> str:
-    """A hash, in hex, that tells what a block unpacks to from all that is not meant to be that.
+    """Returns a checksum of a block's uncompressed content, in hex.
 
-    Poly1305 under a key that everybody may know: errors cannot hit it (2**-100), forgers could, but they would have to
-    pass the SHA-256 of what is stored first. It takes a seventh of the time of SHA-256.
+    It is Poly1305 with a public key, which takes a seventh of the time of SHA-256. Accidental damage goes undetected
+    with probability 2**-100. A forger could match it, but would first have to match the SHA-256 of the stored object.
     """
     from cryptography.hazmat.primitives.poly1305 import Poly1305
 
@@ -242,14 +249,14 @@ def content_hash(content: bytes | bytearray) -> str:
 
 
 def keyring_from(settings: Mapping[str, str]) -> Keyring:
-    """The keyring that a vault's settings name: `key_file` or `passphrase_file`, or none. Raises BadSetting."""
+    """Loads the keyring from `key_file` or `passphrase_file`; it is empty if neither is set. Raises BadSetting."""
     if "key_file" in settings:
         return read_key_file(Path(settings["key_file"]))
     if "passphrase_file" in settings:
         text = read_text(settings["passphrase_file"])
         phrases = [line for line in text.splitlines() if line.strip()]
         if phrases and Path(settings["passphrase_file"]).read_bytes().startswith(BOM_UTF8):
-            phrases.insert(0, BOM_UTF8.decode() + phrases[0])  # vaults exist for which the mark was part of it
+            phrases.insert(0, BOM_UTF8.decode() + phrases[0])  # some existing vaults include the BOM in the passphrase
         if not phrases:
             raise BadSetting(f"{settings['passphrase_file']} holds no passphrase.")
         return Keyring([key_from_passphrase(phrase) for phrase in phrases])

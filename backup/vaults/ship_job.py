@@ -1,12 +1,17 @@
-"""The child process that ships the log to one vault for as long as the server runs.
+"""The log archiver: a child process that copies the WAL to one vault for as long as the server runs.
 
-One rule: it tries again after an error, less and less often, and reports what is wrong. Only an error that stays
-until somebody acts (another cluster's vault, a wrong key) ends it.
+It reports errors and retries with exponential backoff. Only an error that needs an operator, such as a wrong key or
+another cluster's vault, ends it.
 
-    in    {"first_index", "last_index", "terms": [[first entry, raft_term], ...], "quiet_ms": time or null}
-    out   ready, shipped, missed (entries that were released too early), error, merged, mended (shipped again),
-          late (entries that another server wrote after its turn, and that were deleted),
-          sign (that this server writes into the vault, for the other members), others_write (another server writes)
+Input: {"first_index", "last_index", "terms": [[first entry, raft_term], ...], "quiet_ms": time or null}
+
+Events:
+    ready, shipped, merged, error
+    missed: entries were released from the WAL before they were archived.
+    mended: lost entries were archived again.
+    late: entries that another server wrote after losing its lease were deleted.
+    sign: this server's lease token, for the other members.
+    others_write: another server holds the lease.
 """
 
 from __future__ import annotations
@@ -33,13 +38,16 @@ MERGE_EVERY_S: Final = 60.0
 
 
 def ship(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Ships until standard input ends. Fields: vault, log (folder), cluster_id, is_known, start_after, others (the
-    vault.json of each vault that was there before, by its name)."""
+    """Archives the log until standard input closes.
+
+    Job fields: vault, log (the WAL directory), cluster_id, is_known, start_after, and others (the vault.json of each
+    existing vault, by name).
+    """
     return _Shipping(job, line).run()
 
 
 class PlaceTaken(UnfitArchive):
-    """Another vault of this cluster is in the place."""
+    """Another vault of this cluster already uses the location."""
 
 
 class _Shipping:
@@ -52,7 +60,7 @@ class _Shipping:
         self._files = versions_of_files(self._access)
         self._shipper: Shipper | None = None
         self._fence: Fence | None = None
-        self._is_ours = False  # whether the fence has let this server in
+        self._is_ours = False  # whether this server holds the lease
         self._pause_s = FIRST_PAUSE_S
         self._marked_s = 0.0
         self._merged_s = time.monotonic()
@@ -72,7 +80,8 @@ class _Shipping:
                 self._shipper, self._is_ours = None, False
                 self._line.send_event("others_write", message=str(error), is_seen=error.is_seen)
                 time.sleep(LOOK_S)
-            except (VaultUnavailable, OSError, EntriesGone) as error:  # the last: released while the vault was entered
+            # EntriesGone: released while the vault was opened
+            except (VaultUnavailable, OSError, EntriesGone) as error:
                 if isinstance(error, PlaceLost):
                     self._shipper = self._fence = None
                 elif isinstance(error, EndLost):
@@ -96,9 +105,7 @@ class _Shipping:
                     return
         except EntriesGone as error:
             if shipper.shipped_index + 1 >= known.first_index:
-                self._line.send_event(
-                    "error", message=str(error), retry_s=1.0
-                )  # a file was released just now: look again
+                self._line.send_event("error", message=str(error), retry_s=1.0)  # a WAL file was just released; retry
                 return
             self._line.send_event("missed", first=shipper.shipped_index + 1, last=known.first_index - 1)
             shipper.skip_to(known.first_index)
@@ -116,24 +123,24 @@ class _Shipping:
                 self._line.send_event("merged", first=merged.first_index, last=merged.last_index)
 
     def _remove_late(self, shipper: Shipper, known: Known) -> None:
-        with suppress(EntriesGone):  # released just now: what could be compared is gone
+        with suppress(EntriesGone):  # the entries to compare were just released
             for late in shipper.remove_late(known):
                 self._line.send_event("late", first=late.first_index, last=late.last_index)
 
     def _mend(self, shipper: Shipper, known: Known) -> None:
-        with suppress(EntriesGone):  # released just now: what is left of the hole is looked at next time
+        with suppress(EntriesGone):  # just released; the rest of the gap is handled next time
             while mended := shipper.mend(known):
                 self._line.send_event("mended", first=mended.first_index, last=mended.last_index)
 
     def _has_new_files(self) -> bool:
-        """Whether a key or a credential was changed since the vault was opened: what is written next is to use it."""
+        """Whether a key or credentials file has changed since the vault was opened, which requires reopening it."""
         return versions_of_files(self._access) != self._files
 
     def _begin(self, known: Known) -> None:
-        """Enters the vault, and writes nothing there before it is this server's turn."""
+        """Opens the vault and acquires the lease, before which no log is written to it."""
         self._shipper, files = None, versions_of_files(self._access)
         if files != self._files:
-            self._files, self._fence = files, None  # which would go on to seal with the old key
+            self._files, self._fence = files, None  # the old fence would keep sealing with the old key
         vault = open_vault(self._access)
         for name, label in self._job.get("others", {}).items():
             if vault.label() == label:

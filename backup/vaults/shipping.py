@@ -1,11 +1,11 @@
-"""Ships the log to one vault, slice by slice, and merges small slices.
+"""Archives the WAL to one vault as segments (slices), repairs gaps and merges small segments.
 
-One rule: a slice counts as shipped only after it was read back from this very vault. At any moment a restore can
-follow the slices without a gap. Merging writes the large slice, verifies it, and removes the small ones later.
+A segment counts as archived only after it has been read back from the vault. A restore can follow the segments without
+a gap at any time: a merge writes and verifies the large segment first, and removes its parts later.
 
     begin ──► ship, ship, ship ...            (as the log grows)
-              mark                            (when it does not: "until this time nothing happened")
-              mend, merge                     (at first, and now and then)
+              mark                            (while it is idle)
+              mend, merge                     (at startup, then periodically)
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
 SLICE_BYTES: Final = 4 << 20
 MERGED_BYTES: Final = 16 << 20
-MERGE_SLICES: Final = 60  # small slices in a row that are worth merging
+MERGE_SLICES: Final = 60  # number of consecutive small segments that triggers a merge
 MERGE_AT_MOST: Final = 600
-LATE_MS: Final = 3_600_000  # requests that take longer have failed
-REMOVAL_DELAY_S: Final = 600.0  # how long a restore that began before a merge still finds the small slices
+LATE_MS: Final = 3_600_000  # a write request cannot arrive later than this
+REMOVAL_DELAY_S: Final = 600.0  # keeps merged parts available to restores that began before the merge
 
 
 class WrongVault(UnfitArchive):
-    """The vault holds another history than this server's."""
+    """The vault holds a different log history from this server's."""
 
 
 class EndLost(VaultUnavailable):
-    """The newest slice has gone from the vault: what it has of the log is to be found out anew."""
+    """The newest segment has disappeared from the vault, so the archived position must be determined again."""
 
     def __init__(self, vault: Vault, index: int) -> None:
         super().__init__(
@@ -52,7 +52,7 @@ class EndLost(VaultUnavailable):
 
 @dataclass(frozen=True, slots=True)
 class Shipped:
-    """One slice that is in the vault and was read back."""
+    """A segment that has been stored and read back."""
 
     last_index: int
     last_ms: int
@@ -60,10 +60,16 @@ class Shipped:
 
 
 class Shipper:
-    """One vault's share of the log. All calls block. Raises VaultUnavailable: call again, nothing is lost or double.
-    After PlaceLost `begin` again: what comes back may hold less than what went.
+    """Archives the log to one vault. All methods block.
 
-    clock_ms: wall clock. seconds: monotonic clock.
+    A call that raises VaultUnavailable can be retried without loss or duplication. After PlaceLost, call `begin` again,
+    because the vault may return with less than it had.
+
+    Args:
+        clock_ms: wall clock.
+        seconds: monotonic clock.
+        guard: called before each write; raises if another server holds the lease.
+        renew: called during long reads to keep the lease alive.
     """
 
     def __init__(
@@ -77,8 +83,6 @@ class Shipper:
         guard: Callable[[], None] = lambda: None,
         renew: Callable[[], None] = lambda: None,
     ) -> None:
-        """guard: called before each write; raises if it is another server's turn to write into the vault. renew: called
-        while much is read, so that no other server takes this one for silent."""
         self._guard = guard
         self._renew = renew
         self._vault = vault
@@ -87,23 +91,23 @@ class Shipper:
         self._clock_ms = clock_ms
         self._seconds = seconds
         self._slice_bytes = slice_bytes
-        self._under_way: tuple[SliceName, bytes] | None = None  # sealed, and maybe in the vault already
+        self._under_way: tuple[SliceName, bytes] | None = None  # sealed, and possibly stored already
         self._mark: Mark | None = None
         self._label: dict[str, Any] | None = None
-        self._covered: dict[str, float] = {}  # small slices in a merged one -> when that was seen first
-        self._strange: set[str] = set()  # those among them that hold other entries
-        self._not_late: set[str] = set()  # slices that share entries with others, and stay
-        self._damaged: list[str] = []  # slices that are to be written again
-        self._damaged_before: set[str] = set()  # slices before the newest that could not be read
-        self._locked: set[str] = set()  # slices that there is no key for
-        self._last: SliceName | None = None  # the one that holds the entry `shipped_index`
+        self._covered: dict[str, float] = {}  # part of a merged segment -> when it was first seen as such
+        self._strange: set[str] = set()  # covered segments whose entries differ from the merged segment's
+        self._not_late: set[str] = set()  # overlapping segments that were checked and are kept
+        self._damaged: list[str] = []  # segments to write again
+        self._damaged_before: set[str] = set()  # unreadable segments before the newest
+        self._locked: set[str] = set()  # segments encrypted with an unknown key
+        self._last: SliceName | None = None  # the segment that contains `shipped_index`
         self.shipped_index = 0
         self.shipped_ms = 0
 
     def begin(self, is_known: bool, start_after: int, known: Known) -> None:
-        """Finds out what the vault has. A new vault is claimed, and ships what follows entry `start_after`.
+        """Determines where archiving resumes. A new vault is claimed and starts after entry `start_after`.
 
-        is_known: the vault was claimed before. Raises WrongVault.
+        `is_known` means that the vault was claimed before. Raises WrongVault.
         """
         enter(self._vault, self._cluster_id, is_known, self._clock_ms())
         self._label = self._vault.label()
@@ -122,7 +126,7 @@ class Shipper:
         self._mark = max(marks_of(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
 
     def _is_sound(self, last: SliceName, known: Known) -> bool:
-        """Whether the last slice can be gone on with; not a damaged one that the log still has all of."""
+        """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
         try:
             self._check_history(last, known)
         except (WrongVault, UnknownKey):
@@ -134,7 +138,7 @@ class Shipper:
         return True
 
     def _check_history(self, last: SliceName, known: Known) -> None:
-        """The last entry in the vault has to be one of this server's log."""
+        """Raises WrongVault unless the last archived entry matches this server's log."""
         part = read_slice(self._vault, last)
         index, raft_term, _, data = part.entries[-1]
         same = part.cluster_id == self._cluster_id and index <= known.last_index
@@ -149,9 +153,9 @@ class Shipper:
             )
 
     def ship(self, known: Known) -> Shipped | None:
-        """Ships one more slice of what is committed; None if there is nothing.
+        """Archives the next segment of committed entries. Returns None if there are none.
 
-        Raises EntriesGone when the log was released before it got here; `skip_to` goes on after the hole.
+        Raises EntriesGone if they were already released from the WAL; `skip_to` then resumes after the gap.
         """
         if self._under_way is None:
             records = self._tail.read(self.shipped_index + 1, known, self._slice_bytes)
@@ -171,14 +175,16 @@ class Shipper:
         return Shipped(log_slice.last_index, log_slice.last_ms, len(stored))
 
     def _check_place(self) -> None:
-        """Raises PlaceLost if the vault is not there any more: a folder takes files all the same, mounted or not; and
-        what the guard raises."""
+        """Checks the lease, and raises PlaceLost if the vault is gone.
+
+        Writes to a mount point succeed even after the volume is unmounted.
+        """
         self._guard()
         if self._vault.label() != self._label:
             raise PlaceLost(self._vault)
 
     def _check_end(self) -> None:
-        """Raises EndLost if what was shipped last has gone: what follows it would lie behind a hole."""
+        """Raises EndLost if the last archived segment is gone, because the next one would follow a gap."""
         last = self._last
         if last is None or self._vault.exists(last.name):
             return
@@ -189,16 +195,16 @@ class Shipper:
         self._last = merged[0]
 
     def _store(self, log_slice: SliceName, stored: bytes) -> None:
-        """Stores a slice and reads it back. The same bytes at each attempt: one that failed may have stored them."""
+        """Stores a segment and reads it back. Retries must pass the same bytes: a failed write may have landed."""
         try:
             self._vault.put_stored(log_slice.name, stored)
         except UnfitArchive:
-            # An earlier process may have stored the same entries, sealed anew: then they are there.
+            # An earlier process may have stored the same entries, sealed differently.
             try:
                 there = read_slice(self._vault, log_slice)
             except UnknownKey:
                 raise
-            except UnfitArchive as error:  # a place without renames may keep half of what was broken off
+            except UnfitArchive as error:  # a store without atomic writes may keep a partial object
                 raise self._removed(log_slice, error) from error
             mine = decode_slice(unseal(log_slice.name, stored, self._vault.keyring), log_slice)
             if (there.cluster_id, there.entries) != (mine.cluster_id, mine.entries):
@@ -214,12 +220,12 @@ class Shipper:
         return VaultUnavailable(f"{error} It is removed, to be written again.")
 
     def skip_to(self, first_index: int) -> None:
-        """Goes on with that entry: what lies before it is gone, and the vault needs a new image."""
+        """Resumes at `first_index`, because earlier entries are lost. The vault then needs a new base backup."""
         self._under_way = self._last = None
         self.shipped_index = max(self.shipped_index, first_index - 1)
 
     def _sealed(self, records: Sequence[Record], before_ms: int) -> tuple[SliceName, bytes]:
-        """before_ms: the time of the entry before them."""
+        """Names and seals a segment. `before_ms` is the timestamp of the preceding entry."""
         times = [time_ms for record in records if (time_ms := _time_of(record)) is not None]
         first_ms = times[0] if times else before_ms
         log_slice = SliceName(records[0].log_index, records[-1].log_index, first_ms, max(times, default=before_ms))
@@ -228,12 +234,12 @@ class Shipper:
         return log_slice, seal(log_slice.name, text, self._vault.keyring, self._level_for(records)).stored
 
     def _level_for(self, records: Sequence[Record]) -> int:
-        """Slices that are mostly packed rows are not compressed again."""
+        """Returns the compression level: 0 if the records are mostly compressed already."""
         packed = sum(len(record.payload) for record in records if is_packed(record.payload))
         return 0 if 2 * packed > sum(len(record.payload) for record in records) else self._vault.level
 
     def mark(self, index: int, time_ms: int) -> None:
-        """Notes that entry `index` was the log's last one at that time; replaces the mark before."""
+        """Records that `index` was still the last entry at `time_ms`, replacing the previous mark."""
         if index != self.shipped_index or not index:
             return
         mark, before = Mark(index, time_ms), self._mark
@@ -246,11 +252,13 @@ class Shipper:
         if before is not None:
             self._vault.delete(mark_name(before))
 
-    # -- what was lost
+    # -- repair
 
     def mend(self, known: Known) -> SliceName | None:
-        """Ships again a part of the log that the vault has lost before its newest slice, as far as this server still
-        has it; None if there is no more of it. Slices that cannot be read are replaced."""
+        """Archives again one range that is missing or unreadable in the vault and still in the WAL.
+
+        Returns the new segment, or None if nothing more can be repaired.
+        """
         slices = []
         for log_slice in slices_of(self._vault):
             is_suspect = is_cut_off(log_slice) or log_slice.name in self._damaged_before
@@ -270,10 +278,11 @@ class Shipper:
         return None
 
     def remove_late(self, known: Known) -> list[SliceName]:
-        """Deletes what another server still wrote after its turn: a request that was under way may arrive much later.
+        """Deletes segments that another server wrote after losing its lease. The caller must hold the lease.
 
-        To be called only where it is this server's turn. Such a slice is of the last while, has other entries than this
-        server's log, and the vault has these as well. Older ones are another history, and stay.
+        An in-flight write can arrive much later. A segment counts as late if it is recent, differs from this server's
+        log, and the vault also holds this server's version of the entry. Older segments belong to another history and
+        are kept.
         """
         slices = slices_of(self._vault)
         newest_ms = max((one.last_ms for one in slices), default=0)
@@ -312,7 +321,7 @@ class Shipper:
     # -- merging
 
     def merge(self) -> SliceName | None:
-        """One step towards few and large slices; the merged slice, or None if there is nothing to merge."""
+        """Merges one run of small segments. Returns the new segment, or None if there is nothing to merge."""
         unfit, listed = self._damaged_before | self._locked, slices_of(self._vault)
         slices = [one for one in listed if not is_cut_off(one) and one.name not in unfit]
         self._remove_covered(slices)
@@ -330,11 +339,11 @@ class Shipper:
         if any(part.cluster_id != self._cluster_id for part in parts):
             raise WrongVault(f"The vault {self._vault.url} holds slices of another cluster's log.")
         if any(after.entries[0][1] < before.entries[-1][1] for before, after in pairwise(parts)):
-            return None  # a raft_term never goes down: two servers have written here, and stay apart (`forks`)
+            return None  # raft_term never decreases, so two servers wrote these (see `histories`)
         entries = [entry for part in parts for entry in part.entries]
         text = encode_slice(LogSlice(self._cluster_id, entries))
         self._guard()
-        if any(one.name == merged.name for one in listed):  # damaged: of a sound one these would be parts
+        if any(one.name == merged.name for one in listed):  # it is damaged, or its parts would not be chosen
             self._vault.delete(merged.name)
             self._damaged_before.discard(merged.name)
         sha256, _ = self._vault.put(merged.name, text)
@@ -343,7 +352,7 @@ class Shipper:
         return merged
 
     def _read_sound(self, log_slice: SliceName) -> LogSlice | None:
-        """A slice; None if it is locked, and so stays as it is, or damaged: `mend` ships it again."""
+        """Reads a segment. Returns None if its key is unknown (it is left alone) or it is damaged (see `mend`)."""
         self._damaged_before.discard(log_slice.name)
         try:
             return read_slice(self._vault, log_slice)
@@ -354,8 +363,10 @@ class Shipper:
         return None
 
     def _remove_covered(self, slices: Sequence[SliceName]) -> None:
-        """Removes small slices that have been inside a larger one for long enough, after a look at both: one that
-        holds other entries is another server's, and stays."""
+        """Deletes segments that a merged one has covered for REMOVAL_DELAY_S, after comparing their entries.
+
+        A segment that differs came from another server and is kept.
+        """
         now_s = self._seconds()
         covered = covered_slices(slices)
         self._covered = {name: self._covered.get(name, now_s) for name in covered}
@@ -364,7 +375,7 @@ class Shipper:
         for name in due:
             cover = covers[covered[name].name]
             if cover is None:
-                continue  # the small ones are what there is of it
+                continue  # the parts are the only readable copy
             entries = {entry[0]: entry for entry in cover.entries}
             log_slice = next(log_slice for log_slice in slices if log_slice.name == name)
             part = self._read_sound(log_slice)
@@ -384,7 +395,7 @@ def _time_of(record: Record) -> int | None:
 
 
 def holes_between(slices: Iterable[SliceName]) -> Iterator[tuple[SliceName, int, int]]:
-    """(the slice before it, first entry, last entry) of each part of the log that is missing between slices."""
+    """Yields (preceding segment, first entry, last entry) for each gap between segments."""
     before: SliceName | None = None
     for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
         if before is not None and log_slice.first_index > before.last_index + 1:
@@ -394,7 +405,7 @@ def holes_between(slices: Iterable[SliceName]) -> Iterator[tuple[SliceName, int,
 
 
 def covered_slices(slices: Iterable[SliceName]) -> dict[str, SliceName]:
-    """Slices that lie wholly inside another one: name -> the other."""
+    """Maps the name of each segment that is contained in another to the containing segment."""
     covered: dict[str, SliceName] = {}
     cover: SliceName | None = None
     for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
@@ -406,7 +417,7 @@ def covered_slices(slices: Iterable[SliceName]) -> dict[str, SliceName]:
 
 
 def slices_to_merge(slices: Sequence[SliceName]) -> list[SliceName]:
-    """The first run of small slices that follow each other without a gap and are worth one slice; else none."""
+    """Returns the first run of consecutive small segments that is worth merging, or []."""
     inside = covered_slices(slices)
     run: list[SliceName] = []
     size = 0

@@ -1,7 +1,7 @@
-"""Words for a moment, and the moment they mean: `latest`, `index:N`, a time, `before-drop:DB.TABLE`, `image:NAME`.
+"""Parses recovery targets (`latest`, `index:N`, a time, `before-drop:DB.TABLE`, `image:NAME`) and resolves them.
 
-One rule: nothing is guessed. A time without a zone, one that a clock change skips or has twice, and a table that
-was never dropped are errors, not the nearest thing that would do.
+Ambiguous targets are errors: a time without a zone, a local time that a daylight saving change skips or repeats, and a
+table that was never dropped.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ FORMS: Final = (
 )
 _AGO: Final = re.compile(r"-((?:\d{1,20}[smhdw])+)\Z")
 _UNITS_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-LAST_MS: Final = 253_402_300_799_999  # of the year 9999
+LAST_MS: Final = 253_402_300_799_999  # end of the year 9999
 _DAY_IN_ZONE: Final = re.compile(r"^(\d{4}-?\d\d-?\d\d)(Z|[+-]\d\d:?\d\d)$")
 _NAMED_ZONE: Final = re.compile(r"(.{1,100}?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
 _ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
@@ -41,32 +41,32 @@ EMPTYING_MS: Final = 60_000  # the longest pause between table drops that empty 
 
 
 class NeverDropped(RewindError):
-    """What a vault's log holds does not say that the table was dropped."""
+    """The log contains no drop of the table or database."""
 
     is_of_source = True
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A wanted moment as it was written: exactly one of the fields says which, `text` is for people."""
+    """A parsed recovery target. Exactly one kind of target is set; `text` is for display."""
 
     text: str
     newest: bool = False
     index: int | None = None
     time_ms: int | None = None
     before_drop: TableName | None = None
-    drop_index: int | None = None  # of the entry that dropped it; None for the newest drop
+    drop_index: int | None = None  # log index of the drop; None for the most recent drop
     image: str | None = None
-    is_ago: bool = False  # the time was counted back from now
+    is_ago: bool = False  # the time was given relative to now
 
     @property
     def lasting(self) -> str:
-        """Words that mean the same moment later, too."""
+        """The target as text, with a relative time made absolute."""
         return self.text if self.time_ms is None else format_time(self.time_ms)
 
 
 def parse_moment(text: str, now_ms: int) -> Moment:
-    """The moment that a user's words mean; `now_ms` is what a time ago counts from. Raises BadSetting."""
+    """Parses a recovery target. Relative times count back from `now_ms`. Raises BadSetting."""
     words = text.strip()
     if words in (NEWEST, "now", "newest"):
         return Moment(NEWEST, newest=True)
@@ -91,7 +91,7 @@ def parse_moment(text: str, now_ms: int) -> Moment:
 
 
 def in_reach(time_ms: int) -> int:
-    """The time, if a log can have it and ISO 8601 can say it. Raises BadSetting."""
+    """Returns the time, or raises BadSetting if it is outside the years 1970 to 9999."""
     if not 0 <= time_ms <= LAST_MS:
         raise BadSetting("The moment is before 1970 or after 9999.")
     return time_ms
@@ -102,7 +102,7 @@ def _ago_ms(text: str) -> int:
 
 
 def parse_time_ms(text: str) -> int:
-    """A time with a zone (ISO 8601, or followed by the zone's name) in milliseconds since 1970. Raises BadSetting."""
+    """Parses an ISO 8601 time with an offset or zone name into Unix milliseconds. Raises BadSetting."""
     named = _NAMED_ZONE.match(text)
     written, zone_name = (named[1], named[2]) if named and named[2].upper() != "Z" else (text, None)
     try:
@@ -122,7 +122,7 @@ def parse_time_ms(text: str) -> int:
 
 
 def _in_zone(time: datetime, name: str) -> datetime:
-    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # only here: it takes long to import
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # slow to import
 
     try:
         zone = UTC if name.upper() in ("UTC", "GMT") else ZoneInfo(name)
@@ -145,16 +145,16 @@ def _offset(time: datetime) -> str:
 
 
 def format_time(time_ms: int) -> str:
-    """A time for people and for JSON: ISO 8601 in UTC, to the millisecond."""
+    """Formats a time as ISO 8601 in UTC, with milliseconds."""
     return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-# --- the log as a walk through catalogs
+# --- reading the log while tracking the catalog
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One entry of the log. `effects` are all of them; `catalog_effects` those that changed the catalog."""
+    """A decoded log entry. `catalog_effects` is the subset of `effects` that changed the catalog."""
 
     log_index: int
     raft_term: int
@@ -164,15 +164,18 @@ class Step:
 
 
 class _Assumed:
-    """The databases of today, which stand for those before a server's own log. What the log tells counts more."""
+    """Stands in for the unknown catalog at the start of a server's local log.
+
+    It assumes the current databases and corrects that where the log contradicts it.
+    """
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
         self._present = set(catalog.databases_by_uuid)
-        self._absent: set[str] = set()  # another database had their name; they had another one, or did not exist yet
+        self._absent: set[str] = set()  # removed because another database had their name at the time
 
     def correct(self, effect: Effect) -> None:
-        """Makes the catalog fit for an effect that comes next."""
+        """Adjusts the catalog so that `effect` can be applied next."""
         kind = effect[0]
         if kind in (Kind.CREATE_TABLE, Kind.ALTER_TABLE):
             database = effect[3] if kind == Kind.CREATE_TABLE else effect[2].get("database")
@@ -195,7 +198,7 @@ class _Assumed:
                     self._absent.add(holder.uuid)
 
     def _appear(self, uuid: str) -> None:
-        """It did exist. Until the log tells its name, its UUID has to do."""
+        """Adds a database that must have existed. Its UUID serves as its name until the log supplies one."""
         self._absent.discard(uuid)
         self._catalog.apply((int(Kind.CREATE_DATABASE), uuid, uuid))
 
@@ -205,10 +208,13 @@ class _Assumed:
 
 
 class Walk:
-    """Goes along the entries of a plan, one after the other, and keeps the catalog as it is after each of them.
+    """Iterates over the log entries of a plan while tracking the catalog.
 
-    `catalog` is of the entry given last, `before` is called with a catalog effect that is about to be applied.
-    unpacks: whether rows that the log holds packed come one by one, as most want them.
+    With `unpacks`, packed rows are expanded into one effect per row.
+
+    Attributes:
+        catalog: the catalog after the entry yielded last.
+        before: callback that receives each catalog effect just before it is applied.
     """
 
     def __init__(self, plan: Plan, entries: Iterable[tuple[int, int, int, bytes]], unpacks: bool = True) -> None:
@@ -239,7 +245,7 @@ class Walk:
             yield Step(log_index, raft_term, time_ms, effects, changing)
 
     def _take(self, log_index: int, effect: Effect) -> bool:
-        """Applies a catalog effect; whether it changed anything."""
+        """Applies a catalog effect and returns whether it changed anything."""
         if self._assumed is not None:
             self._assumed.correct(effect)
         if is_obsolete(self.catalog, effect):
@@ -251,7 +257,7 @@ class Walk:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """A table was dropped by the entry `log_index`."""
+    """A table dropped by the entry `log_index`."""
 
     log_index: int
     table_id: int
@@ -261,7 +267,10 @@ class Drop:
 
 @dataclass(frozen=True, slots=True)
 class DropEntry:
-    """An entry that dropped tables or databases. written: the databases that were changed since their last drop."""
+    """A log entry that dropped tables or databases.
+
+    `written` holds the affected databases that were modified since their previous drop.
+    """
 
     log_index: int
     time_ms: int
@@ -274,12 +283,12 @@ class DropEntry:
         return str(name) in self.databases or self.drop_of(name) is not None
 
     def drop_of(self, name: TableName) -> Drop | None:
-        """The drop of that table, or of a table of that database."""
+        """Returns the drop of the named table, or of any table in the named database."""
         return next((drop for drop in self.tables if name in (drop.name, TableName(drop.name.database))), None)
 
 
 def drops_in(walk: Walk) -> Iterator[DropEntry]:
-    """All entries on a walk that drop something, in log order; a database's drop drops its tables first."""
+    """Yields the entries that drop something, in log order. Dropping a database also drops its tables."""
     found: list[Drop] = []
     databases: list[str] = []
     written: set[str] = set()
@@ -313,13 +322,13 @@ def drops_in(walk: Walk) -> Iterator[DropEntry]:
                 written.add(walk.catalog.databases_by_uuid[table.database].name)
 
 
-# --- from a moment to what a plan stops at
+# --- resolving a recovery target
 
 
 def plan_moment(contents: VaultContents, moment: Moment, read: ReadEntries, wanted: Collection[str] = ()) -> Plan:
-    """The plan for a moment. Raises what `plan_restore` raises, NeverDropped or UnfitArchive.
+    """Plans a restore to a recovery target. Raises NeverDropped, UnfitArchive or the errors of `plan_restore`.
 
-    wanted: "db" and "db.table" names, if not everything is. An image asked for by name gives what it has.
+    `wanted` limits it to some "db" and "db.table" names. For an `image:` target it defaults to that backup's selection.
     """
     stop = stop_of(contents, moment, read)
     images: Sequence[ImageManifest] = contents.images
@@ -331,7 +340,7 @@ def plan_moment(contents: VaultContents, moment: Moment, read: ReadEntries, want
 
 
 def stop_of(contents: VaultContents, moment: Moment, read: ReadEntries) -> Stop:
-    """What a plan for the moment stops at; reads the log where only its effects can tell."""
+    """Resolves a recovery target to a `Stop`, reading the log if necessary."""
     if moment.before_drop is not None:
         return Stop(index=last_drop(contents, moment.before_drop, read, moment.drop_index).log_index - 1)
     if moment.image is not None:
@@ -342,7 +351,7 @@ def stop_of(contents: VaultContents, moment: Moment, read: ReadEntries) -> Stop:
 
 
 def image_named(contents: VaultContents, name: str) -> ImageManifest:
-    """The image of that name. Raises UnfitArchive."""
+    """Returns the named base backup. Raises UnfitArchive if it is missing or damaged."""
     for image in contents.images:
         if image.image == name:
             return image
@@ -353,16 +362,17 @@ def image_named(contents: VaultContents, name: str) -> ImageManifest:
 
 
 def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: int | None = None) -> Drop:
-    """The drop before which a table or database has to be restored: its newest one, or the one in the entry `at`.
+    """Finds the most recent drop of a table or database, or its drop in the entry `at`.
 
-    Of a database that was emptied table by table, it is the first of these drops. Searches from the newest image back,
-    so that today's drop is found in today's log. Raises NeverDropped, and LogGap if the drop may be in missing entries.
+    For a database that was emptied table by table, returns the first drop of the series. The search runs backwards from
+    the newest base backup, so a recent drop needs only the recent log. Raises NeverDropped, or LogGap if the drop may
+    be in missing entries.
     """
     until = at
     newest = max([0, *(piece.last_index for piece in contents.slices), *(mark.index for mark in contents.marks)])
-    later: set[str] = set()  # tables of the image after
+    later: set[str] = set()  # UUIDs of the tables in the next newer base backup
     others: set[str] = set()
-    entries: list[DropEntry] = []  # that concern the name, newest first
+    entries: list[DropEntry] = []  # those that affect `name`, newest first
     found: Drop | None = None
     images = [image for image in contents.images if image.is_whole and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
@@ -406,11 +416,15 @@ def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: i
 def _first_of_series(
     entries: Sequence[DropEntry], name: TableName, since_ms: int, is_chosen: bool
 ) -> tuple[Drop | None, bool]:
-    """The oldest of the drops that removed a table or database, and whether no older entry can change that.
+    """Returns the first drop of the series that removed a table or database, and whether the result is final.
 
-    entries: newest first, back to the time `since_ms`. Drops of a database's tables form a series if one query made
-    them, or if they are at most EMPTYING_MS apart and nothing else was written to the database between them.
-    is_chosen: the first entry was named, so an older database of the same name is no substitute for an empty one.
+    Drops of a database's tables form a series if one query made them, or if they are at most EMPTYING_MS apart and
+    nothing else was written to the database between them. The result is final if no older entry can change it.
+
+    Args:
+        entries: newest first, reaching back to `since_ms`.
+        is_chosen: the user named the first entry, so an older database of the same name must not be substituted for an
+            empty one.
     """
     first: DropEntry | None = None
     for entry in entries:
@@ -432,14 +446,14 @@ def _first_of_series(
 
 
 def _uuids_of(catalog: Catalog, name: TableName) -> set[str]:
-    """The table of that name, or all tables of the database."""
+    """Returns the UUID of the named table, or those of all tables in the named database."""
     database = catalog.databases.get(name.database)
     tables = () if database is None else database.tables.values()
     return {table.uuid for table in tables if name.table in (None, table.name)}
 
 
 def chain_from(image: ImageManifest, slices: Iterable[SliceName], until: int | None = None) -> Plan:
-    """The plan from an image on, as far as the log goes without a gap, but not beyond entry `until`."""
+    """Plans a replay from a base backup up to the first gap in the log, or to entry `until` if that is earlier."""
     log_slices = list(slices)
     end = image.log_index
     for log_slice in sorted(log_slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):

@@ -1,16 +1,16 @@
-"""A vault: a place that keeps backups, reached through fsspec: a folder, S3, Google Cloud, Azure, SFTP and others.
+"""Object-level access to a vault (a backup repository) in a directory, S3, Google Cloud, Azure, SFTP or another store.
 
-One rule: an object appears under its final name only when it is complete, is written once, and is never changed.
-Names are relative, with "/"; the layout below the vault's folder:
+Invariant: an object appears under its final name only when it is complete, and is never modified. Names are relative to
+the vault's root and use "/":
 
-    vault.json                                    which cluster this is, in clear
-    images/<image>/manifest                       written last: without it there is no image
+    vault.json                                    the label: which cluster owns the vault; not encrypted
+    images/<image>/manifest                       written last; a base backup without one is incomplete
     images/<image>/<table uuid>/<number>          blocks of rows
-    log/<first index>-<last index>                slices of the log
-    marks/<index>-<time>                          at that time, that was the last entry of the log
-    holds/<image>                                 images that must not expire
-    expired/<index>                               up to there the log behind held images was deleted
-    checks/<image>                                images that were read whole once
+    log/<first index>-<last index>-<times>        archived log segments
+    marks/<index>-<time>                          the last log entry at that time
+    holds/<image>                                 base backups that must not expire
+    expired/<index>                               the log after held backups was deleted up to this index
+    checks/<image>                                base backups that have been read in full once
 """
 
 from __future__ import annotations
@@ -38,17 +38,17 @@ NAME: Final = re.compile(r"[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*\Z")
 
 
 class VaultUnavailable(RewindError):
-    """The place cannot be reached or refuses; the operation may be tried again."""
+    """The store is unreachable or refused a request. The operation can be retried."""
 
     is_of_source = True
 
 
 class NotInVault(VaultUnavailable):
-    """The place answers that it does not have the object."""
+    """The store reports that the object does not exist."""
 
 
 class DamagedLabel(UnfitArchive):
-    """The file that says whose the vault is cannot be read; the backups in it may be whole."""
+    """vault.json cannot be parsed. The backups in the vault may still be intact."""
 
 
 T = TypeVar("T")
@@ -59,15 +59,19 @@ WRONG_CLOCK: Final = (
 _OF_CLOCKS: Final = re.compile(
     r"TimeTooSkewed|request time|not yet valid|certificate has expired|date header|iat and exp", re.IGNORECASE
 )
-"""What S3, certificates, Azure and Google say to a clock that is wrong."""
+"""Matches the errors that S3, TLS, Azure and Google Cloud give when the local clock is wrong."""
 PAUSES_S: Final = (0.2, 1.0, 3.0)  # between attempts
 MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the report of an outage by minutes
 
 
 class Vault:
-    """One vault. All calls block: they run in child processes or threads, never on the reactor's thread.
+    """One vault. All methods block, so they must run in a child process or thread, never on the reactor thread.
 
-    After a failure the place is opened anew, with the credentials that there are then.
+    After a failure, the store is reopened with the current credentials.
+
+    Args:
+        options: options for the storage client, or a function that returns them on each reconnect.
+        pauses_s: delays between the attempts of a request (see PAUSES_S); empty for a single attempt.
     """
 
     def __init__(
@@ -78,10 +82,6 @@ class Vault:
         level: int = DEFAULT_LEVEL,
         pauses_s: Sequence[float] = (),
     ) -> None:
-        """options: of the place's client; a function is asked at each opening.
-
-        pauses_s: between attempts of whatever is asked of the place; none: one attempt (see PAUSES_S).
-        """
         check_url(url)
         self.url = url
         self.keyring = keyring if keyring is not None else Keyring()
@@ -94,7 +94,7 @@ class Vault:
         self._try("open", lambda store: None)
 
     def __getstate__(self) -> dict[str, Any]:
-        """For another process, which opens the place for itself."""
+        """Omits the connection, so that the receiving process opens its own."""
         return {name: value for name, value in vars(self).items() if name not in ("_opening", "_store")}
 
     def __setstate__(self, state: Mapping[str, Any]) -> None:
@@ -103,13 +103,13 @@ class Vault:
     # -- objects
 
     def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
-        """Seals and stores an object; gives the hash and size of what is stored. The same name twice is refused."""
+        """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
         sealed = seal(name, content, self.keyring, self.level, threads)
         self.put_stored(name, sealed.stored)
         return sealed.sha256, len(sealed.stored)
 
     def put_stored(self, name: str, stored: bytes, is_settled: bool = True) -> None:
-        """Stores bytes that are sealed already. Not settled: its name may be lost with the power until `settle`."""
+        """Stores sealed bytes. Unless `is_settled`, a power loss before `settle` may lose the object."""
         path = self._path(name)
 
         def put(store: Store) -> None:
@@ -117,28 +117,28 @@ class Vault:
                 store.write(path, stored, is_settled)
             elif store.read(path) != stored:
                 raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
-            elif is_settled:  # an interrupted upload is being repeated, which may have ended before this
+            elif is_settled:  # retry of an upload that may have stopped before the directory was synced
                 store.settle(path.rpartition("/")[0])
 
         self._retried(f"write {name}", put)
 
     def settle(self, folder: str) -> None:
-        """From now on no power loss takes away the names of objects in a folder."""
+        """Makes the objects in a directory durable."""
         self._retried(f"settle {folder}", lambda store: store.settle(self._path(folder)))
 
     def read_back(self, name: str, stored: bytes) -> None:
-        """Reads an object that was just stored. Raises UnfitArchive if it is not what it was."""
+        """Verifies an object that was just stored. Raises UnfitArchive if it differs from `stored`."""
         if self.get_stored(name) != stored:
             raise UnfitArchive(
                 f"{name} in {self.url} does not read back as it was written: the vault is not to be used."
             )
 
     def get(self, name: str, expected: str | None = None) -> bytes:
-        """The content of an object; raises UnfitArchive if it is damaged or not the one with the hash `expected`."""
+        """Returns an object's content. Raises UnfitArchive if it is damaged or its hash is not `expected`."""
         return unseal(name, self.get_stored(name, expected), self.keyring, is_known=expected is not None)
 
     def get_stored(self, name: str, expected: str | None = None) -> bytes:
-        """The stored bytes of an object. Raises NotInVault if there is none."""
+        """Returns an object's stored bytes. Raises NotInVault if it does not exist."""
         path = self._path(name)
 
         def get(store: Store) -> bytes:
@@ -153,17 +153,17 @@ class Vault:
         return stored
 
     def exists(self, name: str) -> bool:
-        """Whether the place says that it has the object. Raises VaultUnavailable if it says nothing."""
+        """Whether the object exists. Raises VaultUnavailable if the store does not answer."""
         return self._retried(f"look for {name}", lambda store: store.size(self._path(name))) is not None
 
     def delete(self, name: str) -> None:
-        """Removes an object; it is no error if it is not there."""
+        """Deletes an object if it exists."""
         self._retried(f"delete {name}", lambda store: store.delete(self._path(name)))
 
     def names(self, folder: str) -> list[tuple[str, int]]:
-        """(name, size) of all objects below a folder, sorted; all of them, or VaultUnavailable.
+        """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
 
-        Unfinished uploads are left out, and strangers' files whose names no object can have.
+        Skips incomplete uploads, and foreign files whose names are not valid object names.
         """
         return [(name, size) for name, size in self._listed(folder) if PART not in name and NAME.match(name)]
 
@@ -172,22 +172,22 @@ class Vault:
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
     def sweep(self, folder: str) -> int:
-        """Removes what interrupted uploads left behind; gives how many files."""
+        """Deletes the leftovers of interrupted uploads and returns their number."""
         left = [name for name, _ in self._listed(folder) if PART in name]
         for name in left:
             self.delete(name)
         return len(left)
 
     def folders(self, folder: str) -> list[str]:
-        """The names of the folders in a folder, empty ones too, where the place has such things."""
+        """Lists subdirectories, including empty ones, if the store has directories."""
         return self._retried(f"list {folder}", lambda store: store.folders(self._path(folder)))
 
     def delete_empty(self, folder: str) -> None:
-        """Removes a folder and those in it, as far as there is nothing in them."""
+        """Recursively removes empty directories, including `folder` itself."""
         self._retried(f"tidy {folder}", lambda store: store.delete_empty(self._path(folder)))
 
     def exposure(self) -> str:
-        """What is to be said if other accounts of the vault's machine can reach into it; else nothing."""
+        """Returns a warning if other OS users have access to the vault's directory, or else ""."""
         mode = self._retried("look at its folder", lambda store: store.mode(self._root))
         if mode is None or not mode & OTHERS:
             return ""
@@ -199,7 +199,7 @@ class Vault:
     # -- the label
 
     def label(self) -> dict[str, Any] | None:
-        """What the vault says of itself, or None if it is new."""
+        """Returns the content of vault.json, or None for a new vault."""
         try:
             raw = self.get_stored(LABEL)
         except NotInVault:
@@ -219,9 +219,9 @@ class Vault:
         return dict(label)
 
     def claim(self, cluster_id: str, time_ms: int) -> None:
-        """Makes a new vault this cluster's; raises UnfitArchive if it is another's.
+        """Claims a new vault for this cluster. Raises UnfitArchive if it belongs to another.
 
-        Its label gets an id, by which servers can tell whether they see the same place.
+        The label gets a random ID, by which servers can check that they see the same vault.
         """
         label = self.label()
         if label is not None:
@@ -237,10 +237,10 @@ class Vault:
         text = json.dumps(new).encode()
         self._retried(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
 
-    # -- inside
+    # -- internals
 
     def _retried(self, what: str, ask: Callable[[Store], T]) -> T:
-        """Asks the place for something; again after each pause while it is unavailable."""
+        """Runs a request, retrying after each delay in `pauses_s` while the store is unavailable."""
         timeouts = 0
         for pause_s in self._pauses_s:
             try:
@@ -255,7 +255,7 @@ class Vault:
         return self._try(what, ask)
 
     def _try(self, what: str, ask: Callable[[Store], T]) -> T:
-        """Turns whatever a place raises into VaultUnavailable that says what was being done."""
+        """Runs a request once, converting the store's errors to VaultUnavailable."""
         store = None
         try:
             with self._opening:
@@ -267,7 +267,7 @@ class Vault:
             raise
         except Exception as error:
             with self._opening:
-                if self._store is store:  # not one that another thread has opened since
+                if self._store is store:  # unless another thread has already reopened it
                     self._store = None
             reason = str(error) or type(error).__name__
             hint = WRONG_CLOCK if _OF_CLOCKS.search(reason) else ""
@@ -284,13 +284,13 @@ class Vault:
 
 
 def other_owner_in(error: str) -> str:
-    """The cluster that an error of `Vault.claim` names as the owner; "" for any other error."""
+    """Extracts the owning cluster from an error message of `Vault.claim`. Returns "" for other errors."""
     found = re.search(r" belongs to the cluster (\S+), not to ", error)
     return found[1] if found else ""
 
 
 def check_new_url(url: str) -> None:
-    """Raises BadSetting for a URL that cannot be meant, before it is stored."""
+    """Validates the URL of a new vault before it is stored. Raises BadSetting."""
     from fsspec.registry import available_protocols  # type: ignore[import-untyped]
 
     kind, _, place = url.partition("://")
@@ -314,7 +314,7 @@ def check_new_url(url: str) -> None:
 
 
 def check_url(url: str) -> None:
-    """Raises BadSetting for a URL with a secret in it: URLs are printed and logged."""
+    """Raises BadSetting if the URL contains a password, because URLs are displayed and logged."""
     parts = urlsplit(url)
     if parts.password or ("@" in parts.netloc and ":" in parts.netloc.split("@")[0]):
         raise BadSetting(

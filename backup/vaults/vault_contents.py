@@ -1,4 +1,4 @@
-"""The content of a vault: its images, its slices of the log, its holds. One rule: it only reads."""
+"""Lists the contents of a vault: base backups, archived log segments, marks and holds."""
 
 from __future__ import annotations
 
@@ -31,11 +31,13 @@ def _as_it_is(image: ImageManifest) -> ImageManifest:
 
 @dataclass(frozen=True, slots=True)
 class VaultContents:
-    """The contents of a vault at one look. damaged: manifests that could not be read, with the reason.
+    """One listing of a vault.
 
-    cut_off: slices that hold nothing, since their objects are too small. sizes: of all objects that images are made of,
-    manifests too, by their names. expired_index: up to there a
-    retention has deleted the log behind images that are only held.
+    Attributes:
+        damaged: (name, reason) of each unreadable manifest.
+        cut_off: segments whose objects are too small to be valid.
+        sizes: object name -> size, for all blocks and manifests.
+        expired_index: retention has deleted the log after held backups up to this index.
     """
 
     images: tuple[ImageManifest, ...]
@@ -46,22 +48,22 @@ class VaultContents:
     cut_off: tuple[SliceName, ...] = ()
     sizes: Mapping[str, int] = field(default_factory=dict)
     expired_index: int = 0
-    histories: tuple[History, ...] = ()  # if there are several
-    clock_steps: tuple[ClockStep, ...] = ()  # what is known beside the images (see `leaps`)
-    tells_all_steps: bool = False  # those are all that there are
+    histories: tuple[History, ...] = ()  # empty unless the log has forked
+    clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `leaps`)
+    tells_all_steps: bool = False  # whether the known clock steps are complete
     describe: Callable[[ImageManifest], ImageManifest] = _as_it_is
-    """Gives an image with its catalog and tables: checkpoints of a server are listed without."""
+    """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
 
     def without(self, images: Collection[str]) -> VaultContents:
-        """The contents but for some images, by their names."""
+        """Returns the contents without the named base backups."""
         return replace(self, images=tuple(image for image in self.images if image.image not in images))
 
 
 def look(vault: Vault) -> VaultContents:
-    """Reads all manifests and lists the log. Raises VaultUnavailable; UnknownKey if there is no key for any image.
+    """Reads all manifests and lists the log. Raises VaultUnavailable, or UnknownKey if no manifest can be decrypted.
 
-    The order matters, since a vault is written to meanwhile: the log is never shorter than the marks say that were read
-    before it, and what has gone from it is told by what is read after it.
+    The order of the reads matters because of concurrent writes. Marks are read before the log, so they never point past
+    its end. The expiry index is read after it, so it accounts for any deleted segments.
     """
     images, damaged = [], []
     locked: UnknownKey | None = None
@@ -95,42 +97,42 @@ def look(vault: Vault) -> VaultContents:
 
 
 def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) -> Iterator[str]:
-    """What an image lacks, in words: blocks that are not there, or are of another size than its manifest says."""
+    """Yields a message for each block of a base backup that is missing or has the wrong size."""
     for block in (block for table in image.tables for block in table.blocks):
         size = contents.sizes.get(block.name)
         if size is None:
-            if not vault.exists(block.name):  # a long list is of several moments: the image may have come meanwhile
+            if not vault.exists(block.name):  # listings are not atomic: the block may have been added during this one
                 yield f"{block.name} is missing, which the image {image.image} needs"
         elif size != block.stored_bytes:
             yield f"{block.name} has {size} bytes; its manifest says {block.stored_bytes}"
 
 
 def unfinished_images(contents: VaultContents) -> list[str]:
-    """Images that have blocks and no manifest: of a backup that is running, or that was cut off."""
+    """Returns the base backups that have blocks but no manifest, because they are running or were interrupted."""
     begun = {name.split("/")[1] for name in contents.sizes if name.count("/") > 1}
     return sorted(image for image in begun if manifest_name(image) not in contents.sizes)
 
 
 def marks_of(vault: Vault) -> tuple[Mark, ...]:
-    """The marks in a vault: objects named marks/<index>-<time>, both in hex."""
+    """Lists the marks in a vault: objects named marks/<index>-<time>, both in hex."""
     found = []
     for name, _ in vault.names(MARKS):
         index, _, time_ms = name.removeprefix(f"{MARKS}/").partition("-")
         try:
             found.append(Mark(int(index, 16), int(time_ms, 16)))
         except ValueError:
-            continue  # not a mark: a stranger's file tells nothing about the log
+            continue  # a foreign file
     return tuple(found)
 
 
 def expired_index(vault: Vault) -> int:
-    """Up to which entry a retention has deleted the log behind held images: an object named expired/<index in hex>."""
+    """Returns the index up to which retention deleted the log after held backups (expired/<index in hex>)."""
     numbers = (name.removeprefix(f"{EXPIRED}/") for name, _ in vault.names(EXPIRED))
     return max((int(number, 16) for number in numbers if _IS_INDEX.match(number)), default=0)
 
 
 def note_expired(vault: Vault, index: int) -> None:
-    """Says it, in the place of what was said before."""
+    """Records a new `expired_index` and removes lower ones."""
     before = [name for name, _ in vault.names(EXPIRED)]
     name = f"{EXPIRED}/{index:016x}"
     if name not in before:
@@ -145,7 +147,7 @@ def mark_name(mark: Mark) -> str:
 
 
 def slices_of(vault: Vault) -> tuple[SliceName, ...]:
-    """The slices of the log in a vault, in order."""
+    """Lists the archived segments in log order."""
     found = (parse_slice_name(name, size) for name, size in vault.names(LOG))
     return tuple(
         sorted((log_slice for log_slice in found if log_slice is not None), key=lambda log_slice: log_slice.first_index)
@@ -153,13 +155,15 @@ def slices_of(vault: Vault) -> tuple[SliceName, ...]:
 
 
 def is_cut_off(log_slice: SliceName) -> bool:
-    """Whether an object is too small to be the slice that its name says, as an interrupted copy leaves it."""
+    """Whether a segment's object is too small to be valid, as after an interrupted copy."""
     return log_slice.stored_bytes < LEAST_BYTES
 
 
 def check_keys(vault: Vault) -> None:
-    """Before anything is written: raises UnknownKey if the newest that the vault holds is encrypted with a key that is
-    not at hand. What would be written could not be read by who has the vault's key."""
+    """Raises UnknownKey if the vault's newest object is encrypted with a key that is not in the keyring.
+
+    Called before writing, because the holder of the vault's key could not read the new objects.
+    """
     newest = sorted(slices_of(vault), key=lambda log_slice: log_slice.last_index, reverse=True)
     names = [log_slice.name for log_slice in newest if not is_cut_off(log_slice)]
     for name in names or sorted((name for name, _ in vault.names(IMAGES) if name.endswith("/manifest")), reverse=True):
@@ -183,7 +187,7 @@ def read_manifest(vault: Vault, image: str) -> ImageManifest:
 
 
 def is_stored_as(vault: Vault, manifest: ImageManifest, sha256: str) -> bool:
-    """Whether a manifest is the one with that hash in a vault, byte for byte."""
+    """Whether the stored manifest has the hash `sha256` and equals `manifest`."""
     name = manifest_name(manifest.image)
     stored = vault.get_stored(name)
     return digest(stored) == sha256 and decode(unseal(name, stored, vault.keyring), name) == manifest

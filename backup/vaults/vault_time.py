@@ -1,6 +1,6 @@
-"""The time as a vault shows it, for programs on machines whose clock may be wrong.
+"""Derives the current time and the age of backups from a vault, for machines whose clock may be wrong.
 
-One rule: it is the time at the end of the log, not the latest one that was ever noted, since clocks are ahead at times.
+It uses the timestamp at the end of the log, not the highest one, which may come from a clock that was ahead.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from rewinddb.model.errors import UnfitArchive
 
 
 def end_ms(vault: Vault) -> int:
-    """When the newest thing happened that the vault knows of; 0 if it has no log."""
+    """Returns the timestamp at the end of the vault's log, or 0 if it has no log."""
     return end_of(vault, marks_of(vault), slices_of(vault))
 
 
 def end_of(
     vault: Vault, marks: Iterable[Mark], slices: Iterable[SliceName], images: Iterable[ImageManifest] = ()
 ) -> int:
-    """The same of a look that was taken already; an image tells the time where it is newer than the log."""
+    """Like `end_ms`, for an existing listing. A base backup that is newer than the log supplies the time."""
     known = [(mark.index, mark.time_ms) for mark in marks] + [(image.log_index, image.time_ms) for image in images]
     last_index, time_ms = max(known, default=(0, 0))
     last = max(slices, key=lambda log_slice: log_slice.last_index, default=None)
@@ -34,16 +34,16 @@ def end_of(
         return time_ms
     try:
         entries = read_slice(vault, last).entries
-    except (UnfitArchive, NotInVault):  # it was merged since, or is damaged: then its name tells
+    except (UnfitArchive, NotInVault):  # merged meanwhile, or damaged: use the time in its name
         return last.first_ms
     return next((time_of(data) for _, _, kind, data in reversed(entries) if kind == EntryKind.NORMAL and data), time_ms)
 
 
 def dated(images: Sequence[ImageManifest], steps: Iterable[ClockStep] = ()) -> list[ImageManifest]:
-    """The images with the times by which they grow old: as the log corrects them, and not before an earlier one's.
+    """Returns the base backups with the timestamps that retention uses: corrected, and in log order.
 
-    A clock that was behind for a while would make an image of that while old at once. steps: of the clock, if more of
-    them are known than the newest image tells.
+    Otherwise a backup taken while the clock was behind would expire at once. `steps` are clock steps in addition to
+    those that the newest backup records.
     """
     newest = max(images, key=lambda image: (image.is_whole, image.log_index), default=None)
     wrong = [] if newest is None else wrong_times(steps_told(newest.catalog, steps))
@@ -53,7 +53,7 @@ def dated(images: Sequence[ImageManifest], steps: Iterable[ClockStep] = ()) -> l
     ]
     earliest_ms, found = 0, []
     for image in right:
-        if image.time_ms <= right[-1].time_ms:  # else that clock was ahead
+        if image.time_ms <= right[-1].time_ms:  # otherwise the clock was ahead
             earliest_ms = max(earliest_ms, image.time_ms)
         found.append(replace(image, time_ms=max(image.time_ms, earliest_ms)))
     return found
