@@ -1,1 +1,1 @@
-"""What a driver talks to: the wire, the sessions, the fibers that run queries, and ReQL itself (reql/)."""
+"""The client-facing layer: wire protocol, sessions, the fibers that run queries, and the ReQL engine (reql/)."""

@@ -1,10 +1,10 @@
-"""Takes new connections from sockets that listen: by the event loop itself, or one by one.
+"""Accepts connections on listening sockets, either through the event loop's server or with explicit `accept` calls.
 
-The event loop needs a quarter less of the processor for a login. One by one is for connections that may go to another
-process, and for TLS.
+The event loop uses a quarter less CPU per login. Explicit accepts are needed for TLS and for connections that may be
+passed to another process.
 
-One rule: the port is listened to whatever happens. After an error that it does not expect, such as a lack of memory,
-the loop accepts no more and tells nobody. So it is looked after.
+After an unexpected error, such as running out of memory, the event loop silently stops accepting. A periodic check
+detects this and falls back to explicit accepts.
 """
 
 from __future__ import annotations
@@ -24,13 +24,18 @@ log = logging.getLogger("rewinddb.proxy")
 
 BACKLOG: Final = 1024
 ACCEPTED_AT_ONCE: Final = 32
-REST_S: Final = 1.0  # after a connection could not be accepted, as there are too many open files
+REST_S: Final = 1.0  # pause after a failed accept, such as for too many open files
 LOOK_S: Final = 1.0
-PLACES_EVERY: Final = 4  # of so many connections that the loop accepts, one asks whether there is a place
+PLACES_EVERY: Final = 4  # check the file descriptor budget once per this many connections accepted by the loop
 
 
 class Acceptor:
-    """make: makes the protocol of a connection that the loop accepts. serve: takes an accepted socket."""
+    """Accepts connections on a set of listening sockets.
+
+    Args:
+        make: Creates the protocol for a connection accepted by the event loop.
+        serve: Receives an explicitly accepted socket.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, make: Callable[[], Any], serve: Callable[[socket.socket], object]
@@ -39,23 +44,23 @@ class Acceptor:
         self._loop = loop
         self._make = make
         self._serve = serve
-        self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # of the loop, by what they listen at
+        self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # by listening socket
         self._beginning: set[asyncio.Task[None]] = set()
         self._is_by_loop = False
         self._refusal: str | None = None
-        self._accepted = 0  # by the loop
-        self._waited_at = -1  # what that number was when a connection was seen to wait
+        self._accepted = 0  # connections accepted by the loop
+        self._waited_at = -1  # value of `_accepted` when a pending connection was last seen
         self._next_look: asyncio.TimerHandle | None = None
 
     def add(self, listening: socket.socket) -> None:
-        """Takes connections from this socket, too."""
+        """Starts accepting on an additional socket."""
         self.listening.append(listening)
         self._loop.add_reader(listening.fileno(), self._accept, listening)
         if self._is_by_loop:
             self._begin_by_loop(listening)
 
     def stop(self) -> None:
-        """Takes no more."""
+        """Stops accepting and closes the sockets."""
         self.leave_to_loop(False)
         for listening in self.listening:
             self._loop.remove_reader(listening.fileno())
@@ -63,7 +68,7 @@ class Acceptor:
         self.listening.clear()
 
     def leave_to_loop(self, is_wanted: bool) -> None:
-        """Whether the loop accepts from now on."""
+        """Switches between accepting through the event loop (True) and explicit accepts."""
         if is_wanted == self._is_by_loop:
             return
         self._is_by_loop = is_wanted
@@ -79,7 +84,7 @@ class Acceptor:
             self._loop.add_reader(listening.fileno(), self._accept, listening)
         self._servers.clear()
 
-    # -- by the loop
+    # -- accepting through the event loop
 
     def _begin_by_loop(self, listening: socket.socket) -> None:
         beginning = self._loop.create_task(self._serve_by_loop(listening))
@@ -96,7 +101,7 @@ class Acceptor:
         if self._is_by_loop and listening in self.listening:
             self._servers[listening] = server
             self._loop.remove_reader(listening.fileno())
-        else:  # it was told to stop meanwhile
+        else:  # the mode changed or the acceptor stopped in the meantime
             server.close()
 
     def _made(self) -> Any:
@@ -106,7 +111,7 @@ class Acceptor:
         return self._make() if self._refusal is None else _Refused(self._refusal)
 
     def _look(self) -> None:
-        """Goes on one by one if a connection waits for long and the loop accepts none."""
+        """Falls back to explicit accepts if connections are pending and the loop accepted none since the last check."""
         waiting = select.poll()
         for listening in self._servers:
             waiting.register(listening, select.POLLIN)
@@ -120,7 +125,7 @@ class Acceptor:
             self._waited_at = self._accepted
         self._next_look = self._loop.call_later(LOOK_S, self._look)
 
-    # -- one by one
+    # -- explicit accepts
 
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(ACCEPTED_AT_ONCE):
@@ -138,7 +143,7 @@ class Acceptor:
                 self._serve(connection)
                 continue
             connection.setblocking(False)
-            with suppress(OSError):  # it may be gone
+            with suppress(OSError):  # the client may have disconnected
                 connection.send(refusal_text(refusal))
             connection.close()
 
@@ -148,7 +153,7 @@ class Acceptor:
 
 
 class _Refused(asyncio.Protocol):
-    """Tells a client why it is not served."""
+    """Sends the reason for a refusal and closes the connection."""
 
     def __init__(self, why: str) -> None:
         self._why = why

@@ -1,7 +1,7 @@
-"""What passes between a driver's session and the evaluator: the context of a query, its answers, its cursor.
+"""Types shared by driver sessions and the evaluator: query context, responses and cursors.
 
-One rule: plain data and ports only, so that `proxy/reql` and `proxy/session` can share them without
-knowing sockets, fibers or each other. Everything here is pure.
+This module holds only data and interfaces and does no I/O, so `proxy/reql` and `proxy/session` can use it without
+depending on sockets, fibers or each other.
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ INCLUDES_STATES: Final = 5
 
 
 class Interrupted(BaseException):
-    """Ends a query from outside at its next `wait` or `maybe_yield`; `message` is what the driver is told.
+    """Cancels a query at its next `wait` or `maybe_yield`; `message` is sent to the driver.
 
-    A BaseException so that no `except Exception` on the way swallows it. Let it pass; clean up with `finally`.
+    It derives from BaseException so that `except Exception` does not swallow it. Let it propagate, and clean up in
+    `finally`.
     """
 
     def __init__(self, message: str) -> None:
@@ -36,7 +37,7 @@ class Interrupted(BaseException):
 
 
 class Ended(Interrupted):
-    """Ends a query with `error`. Some terms take any ReqlError of a row for that row's own, and would go on."""
+    """Aborts a query with `error`. A plain ReqlError would not do: some terms treat it as a per-row error."""
 
     def __init__(self, error: ReqlError) -> None:
         super().__init__(error.message)
@@ -44,52 +45,58 @@ class Ended(Interrupted):
 
 
 class WaitTimeout(Exception):
-    """A `wait` or `wait_for` with `timeout_s` got no result in time."""
+    """The `timeout_s` of `wait` or `wait_for` expired."""
 
 
 class Cursor(Protocol):
-    """The rest of a stream that has been answered in part. A changefeed's cursor is an `OpenFeed`."""
+    """The remainder of a partially returned stream. A changefeed's cursor is an `OpenFeed`."""
 
     def next_batch(self) -> Answer:
-        """The next batch: "partial", or "sequence" for the last one. Runs in a fiber, in which a changefeed waits for
-        changes."""
+        """Returns the next batch: "partial", or "sequence" for the last. Runs in a fiber; a changefeed blocks."""
 
     def close(self) -> None:
-        """Frees what the stream holds. May be called at any time between batches, and more than once."""
+        """Releases the stream's resources. May be called at any time between batches, and more than once."""
 
 
 IsWorking = Callable[[], bool]
 Wake = Callable[[], IsWorking | None]
-"""Tells a reader of news. Where others had a turn before it could send them, it returns whether it is still at it."""
+"""Notifies a reader of changes. If the reader yields before sending them, returns a check for whether it is busy."""
 
 NEEDS_FIBER: Final = object()
-"""`OpenFeed.listen` gives this where something has to be evaluated first."""
+"""Returned by `OpenFeed.listen` when the changes must be evaluated first."""
 
 
 class OpenFeed(Cursor, Protocol):
     """A changefeed's cursor, which can wait for changes without a fiber. `next_batch` waits in the caller's fiber."""
 
     def listen(self, wake: Wake, is_woken: bool = False) -> bytes | object | None:
-        """The body of the next response, if there are changes.
+        """Returns the body of the next response, or registers `wake` if there are no changes.
 
-        NEEDS_FIBER: `next_changes` has to be called for it, in a fiber. None: there are no changes yet, and `wake`
-        is called once there may be some. is_woken: it was.
+        Args:
+            wake: Called once when changes may be available.
+            is_woken: True if this call follows a call of `wake`.
+
+        Returns:
+            The body; NEEDS_FIBER if `next_changes` must be called in a fiber; or None if `wake` was registered.
         """
 
     def unlisten(self) -> None:
-        """`wake` is not to be called any more."""
+        """Cancels the `wake` callback."""
 
     def next_changes(self) -> Answer | None:
-        """The next response. None: there were no changes after all, so `listen` again. Runs in a fiber."""
+        """Returns the next response, or None if there were no changes (call `listen` again). Runs in a fiber."""
 
 
 class Answer:
-    """One response to a driver: `items` are JSON texts, which the response joins without decoding them.
+    """One response to a driver.
 
-    kind: "atom" (exactly one item), "array" (an atom whose elements the items are), "sequence" (a stream's end) or
-    "partial" (a stream with more to come, then `cursor` holds the rest). notes: numbers for `n`, empty for atoms.
-    profile: the JSON text for `p`.
-    body: the whole response as JSON, where it is known already; then `items` does not matter.
+    Attributes:
+        kind: "atom" (exactly one item), "array" (an atom whose elements are the items), "sequence" (the end of a
+            stream) or "partial" (more follows through `cursor`).
+        items: JSON texts, joined into the response without being decoded.
+        notes: The numbers for `n`; empty for atoms.
+        profile: The JSON text for `p`.
+        body: The complete response as JSON, if already known. It overrides `items`.
     """
 
     __slots__ = ("body", "cursor", "items", "kind", "notes", "profile")
@@ -115,14 +122,14 @@ class Answer:
 
 
 Done = Callable[..., Any]
-"""Called once on the reactor's thread, with `(error | None, value=None)`, when what is waited for has happened."""
+"""Completion callback, called once on the reactor thread with `(error | None, value=None)`."""
 
 
 class Promised:
-    """An answer that becomes true later: it is sent once `begin(done)` has called `done(None)`.
+    """A deferred response, sent once `begin(done)` has called `done(None)`.
 
-    If `done` is called with an error, the query fails with it. Only queries whose context `takes_promises` are answered
-    so. This is no subclass of Answer, so that no code can send it too early by mistake.
+    If `done` receives an error, the query fails with it. Only used if the query's context sets `takes_promises`. It is
+    not a subclass of Answer, so it cannot be sent early by mistake.
     """
 
     __slots__ = ("answer", "begin")
@@ -133,31 +140,36 @@ class Promised:
 
 
 class Fibers(Protocol):
-    """What running evaluator code may ask of the scheduler. Every call may raise `Interrupted`."""
+    """The scheduler interface available to evaluator code. Every call may raise `Interrupted`."""
 
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
-        """The Deferred's result; raises its failure's exception. Other fibers run meanwhile. After timeout_s:
-        WaitTimeout."""
+        """Suspends until the Deferred fires, and returns its result or raises. Raises WaitTimeout after timeout_s."""
 
     def wait_for(self, begin: Callable[[Done], object], timeout_s: float | None = None) -> Any:
-        """As `wait`, without a Deferred: `begin(done)` starts the thing, which calls `done(error, value)` once."""
+        """Like `wait`, with a callback: `begin(done)` starts an operation that calls `done(error, value)` once."""
 
     def maybe_yield(self) -> bool | None:
-        """To be called often in a long run (say, every 50 rows). After a time slice it lets the reactor and other
-        fibers run. True if they had to wait for long."""
+        """Yields to the reactor if the time slice has expired. Returns True if the slice was far overrun.
+
+        Long computations must call this often, about every 50 rows.
+        """
 
     def run_s(self) -> float:
-        """For how many seconds the fiber has run without letting the reactor and others run."""
+        """Returns the seconds that the fiber has run since it last yielded."""
 
 
 class QueryContext:
-    """Who asks, and how the query's run is tied to its surroundings. The global optargs are the evaluator's to parse.
+    """The client and execution settings of a query. Global optargs are parsed by the evaluator.
 
-    user: the authenticated name. address: (host, port) of the client. connection_id: unique in this process.
-    deadline: seconds on the monotonic clock of the fibers, or None. returns_empty_batches: a feed's batch comes
-    back empty after `max_batch_seconds` instead of waiting (drivers of V0_3, and HTTP). noreply: nobody will read
-    the answer, so a stream is to be run to what its first batch needs and then dropped. takes_promises: a write may
-    be answered by a `Promised`, so that no fiber has to wait for the log.
+    Attributes:
+        user: The authenticated user name.
+        address: The client's (host, port).
+        connection_id: Unique within this process.
+        deadline: Seconds on the scheduler's monotonic clock, or None.
+        returns_empty_batches: A feed returns an empty batch after `max_batch_seconds` instead of blocking (V0_3 drivers
+            and HTTP).
+        noreply: The response is discarded, so a stream is evaluated for its first batch and then dropped.
+        takes_promises: A write may return a `Promised`, so that no fiber has to wait for the log.
     """
 
     __slots__ = (
@@ -178,8 +190,8 @@ class QueryContext:
     ) -> None:
         self.user = user
         self.address = address
-        self.client = (user, address[0])  # as the log names who writes
-        self.queries: Any = None  # the evaluator's: what it knows of this client's writes
+        self.client = (user, address[0])  # identifies the writer in the log
+        self.queries: Any = None  # the evaluator's state for this client's writes
         self.connection_id = connection_id
         self.fibers = fibers
         self.deadline = deadline
@@ -188,7 +200,7 @@ class QueryContext:
         self.takes_promises = takes_promises
 
     def without_reply(self) -> QueryContext:
-        """The same for a noreply query."""
+        """Returns a copy for noreply queries."""
         return QueryContext(
             self.user,
             self.address,
@@ -202,14 +214,14 @@ class QueryContext:
 
 
 class Evaluator(Protocol):
-    """What the proxy runs queries with; implemented by `proxy/reql`."""
+    """The query engine interface; implemented by `proxy/reql`."""
 
     def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
         """Runs `body`, the JSON text of [1, term, optargs], inside a fiber; raises ReqlError."""
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | Promised | None:
-        """Answers a query at once if that is possible without a fiber. Never raises.
+        """Runs a query without a fiber if possible. Never raises.
 
-        Gives the datum that answers it, as JSON, or a `Promised` for a write that only waits for the log. None: nothing
-        was done, call `start`.
+        Returns the result as JSON, or a `Promised` for a write that only waits for the log. None means that nothing was
+        executed; call `start`.
         """

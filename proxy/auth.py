@@ -1,6 +1,6 @@
-"""Who may log in: credentials (SCRAM's StoredKey and ServerKey, never a password), and delays after wrong passwords.
+"""Authentication: SCRAM credentials (StoredKey and ServerKey, never a password) and throttling of failed logins.
 
-One rule: a leaked credential is of no use for logging in elsewhere, and no answer tells which users exist.
+Invariant: a leaked credential cannot be used to log in elsewhere, and no response reveals which users exist.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from typing import Any, Final, TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-LOCKED: Final = "is_locked"  # in a user's document: no password lets it in until one is set
-DEFAULT_ITERATIONS: Final = 4096  # as RethinkDB's; it is also what the server tells for unknown users
+LOCKED: Final = "is_locked"  # user document field: all logins fail until a password is set
+DEFAULT_ITERATIONS: Final = 4096  # as in RethinkDB; also reported for unknown users
 _SALT_BYTES: Final = 16
 _MAX_RIGHT_KEYS: Final = 64
 
@@ -31,9 +31,11 @@ Keys = tuple[bytes, bytes]
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """What is stored of a password (RFC 5802). It is enough to check the password, but not to log in with.
+    """The stored form of a password (RFC 5802). It can verify a password but cannot be used to log in.
 
-    latin1: the keys of the password in Latin-1, where that is not its UTF-8. The official Python driver encodes it so.
+    Attributes:
+        latin1: Keys for the password's Latin-1 encoding, if that differs from UTF-8. The official Python driver encodes
+            passwords as Latin-1.
     """
 
     salt: bytes
@@ -44,12 +46,12 @@ class Credential:
 
     @property
     def keys(self) -> tuple[Keys, Keys]:
-        """All pairs of keys that fit. There are always two, so that a login takes the same time for every password."""
+        """The accepted key pairs. There are always two, so that login time does not depend on the password."""
         keys = (self.stored_key, self.server_key)
         return keys, self.latin1 or keys
 
     def fits(self, password: str | bytes) -> bool:
-        """Whether this is the password. Costs `iterations` rounds of PBKDF2 (about 0.4 µs each)."""
+        """Checks a password. Costs `iterations` rounds of PBKDF2 (about 0.4 µs each)."""
         stored_key, _ = _keys(password, self.salt, self.iterations)
         return any(hmac.compare_digest(stored_key, own) for own, _ in self.keys)
 
@@ -57,16 +59,16 @@ class Credential:
         return f"Credential(iterations={self.iterations})"  # keys stay out of logs
 
     def to_document(self) -> dict[str, Any]:
-        """As JSON, for the catalog's collection of users."""
+        """Returns the JSON form stored in the catalog's user collection."""
         salt = base64.b64encode(self.salt).decode()
         document = {"salt": salt, "iterations": self.iterations, **_keys_document((self.stored_key, self.server_key))}
         if self.latin1 is not None:
-            # With the salt, because versions that do not know this field leave it there when the password changes.
+            # Include the salt: older versions leave this field in place when the password changes.
             document["latin1"] = {"salt": salt, **_keys_document(self.latin1)}
         return document
 
     def put_into(self, document: Mapping[str, Any]) -> dict[str, Any]:
-        """A user's document with this in place of the credential that it had."""
+        """Returns a copy of a user document with its credential replaced by this one."""
         others = {name: value for name, value in document.items() if name not in ("latin1", LOCKED)}
         return {**others, **self.to_document()}
 
@@ -93,7 +95,7 @@ def _keys_in(document: Mapping[str, Any]) -> Keys:
 def make_credential(
     password: str, iterations: int = DEFAULT_ITERATIONS, random_bytes: Callable[[int], bytes] = os.urandom
 ) -> Credential:
-    """The credential of a new password, with a fresh salt. iterations: at least 1."""
+    """Derives a credential with a new random salt. `iterations` must be at least 1."""
     salt = random_bytes(_SALT_BYTES)
     latin1 = None if password.isascii() else password.encode("latin-1", "replace")
     is_latin1 = latin1 is not None and latin1.decode("latin-1") == password
@@ -106,7 +108,7 @@ def make_credential(
 
 
 def passwordless_admin(random_bytes: Callable[[int], bytes] = os.urandom) -> Credential:
-    """The credential of a fresh server's `admin`: the empty password, one iteration, as RethinkDB has it."""
+    """Returns the initial `admin` credential: an empty password with one iteration, as in RethinkDB."""
     return make_credential("", 1, random_bytes)
 
 
@@ -121,29 +123,28 @@ def _keys(password: str | bytes, salt: bytes, iterations: int) -> Keys:
 @dataclass(slots=True)
 class _Failures:
     count: int
-    counted_from: float  # the time from which on failures are forgiven again
+    counted_from: float  # start of the current decay interval
     blocked_until: float = 0.0
 
 
 class Backoff:
-    """Slows down guessing: after some failures, a further attempt has to wait. The wait doubles with each failure.
+    """Throttles password guessing. After a few failures, attempts are delayed; the delay doubles with each failure.
 
-    Failures are counted for each address and user together, for each address, and for each user. Nobody waits for the
-    failures of others at the same address, such as those behind one proxy: an address that fails with many names waits
-    only with those that have failed there more than once. An address from which a user has logged in before waits for
-    half a second at most with that user's name, so that neither strangers nor applications with an old password lock
-    out those that have the right one. Failures are forgiven with time: soon for an address, since many may share it.
+    Failures are counted per (address, user) pair, per address and per user. The per-address delay applies only to users
+    who failed repeatedly from that address, so clients behind one proxy do not delay each other. A pair that has logged
+    in before is delayed by at most half a second, so neither attackers nor applications with an old password lock out
+    clients with the right one. Counts decay over time; quickly for an address, which may be shared.
     """
 
-    # (failures before the first wait, longest wait in seconds, seconds until one failure is forgiven)
+    # (failures before the first delay, maximum delay in seconds, seconds until one failure expires)
     PAIR: Final = (5, 60.0, 60.0)
     TRUSTED: Final = (5, 0.5, 60.0)
     ADDRESS: Final = (20, 60.0, 5.0)
     USER: Final = (50, 2.0, 5.0)
     FIRST_WAIT_S: Final = 0.25
-    MISTAKES: Final = 3  # of one user at an address that others fail at, too
+    MISTAKES: Final = 3  # failures of a user at an address before the per-address delay applies
     MAX_ENTRIES: Final = 10_000
-    COMPARED: Final = 32  # of the oldest entries, when one has to go: that with the fewest failures
+    COMPARED: Final = 32  # eviction picks the entry with the fewest failures among this many oldest
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self._seconds = seconds
@@ -151,14 +152,14 @@ class Backoff:
         self._trusted: OrderedDict[tuple[str, str], None] = OrderedDict()
 
     def wait_s(self, address: str, user: str) -> float:
-        """How long an attempt has to wait from now on; 0.0: not at all."""
+        """Returns the seconds that an attempt must wait from now, or 0.0."""
         if not self._failures:
             return 0.0
         now = self._seconds()
         return max([0.0, *(entry.blocked_until - now for entry in self._about(address, user))])
 
     def join_queue(self, address: str, user: str) -> float:
-        """As `wait_s`, for an attempt that will wait. Attempts that come in the meantime wait behind it."""
+        """Like `wait_s`, but also queues the attempt, so that later attempts wait behind it."""
         wait_s = self.wait_s(address, user)
         if wait_s <= 0.0:
             return 0.0
@@ -178,7 +179,7 @@ class Backoff:
         return [entry for entry in found if entry is not None]
 
     def note(self, address: str, user: str, success: bool) -> None:
-        """Notes whether an attempt succeeded."""
+        """Records the outcome of an attempt."""
         if success:
             self._failures.pop((address, user), None)
             _keep(self._trusted, (address, user), None, self.MAX_ENTRIES)
@@ -202,7 +203,7 @@ class Backoff:
             entry.blocked_until = now + min(longest_s, self.FIRST_WAIT_S * 2.0 ** min(entry.count - free, 30))
         self._failures[key] = entry
         self._failures.move_to_end(key)
-        if len(self._failures) > self.MAX_ENTRIES:  # made-up names must not push out those that are being guessed at
+        if len(self._failures) > self.MAX_ENTRIES:  # random names must not evict those under attack
             oldest = islice(self._failures, self.COMPARED)
             del self._failures[min(oldest, key=lambda one: self._failures[one].count)]
 
@@ -215,9 +216,10 @@ def _keep(table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
 
 
 class Credentials:
-    """The credentials of users by name. Each document is parsed once.
+    """Looks up credentials by user name, parsing each user document once.
 
-    documents: gives the users' documents, which are replaced and never changed.
+    Args:
+        documents: Returns the user documents, which are replaced but never modified in place.
     """
 
     def __init__(self, documents: Callable[[], Mapping[str, Mapping[str, Any]]]) -> None:
@@ -225,7 +227,7 @@ class Credentials:
         self._known: dict[str, tuple[Mapping[str, Any], Credential]] = {}
 
     def of(self, user: str) -> Credential | None:
-        """The user's credential; None for an unknown user."""
+        """Returns the user's credential, or None for an unknown user."""
         document = self._documents().get(user)
         if document is None:
             self._known.pop(user, None)
@@ -237,10 +239,11 @@ class Credentials:
 
 
 class UserDirectory:
-    """Checks logins against the users that `lookup` finds.
+    """Verifies logins and throttles failed attempts.
 
-    lookup: user name -> Credential, or None for an unknown user; called for each login. secret: random bytes that stay
-    the same while the data folder exists; the salts of unknown users are derived from it.
+    Args:
+        lookup: Returns a user's Credential, or None for an unknown user. Called for each login.
+        secret: Random bytes, constant for the life of the data directory. The salts of unknown users derive from it.
     """
 
     def __init__(
@@ -252,11 +255,11 @@ class UserDirectory:
         self._lookup = lookup
         self._secret = secret
         self._backoff = Backoff(seconds)
-        self._right_keys: OrderedDict[bytes, Credential] = OrderedDict()  # digests of checked keys: no PBKDF2 again
+        self._right_keys: OrderedDict[bytes, Credential] = OrderedDict()  # by key digest; avoids repeating PBKDF2
         self._is_empty: dict[Credential, bool] = {}  # for the current credential only
 
     def verifier(self, user: str) -> Credential:
-        """The user's credential. An unknown user has a made-up one, always the same, that no password fits."""
+        """Returns the user's credential. An unknown user gets a stable dummy that matches no password."""
         credential = self._lookup(user)
         if credential is not None:
             return credential
@@ -265,16 +268,18 @@ class UserDirectory:
         return Credential(salt, DEFAULT_ITERATIONS, self._mac(b"stored " + name), self._mac(b"server " + name))
 
     def refusal(self, address: str, user: str, patience_s: float = 0.0) -> str | None:
-        """Why this attempt is refused without a check, or None. patience_s: how long the client is ready to wait."""
+        """Returns the reason to reject an attempt unchecked, or None. It is rejected if its delay exceeds
+        patience_s.
+        """
         wait_s = self._backoff.wait_s(address, user)
         return f"Too many failed logins; try again in {wait_s:.1f} seconds." if wait_s > patience_s else None
 
     def join_queue(self, address: str, user: str) -> float:
-        """How many seconds this attempt has to wait before it is checked."""
+        """Queues an attempt and returns the seconds that it must wait before it is checked."""
         return self._backoff.join_queue(address, user)
 
     def note(self, address: str, user: str, success: bool) -> None:
-        """Notes whether an attempt succeeded."""
+        """Records the outcome of an attempt."""
         self._backoff.note(address, user, success)
 
     def key_fits(self, user: str, key: bytes) -> bool:
@@ -283,7 +288,7 @@ class UserDirectory:
         named = user.encode("utf-8", "surrogatepass") + b"\0" + key
         digest = hashlib.blake2b(
             named, key=self._secret[: hashlib.blake2b.MAX_KEY_SIZE]
-        ).digest()  # a fifth of a MAC's time
+        ).digest()  # five times as fast as an HMAC
         if self._right_keys.get(digest) == credential:
             return True
         fits = credential.fits(key)

@@ -1,7 +1,6 @@
-"""All driver connections of a server: their shared state and limits, their queries, and how they are closed.
+"""Registry of a server's client connections: shared state, limits, running queries and shutdown.
 
-One rule: a connection is registered here from its first byte to its last. So the limits count each one, and the system
-tables show each one.
+Invariant: a connection is registered from its first byte to its last, so limits and system tables cover all of them.
 """
 
 from __future__ import annotations
@@ -36,21 +35,21 @@ log = logging.getLogger("rewinddb.proxy")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits for one driver, and for all together."""
+    """Per-connection and server-wide limits."""
 
     max_connections: int = 10_000
     max_unauthenticated: int = 500
     handshake_timeout_s: float = 20.0
     max_running: int = MAX_RUNNING  # queries in flight on one connection
     max_query_bytes: int = MAX_QUERY_BYTES
-    drain_timeout_s: float = 300.0  # for skipping a query that is too large
-    max_receiving_bytes: int = 1 << 30  # of all queries that have been received in part
-    write_high_bytes: int = 1 << 20  # unsent: above it, nothing more of the connection is read or run
-    write_abort_bytes: int = 256 << 20  # unsent: above it, the connection is aborted
+    drain_timeout_s: float = 300.0  # time allowed for discarding an oversized query
+    max_receiving_bytes: int = 1 << 30  # total size of all partially received queries
+    write_high_bytes: int = 1 << 20  # above this many unsent bytes, the connection stops reading and running queries
+    write_abort_bytes: int = 256 << 20  # above this many unsent bytes, the connection is aborted
 
 
 class LoginService(Authenticator, Protocol):
-    """`proxy.auth.UserDirectory`, as connections need it."""
+    """The part of `proxy.auth.UserDirectory` that connections use."""
 
     def key_fits(self, user: str, key: bytes) -> bool: ...
     def key_is_cheap(self, user: str) -> bool: ...
@@ -70,15 +69,15 @@ class ClientConnection(Protocol):
     def query_count(self) -> int: ...
     def kill(self, query: Query, message: str) -> None: ...
     def finish(self, message: str | None) -> None:
-        """Accepts no more queries, and closes once those that run are answered. With a message, ends them now."""
+        """Stops accepting queries and closes once running ones finish. With a message, cancels them immediately."""
 
     def abort(self) -> None:
-        """Closes at once."""
+        """Closes immediately."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunningQuery:
-    """A row for `rethinkdb.jobs`. body: the JSON text of the query; duration_s: since its START."""
+    """A row of `rethinkdb.jobs`. `body` is the query's JSON text; `duration_s` is the time since its START."""
 
     query_id: str
     connection_id: int
@@ -89,7 +88,7 @@ class RunningQuery:
 
 
 class OtherClients(Protocol):
-    """Connections at the same port that other processes serve."""
+    """Statistics of the connections that other processes serve on the same port."""
 
     @property
     def connection_count(self) -> int: ...
@@ -99,7 +98,7 @@ class OtherClients(Protocol):
     def queries_total(self) -> int: ...
     @property
     def users(self) -> Mapping[str, int]:
-        """How many connections each user has there."""
+        """Connection counts by user."""
 
 
 class _NoOthers:
@@ -111,7 +110,7 @@ NO_OTHERS: Final = _NoOthers()
 
 
 class Clients:
-    """Every connection of this server. One per process, shared by all listeners."""
+    """The registry of connections. One per process, shared by all listeners."""
 
     def __init__(
         self,
@@ -132,9 +131,12 @@ class Clients:
         others: OtherClients = NO_OTHERS,
         feeds_go: Callable[[], Any] | None = None,
     ) -> None:
-        """waited_s: see `Pacer`. limits_of, other_servers, others: see there.
+        """Creates an empty registry.
 
-        feeds_go: where connections go before they open a changefeed (see `Connection.move`); None to keep them.
+        Args:
+            waited_s: See `Pacer`.
+            feeds_go: Selects the process to which a connection moves before it opens a changefeed (see
+                `Connection.move`). None keeps connections in this process.
         """
         self.query_log = query_log or QueryLog()
         self.slow_s = self.query_log.slow_s
@@ -151,7 +153,7 @@ class Clients:
         self.others = others
         self.feeds_go = feeds_go
         self.users = UserConnections(self, limits_of)
-        self.newcomers: dict[int, ClientConnection] = {}  # those that have not logged in yet, oldest first
+        self.newcomers: dict[int, ClientConnection] = {}  # not yet authenticated, oldest first
         self.receiving_bytes = 0
         self.queries_total = 0
         self.latencies = Latencies()
@@ -165,7 +167,7 @@ class Clients:
         self.turns = Turns(timers, fibers.seconds)
 
     def set_server(self, server_id: str, server_name: str) -> None:
-        """Sets what SERVER_INFO answers; to be called again when the server is renamed."""
+        """Sets the SERVER_INFO response. Call it again when the server is renamed."""
         self.server_info = orjson.dumps({"id": server_id, "name": server_name, "proxy": False})
 
     def new_id(self) -> int:
@@ -173,7 +175,7 @@ class Clients:
         return self._next_id
 
     def enter(self, connection: ClientConnection, is_new: bool = True) -> None:
-        """is_new: no other process has counted it."""
+        """Registers a connection. `is_new` is False if another process has already counted it."""
         self.connections[connection.connection_id] = connection
         self.connections_total += is_new
 
@@ -185,7 +187,7 @@ class Clients:
             when_empty.callback(None)
 
     def refusal(self) -> str | None:
-        """Why a new connection is refused, or None."""
+        """Returns the reason to refuse a new connection, or None."""
         if self.is_draining:
             return "Server is shutting down."
         return "Too many connections." if self.connection_count >= self.limits.max_connections else None
@@ -196,10 +198,10 @@ class Clients:
         return len(self.newcomers)
 
     def make_room(self) -> None:
-        """Cuts a connection that has not logged in yet, if there are too many for another one.
+        """Evicts an unauthenticated connection if a connection limit has been reached.
 
-        It is the oldest from the address with the most of them. So whoever logs in at once gets in, while others only
-        hold connections open.
+        It picks the oldest from the address that has the most, so clients that log in promptly get in even while others
+        hold idle connections open.
         """
         is_full = self.connection_count >= self.limits.max_connections
         if self.newcomers and (is_full or self.unauthenticated >= self.limits.max_unauthenticated):
@@ -212,7 +214,7 @@ class Clients:
     # -- for the system tables ------------------------------------------------------------------------------------
 
     def running(self) -> list[RunningQuery]:
-        """All queries that run or are open streams."""
+        """Lists running queries and open streams."""
         now_s = self.fibers.seconds()
         return [
             RunningQuery(
@@ -228,12 +230,12 @@ class Clients:
 
     @property
     def connection_count(self) -> int:
-        """All connections of the server."""
+        """The number of connections across all processes."""
         return len(self.connections) + self.others.connection_count
 
     @property
     def query_count(self) -> int:
-        """All queries so far, and requests for more of their answers."""
+        """The total of queries and CONTINUE requests across all processes."""
         return self.queries_total + self.others.queries_total
 
     @property
@@ -243,7 +245,7 @@ class Clients:
         return len(active) + self.others.active
 
     def kill(self, query_id: str) -> bool:
-        """Ends a query of `running`; False if there is none with this id."""
+        """Cancels a query listed by `running`. Returns False if the ID is unknown."""
         for connection, query in self._queries():
             if self._query_id(connection, query.serial) == query_id:
                 connection.kill(query, KILLED)
@@ -251,11 +253,11 @@ class Clients:
         return False
 
     def connection_of(self, item: Any) -> ClientConnection | None:
-        """The connection of the query that a fiber runs; None if it is not a driver's query."""
+        """Returns the connection of a fiber's item, or None if the item is not a client query."""
         return next((connection for connection, query in self._queries() if query is item), None)
 
     def name_of(self, item: Any) -> str | None:
-        """The log's name for the query that a fiber runs; None if it is not a driver's query."""
+        """Describes a fiber's item for the log. Returns None if the item is not a client query."""
         for connection, query in self._queries():
             if query is item:
                 return self.query_log.name(connection.user, connection.address, query.body)
@@ -269,7 +271,7 @@ class Clients:
                         yield connection, query
 
     def _query_id(self, connection: ClientConnection, serial: int) -> str:
-        """The query's UUID. It is computed on request, since most queries end before anyone asks."""
+        """Derives the query's UUID on demand; most queries finish before it is needed."""
         return self._uuid(b"%d.%d" % (connection.connection_id, serial))
 
     def connection_uuid(self, connection: ClientConnection) -> str:
@@ -288,9 +290,9 @@ class Clients:
                 connection.finish(None)
 
     def drain(self, grace_s: float) -> defer.Deferred[None]:
-        """Accepts no new connection or query. Running queries may end within grace_s; then they are ended.
+        """Stops accepting connections and queries, and cancels the queries still running after grace_s.
 
-        Fires when all connections are closed.
+        The Deferred fires when all connections are closed.
         """
         self.is_draining = True
         if not self.connections:

@@ -1,10 +1,7 @@
-"""One driver connection: connects the pure handshake and session to a transport.
+"""A driver connection: binds the I/O-free handshake and session state machines to a transport.
 
-It is an asyncio protocol, so that an event loop can call it directly. `proxy/listener` adapts it to Twisted's
-transports.
-
-One rule: it decides nothing about queries. It performs the session's actions, and stops reading whenever it has
-something that it cannot process at once.
+It is an asyncio protocol, so the event loop calls it directly; `proxy/listener` adapts it to Twisted transports. It
+executes the session's actions and pauses reading while it holds input that it cannot process yet.
 """
 
 from __future__ import annotations
@@ -29,21 +26,25 @@ from rewinddb.proxy.upstream.passed_login import Client, PassedLogin
 
 log = logging.getLogger("rewinddb.proxy")
 
-_JOINED_BYTES: Final = 128 << 10  # of answers that are collected to be written together
-_SLICE_S: Final = 0.002  # how long one connection's waiting frames are processed before others get a turn
+_JOINED_BYTES: Final = 128 << 10  # maximum size of responses coalesced into one write
+_SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
-_REFUSED_S: Final = 1.0  # after which a refused connection is gone
+_REFUSED_S: Final = 1.0  # a refused connection is aborted after this time
 
-_SHARED_BYTES: Final = 16384  # a feed's response that is not copied for each of its readers
+_SHARED_BYTES: Final = 16384  # feed responses from this size on are shared between readers, not copied
 
-_MOVED_BYTES: Final = 8192  # of a query that another process can get with its connection
+_MOVED_BYTES: Final = 8192  # largest query that can be handed to another process with its connection
 
 
 class LoggedIn(msgspec.Struct, frozen=True, array_like=True):
-    """What a process has to know of a connection to go on with it. one_at_a_time: see `Ready`. since_s: its begin.
+    """The state of an authenticated connection that is handed to another process.
 
-    address, is_near: the driver's, and whether that is this machine's, where the socket does not tell.
-    rest: a query that has come and was not begun.
+    Attributes:
+        one_at_a_time: See `Ready`.
+        since_s: When the connection was opened.
+        address: The driver's address, if the socket does not reveal it.
+        is_near: Whether that address belongs to this machine.
+        rest: A query that was received but not started.
     """
 
     user: str
@@ -55,16 +56,16 @@ class LoggedIn(msgspec.Struct, frozen=True, array_like=True):
 
 
 Send = Callable[[int, LoggedIn], bool]
-"""Sends an open file to another process, and what is known of its connection; False if that cannot be done now."""
+"""Sends a file descriptor and its connection state to another process. Returns False if that is not possible now."""
 
 
 def refusal_text(why: str) -> bytes:
-    """What a driver is told before its connection is closed."""
+    """Formats the error sent to a driver before its connection is closed."""
     return b"ERROR: " + why.encode() + b"\n\0"
 
 
 class Wire(Protocol):
-    """What a connection needs of a transport; asyncio's have it."""
+    """The subset of asyncio's transport interface that a connection uses."""
 
     def write(self, data: bytes, /) -> None: ...
     def close(self) -> None: ...
@@ -77,10 +78,10 @@ class Wire(Protocol):
 class Connection(SessionRunner, asyncio.Protocol):
     """A driver's connection from accept to close. `session` is None until the handshake is done."""
 
-    tells_of_its_end = False  # as RethinkDB: clients connect again when a connection closes, not after an error
+    tells_of_its_end = False  # as in RethinkDB: clients reconnect after a close, but not after an error
 
     def __init__(self, clients: Clients, moved: LoggedIn | None = None) -> None:
-        """moved: what is known of a connection that comes from another process; it stays in `came_with`."""
+        """`moved` is the state of a connection handed over by another process; it is kept in `came_with`."""
         super().__init__(clients)
         self.came_with = moved
         self._wire: Any = None
@@ -93,7 +94,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._is_lost = False
         self._outbox: list[bytes] = []  # see _write_out
         self._outbox_bytes = 0
-        self.received_part_bytes = 0  # of a query that was received in part; counted in clients.receiving_bytes
+        self.received_part_bytes = 0  # of a partially received query; included in clients.receiving_bytes
 
     # -- called by the transport ----------------------------------------------------------------------------------
 
@@ -107,8 +108,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         transport.set_write_buffer_limits(self.clients.limits.write_high_bytes)
 
     def connected(self, wire: Wire, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
-        """Begins with the handshake. address: the client's; own_host: gives the address that the client connected
-        to."""
+        """Starts the handshake. `address` is the client's; `own_host` returns the local address of the socket."""
         clients = self.clients
         self._wire = wire
         self.address = address
@@ -178,7 +178,7 @@ class Connection(SessionRunner, asyncio.Protocol):
     # -- moving to another process --------------------------------------------------------------------------------
 
     def _go_on(self, moved: LoggedIn) -> None:
-        """Begins where another process has left off."""
+        """Resumes a connection handed over by another process."""
         self.clients.enter(self, is_new=False)
         self.since_s = moved.since_s or self.since_s
         self._open_session(moved.user, moved.one_at_a_time, moved.one_at_a_time)
@@ -192,10 +192,9 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.move(self.moves_to)
 
     def move(self, send: Send, rest: bytes = b"") -> bool:
-        """Gives the connection to another process, if nothing of it is under way here. Whether it is gone.
+        """Hands the connection to another process if it is idle. Returns True on success.
 
-        rest: a query that the other process is to begin.
-        Set `moves_to` instead to have that done once a query is answered.
+        `rest` is a query for the other process to start. To move after the current query, set `moves_to` instead.
         """
         session, wire = self.session, self._wire
         if session is None or not session.is_idle or self._is_processing or self._is_lost or self._is_finishing:
@@ -203,7 +202,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         if wire.get_write_buffer_size():
             return False
         known = LoggedIn(self.user, self._context.returns_empty_batches, self.since_s, rest=rest)
-        has_keys = hasattr(wire, "pass_on")  # of TLS, which stay here
+        has_keys = hasattr(wire, "pass_on")  # TLS session keys cannot leave this process
         if has_keys or (self.came_with is not None and self.came_with.address is not None):
             known = msgspec.structs.replace(known, address=self.address, is_near=self._comes_from_here())
         if wire.is_closing():
@@ -213,17 +212,17 @@ class Connection(SessionRunner, asyncio.Protocol):
         else:
             is_sent = send(wire.get_extra_info("socket").fileno(), known)
         if not is_sent:
-            self.moves_to = None  # or each later answer would try it again
+            self.moves_to = None  # otherwise every later response would retry the move
             return False
         self.connection_lost(None)
         if not has_keys:
-            wire.abort()  # closes this process's file only
+            wire.abort()  # closes only this process's descriptor
         return True
 
     # -- for `Clients` --------------------------------------------------------------------------------------------
 
     def abort(self) -> None:
-        """Closes at once."""
+        """Closes immediately."""
         self._wire.abort()
         self.connection_lost(None)
 
@@ -239,7 +238,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._handle(self._handshake.receive(data))
 
     def _handle(self, events: list[Event]) -> None:
-        """Performs the handshake's events. Messages that follow each other are sent in one write."""
+        """Handles handshake events. Consecutive messages are sent in one write."""
         words: list[bytes] = []
         for event in events:
             if isinstance(event, bytes):
@@ -276,7 +275,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._handshake = PassedLogin(begun, clients.other_servers, client)
 
     def _check_here(self, said: bytes) -> None:
-        """Nobody else can check the password. The client has been greeted already."""
+        """Falls back to local authentication if no upstream server can check. The greeting was already sent."""
         self._handshake = handshake = self._make_handshake(lambda user: False)
         self._pause(False)
         self._handle(handshake.receive(said)[1:])
@@ -317,7 +316,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._stop_timer()
 
     def time_out(self) -> None:
-        """The handshake, or the rest of a query that is too large, took too long."""
+        """Aborts a connection that took too long over its handshake or over sending an oversized query."""
         self._timer = None
         log.info("connection from %s:%d took too long and is cut", *self.address)
         self._wire.abort()
@@ -346,7 +345,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _run(self, query: Query) -> None:
         super()._run(query)
-        if not self._is_processing:  # `_process` counts the time of all that it does
+        if not self._is_processing:  # `_process` accounts for its own time
             self.clients.turns.has_worked(self._pool.seconds() - query.started_s)
 
     def _comes_from_here(self) -> bool:
@@ -355,8 +354,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         return self.address[0] == self._own_host()
 
     def _receive(self, session: Session, data: bytes) -> None:
-        """Takes bytes that `data_received` has no short way for: parts of frames, several frames, other kinds of
-        queries."""
+        """Handles input outside the fast paths of `data_received`: partial or multiple frames, other query types."""
         session.hold(data)
         if not session.held or self.received_part_bytes:
             self._receive_in_part(session)
@@ -366,9 +364,9 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._process(session, session.process_next())
 
     def _process(self, session: Session, actions: list[Action] | None) -> None:
-        """Performs actions and processes waiting frames for one time slice; what is left waits for its turn.
+        """Executes actions and processes held frames for one time slice, then requeues the connection if any remain.
 
-        While other connections wait for theirs, one frame is a slice.
+        While other connections are queued, the slice is a single frame.
         """
         self._is_processing = True
         clients, seconds = self.clients, self._pool.seconds
@@ -395,7 +393,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._has_turn = False
 
     def _resume(self) -> None:
-        """Processes waiting frames, if that is possible again."""
+        """Resumes processing held frames, if possible."""
         session = self.session
         if session is not None and not self._is_processing and not self._is_lost:
             self._process(session, session.process_next())
@@ -410,7 +408,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._write_out()
 
     def _write_out(self) -> None:
-        """Writes the collected answers: those to frames that were received together are sent together."""
+        """Flushes buffered responses. Responses to frames that arrived together are sent in one write."""
         outbox = self._outbox
         if outbox:
             self._outbox, self._outbox_bytes = [], 0
@@ -431,7 +429,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         else:
             self._send(frame_header(token, body))
             self._write_out()
-            self._send(body)  # the body itself, so that it is in memory once for all its readers
+            self._send(body)  # not copied, so all its readers share one buffer
             self._write_out()
 
     def _send_pieces(self, pieces: Pieces) -> None:
@@ -457,7 +455,7 @@ class Connection(SessionRunner, asyncio.Protocol):
                 self._wire.resume_reading()
 
     def _receive_in_part(self, session: Session) -> None:
-        """Counts the bytes of a query that was received in part, and cuts the connection if there are too many."""
+        """Accounts for a partially received query, and closes a connection if the server-wide limit is exceeded."""
         self._count_received(session.received_bytes)
         if session.is_draining and self._timer is None:
             self._timer = self.clients.timers.callLater(self.clients.limits.drain_timeout_s, self.time_out)
@@ -465,7 +463,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.clients.users.most_received(self).refuse_large_query()
 
     def refuse_large_query(self) -> None:
-        """Cuts the connection, since too much is being received from all clients."""
+        """Closes the connection with an error because partially received queries exceed the server-wide limit."""
         log.warning("connection from %s:%d is cut: too much is being received at once", *self.address)
         assert self.session is not None
         text = "The server is receiving too many large queries at once."

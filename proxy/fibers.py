@@ -1,11 +1,10 @@
-"""Runs queries as fibers (greenlets) on the reactor's thread, and turns all that goes wrong in one into a ReQL error.
+"""Runs queries as fibers (greenlets) on the reactor thread, and converts their exceptions to ReQL errors.
 
-A fiber runs until it waits for something (`wait`, `wait_for`), or until its time slice is over and it yields
-(`maybe_yield`). Then the reactor goes on. A fiber that waited continues when that has happened. Fibers that used up
-their slice take turns, one for each pass of the reactor, so that sockets and timers are served in between.
+A fiber runs until it blocks (`wait`, `wait_for`) or yields at the end of its time slice (`maybe_yield`). A blocked
+fiber resumes when its operation completes. Fibers that yielded resume round-robin, one per reactor iteration, so that
+sockets and timers are served in between.
 
-One rule: a fiber is only switched to from outside all fibers. If one fiber makes another ready, that one continues in
-the next pass.
+Invariant: a fiber is resumed only from outside all fibers. A fiber woken by another one resumes in the next iteration.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ log = logging.getLogger("rewinddb.proxy")
 
 T = TypeVar("T")
 
-SLICE_S: Final = 0.001  # with twice as much, a get beside a scan waits 0.5 ms longer, and a scan costs the same
+SLICE_S: Final = 0.001  # doubling this delays a get beside a scan by 0.5 ms and does not speed up the scan
 LATE_SLICES: Final = 10
 _MAX_IDLE: Final = 64  # fibers kept for reuse
 _SURELY_NOT_DONE: Final = (NotLeader, Overloaded)
@@ -49,7 +48,7 @@ Outcome = Callable[[Any, Any, ReqlError | Interrupted | None], None]
 
 
 class Item(Protocol):
-    """What a fiber works on. The pool sets `fiber` while it runs."""
+    """A fiber's work item. The pool sets `fiber` while it runs."""
 
     fiber: Any
 
@@ -60,7 +59,7 @@ class DelayedCall(Protocol):
 
 
 class Timers(Protocol):
-    """What a fiber pool needs of the reactor: Twisted's IReactorTime does."""
+    """The subset of Twisted's IReactorTime that a fiber pool uses."""
 
     def callLater(self, delay: float, callable: Callable[..., Any], /, *args: Any) -> DelayedCall: ...
 
@@ -81,12 +80,12 @@ class Fiber:
 
     def __init__(self, pool: FiberPool) -> None:
         self.switch = greenlet(pool._loop).switch
-        self.work: Any = None  # what the next run calls with the item
+        self.work: Any = None  # the function that the next run calls with the item
         self.item: Any = None
-        self.taken_bytes = 0  # by the present run, as `QueryGuard` has noticed
+        self.taken_bytes = 0  # memory that `QueryGuard` attributes to the current run
         self.done: Any = None
         self.interruption: Interrupted | None = None
-        self.wait: _Wait | None = None  # what it waits for
+        self.wait: _Wait | None = None  # set while the fiber is blocked
         self.deadline: DelayedCall | None = None
 
     def interrupt(self, interruption: Interrupted) -> None:
@@ -97,7 +96,7 @@ class Fiber:
 
 
 class _Promise:
-    """An answer that waits for one thing, without a fiber. Only the first call of `done` counts."""
+    """A pending response that needs no fiber. Only the first call of `done` counts."""
 
     __slots__ = ("answer", "item", "outcome", "pool")
 
@@ -116,7 +115,7 @@ class _Promise:
             return
         self.item = item.fiber = None
         if error is None:
-            try:  # as `_report`, which would be a call for each answer
+            try:  # `_report`, inlined to save a call per response
                 self.outcome(item, self.answer, None)
             except Exception:
                 log.exception(_REPORT_FAILED)
@@ -131,7 +130,7 @@ class _Promise:
 
 
 class _Wait:
-    """One thing that one fiber waits for. Only the first call of `done` counts."""
+    """One blocking wait of a fiber. Only the first call of `done` counts."""
 
     __slots__ = ("error", "fiber", "is_over", "pool", "timer", "value")
 
@@ -144,7 +143,7 @@ class _Wait:
         self.timer: DelayedCall | None = None
 
     def done(self, error: BaseException | None = None, value: Any = None) -> Callable[[], bool] | None:
-        """Lets the fiber go on. Gives whether it is still at it, for who has to wait for that (`answers.IsWorking`)."""
+        """Wakes the fiber. Returns a check for whether it is still busy (`answers.IsWorking`)."""
         if self.is_over:
             return None
         self.is_over = True
@@ -159,7 +158,7 @@ class _Wait:
         return self.is_working
 
     def is_working(self) -> bool:
-        """Whether the fiber has only let others have a turn since."""
+        """Whether the fiber is still runnable, neither finished nor blocked."""
         return self.fiber.item is not None and self.fiber.wait is None
 
     def expire(self) -> None:
@@ -168,7 +167,7 @@ class _Wait:
 
 
 class FiberPool:
-    """The fibers of a process. timers: the reactor. seconds: a monotonic clock, cheap to ask."""
+    """The fiber scheduler of a process. `timers` is the reactor; `seconds` is a cheap monotonic clock."""
 
     def __init__(self, timers: Timers, seconds: Callable[[], float] = time.monotonic, slice_s: float = SLICE_S) -> None:
         self.seconds = seconds
@@ -179,22 +178,20 @@ class FiberPool:
         self._hub: Any = None  # the greenlet that switched to the current fiber
         self._result: Any = None  # of the fiber that has just ended
         self._idle: list[Fiber] = []
-        self._ready: deque[Fiber] = deque()  # to be continued, one per pass
+        self._ready: deque[Fiber] = deque()  # run queue; one fiber resumes per reactor iteration
         self._turn: DelayedCall | None = None
 
-    # -- for the shell --------------------------------------------------------------------------------------------
+    # -- for callers outside fibers -------------------------------------------------------------------------------
 
     def promise(self, item: Item, answer: Promised, done: Outcome) -> None:
-        """Calls `done(item, its Answer, None)` once the promised answer is true, or `done` with an error."""
+        """Calls `done(item, its Answer, None)` once the promise is fulfilled, or `done` with its error."""
         item.fiber = promise = _Promise(self, item, answer.answer, done)
         answer.begin(promise.done)
 
     def run(self, work: Callable[[Any], Any], item: Item, done: Outcome, deadline_s: float | None = None) -> None:
-        """Runs `work(item)` in a fiber, as far as it goes without waiting. At its end calls `done(item, result,
-        error)`.
+        """Runs `work(item)` in a fiber until it first suspends. Calls `done(item, result, error)` when it ends.
 
-        The error is a ReqlError, or Interrupted where `interrupt` or the deadline (on the clock `seconds`) ended the
-        run.
+        The error is a ReqlError, or Interrupted after `interrupt` or the deadline (on the `seconds` clock).
         """
         fiber = self._idle.pop() if self._idle else Fiber(self)
         item.fiber = fiber
@@ -207,7 +204,7 @@ class FiberPool:
         self._continue(fiber)
 
     def run_task(self, work: Callable[[], T]) -> defer.Deferred[T]:
-        """Runs `work` of the server itself in a fiber, so that it may wait. The Deferred fires with its result."""
+        """Runs an internal task in a fiber, so that it can block. The Deferred fires with its result."""
         answer: defer.Deferred[T] = defer.Deferred()
 
         def done(item: _Task, result: Any, error: Exception | Interrupted | None) -> None:
@@ -221,25 +218,23 @@ class FiberPool:
         return answer
 
     def interrupt(self, item: Item, message: str) -> None:
-        """Raises Interrupted in the item's fiber where it waits, or when it next waits or yields. No effect if it has
-        ended."""
+        """Raises Interrupted in the item's fiber at its current or next suspension. No effect if it has ended."""
         if item.fiber is not None:
             item.fiber.interrupt(Interrupted(message))
 
     def is_ready(self, item: Item) -> bool:
-        """Whether the item's fiber could go on, and waits only for its turn."""
+        """Whether the item's fiber is runnable."""
         return item.fiber is not None and item.fiber.wait is None
 
     @property
     def waiting_for_a_turn(self) -> int:
-        """How many fibers have used up their slice and wait for the next."""
+        """The length of the run queue."""
         return len(self._ready)
 
-    # -- for what runs in a fiber (proxy.answers.Fibers) ----------------------------------------------------------
+    # -- for code in a fiber (proxy.answers.Fibers) ---------------------------------------------------------------
 
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
-        """The Deferred's result; raises its failure's exception. Other fibers run meanwhile. After timeout_s:
-        WaitTimeout."""
+        """Suspends until the Deferred fires, and returns its result or raises. Raises WaitTimeout after timeout_s."""
 
         def begin(done: Done) -> None:
             def succeed(value: Any) -> None:
@@ -258,7 +253,7 @@ class FiberPool:
             raise
 
     def wait_for(self, begin: Callable[[Done], object], timeout_s: float | None = None) -> Any:
-        """As `wait`, without a Deferred: `begin(done)` starts the thing, which calls `done(error, value)` once."""
+        """Like `wait`, with a callback: `begin(done)` starts an operation that calls `done(error, value)` once."""
         fiber = self.current
         if fiber is None:
             raise RuntimeError("a wait outside every fiber")
@@ -278,12 +273,14 @@ class FiberPool:
             try:
                 raise error
             finally:
-                del error  # the error refers to this frame: without this, the garbage collector would have to free both
+                del error  # break the cycle with this frame, which only the garbage collector could free
         return wait.value
 
     def maybe_yield(self) -> bool | None:
-        """To be called often in a long run (say, every 50 rows). After a time slice it lets the reactor and other
-        fibers run. True if that was `LATE_SLICES` after the slice began."""
+        """Yields to the reactor if the time slice has expired. Returns True if the fiber ran for `LATE_SLICES`.
+
+        Long computations must call this often, about every 50 rows.
+        """
         fiber = self.current
         if fiber is None:
             return None
@@ -299,14 +296,14 @@ class FiberPool:
         return taken_s >= LATE_SLICES * self._slice_s or None
 
     def rest(self, seconds: float) -> None:
-        """Lets others run for so long."""
+        """Sleeps while other fibers run."""
         self.wait_for(partial(self._timers.callLater, seconds))
 
     def run_s(self) -> float:
-        """For how many seconds the fiber has run without letting the reactor and others run."""
+        """Returns the seconds that the fiber has run since it last yielded."""
         return self.seconds() - self.slice_began_s
 
-    # -- inside ---------------------------------------------------------------------------------------------------
+    # -- internals ------------------------------------------------------------------------------------------------
 
     def _raise_interruption(self, fiber: Fiber) -> None:
         interruption, fiber.interruption = fiber.interruption, None
@@ -317,10 +314,10 @@ class FiberPool:
             del interruption  # see `wait_for`
 
     def _loop(self) -> None:
-        """What every fiber's greenlet does: one run after the other. It switches out with True at a run's end.
+        """The body of every greenlet: executes one run after another, and switches out with True after each.
 
-        An idle fiber is to keep nothing alive. So the greenlet is given no arguments: it would keep those of its first
-        switch for as long as it lives.
+        An idle fiber must keep no objects alive. The greenlet therefore takes no arguments, since it would retain those
+        of its first switch.
         """
         while True:
             fiber: Any = self.current
@@ -338,7 +335,7 @@ class FiberPool:
             self._hub.switch(True)
 
     def _switch_to(self, fiber: Fiber) -> None:
-        """Lets a fiber run until it waits, breathes or ends. Only from outside all fibers."""
+        """Runs a fiber until it blocks, yields or ends. Must be called from outside all fibers."""
         self._hub = getcurrent()
         self.current = fiber
         self.slice_began_s = self.seconds()
@@ -389,10 +386,10 @@ def _failure(error: ReqlError | Interrupted) -> _Failed:
 
 
 def _forget_frames(error: BaseException) -> None:
-    """Frees what the functions held that the error has left.
+    """Drops the tracebacks of an error and its causes, which frees the locals of their frames.
 
-    The frames are kept by the traceback, and often hold the error themselves. Then all that a query had gathered would
-    stay until the garbage collector comes by, which counts objects and not their bytes.
+    Those frames often refer back to the error. The cycle would keep the query's data alive until the next garbage
+    collection, which is triggered by object counts and not by bytes.
     """
     seen: set[int] = set()
     errors: list[BaseException | None] = [error]
@@ -412,7 +409,7 @@ def _report(done: Outcome, item: Item, result: Any, error: ReqlError | Interrupt
 
 
 class _Task:
-    """The server's own work as an item. Its exceptions are kept as they are: no driver is told."""
+    """A work item for an internal task. Its exceptions are not converted, since no driver receives them."""
 
     __slots__ = ("error", "fiber", "work")
 
@@ -430,17 +427,17 @@ class _Task:
 
 
 def as_reql_error(error: Exception) -> ReqlError:
-    """What a driver is told of anything that a query ran into: the only place that decides it.
+    """Converts any exception raised by a query to the error sent to the driver. No other code does this mapping.
 
-    Inner errors become "surely not done" where that is certain, else "may have been done". Anything unforeseen is
-    logged with its traceback and becomes an internal error.
+    A RewindError becomes ReqlOpFailedError if the operation certainly had no effect, else ReqlOpIndeterminateError.
+    Unexpected exceptions are logged with their traceback and become internal errors.
     """
     if isinstance(error, ReqlError):
         return error
     if isinstance(error, RewindError):
         kind = ReqlOpFailedError if isinstance(error, _SURELY_NOT_DONE) else ReqlOpIndeterminateError
         told = kind(str(error))
-        told.__cause__ = error  # another server that asked may do more about it than a driver
+        told.__cause__ = error  # a forwarding server may retry, depending on the cause
         return told
     if isinstance(error, RecursionError):
         return ReqlResourceLimitError("The query is nested too deeply to be run.")

@@ -1,15 +1,15 @@
-"""Queries to a server that does not lead: sent on to the leader, their batches brought back.
+"""Forwards queries from a follower to the leader, and relays the responses.
 
-One rule: a query is sent on only when nothing of it was done here, and is sent at most once: when the link breaks
-while it is under way, its driver is told that it may have been done, unless it only reads; then it is sent again.
+Invariant: a query is forwarded only if it has had no effect locally, and a write runs at most once. If the link breaks
+while a write is in flight, the driver gets an indeterminate error; reads are retried.
 
-Messages between two servers (MessagePack arrays; `number` is the asking server's, per query):
+Messages are MessagePack arrays; the follower assigns each query its `number`:
 
-    asking ─► leading   [START, number, user, host, port, flags, body]
-                        [MORE, number]              the next batch of an open stream
-                        [STOP, number]              the driver wants no more
-    leading ─► asking   [ANSWER, number, kind, items, notes, profile, is open]
-                        [ERROR, number, class, message, path]
+    follower ─► leader   [START, number, user, host, port, flags, body]
+                         [MORE, number]              fetch the next batch of an open stream
+                         [STOP, number]              cancel the query
+    leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open]
+                         [ERROR, number, class, message, path]
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ QUERIES: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of th
 
 LEADER_WAIT_S: Final = 10.0  # how long a query waits for a leader
 LOOK_AGAIN_S: Final = 0.05
-SILENCE_MS: Final = 3000  # longer than an election: then questions about the cluster are answered without a leader
+SILENCE_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
 NO_REPAIR: Final = (
     "No server leads: a majority cannot be reached.  If it is lost for good, all tables are repaired at once: stop the "
@@ -59,12 +59,12 @@ NO_REPAIR: Final = (
 
 
 class MemberChannel(Protocol):
-    """The links to the other servers, as far as queries use them. max_bytes: the largest message."""
+    """The links to other members, as used for queries. `max_bytes` is the maximum message size."""
 
     max_bytes: int
 
     def send(self, member: int, payload: bytes) -> bool:
-        """Sends to a member. False: the link takes nothing now, or the answer could not come back."""
+        """Sends to a member. Returns False if the link is full or down in either direction."""
 
 
 class LinkLost(Exception):
@@ -72,10 +72,12 @@ class LinkLost(Exception):
 
 
 class Forwarder:
-    """The Evaluator port of a server in a cluster: runs queries here if this server leads, and on the leader otherwise.
+    """The Evaluator of a cluster member: runs queries locally on the leader, and forwards them otherwise.
 
-    leader: the member that is known to lead, or None. silent_ms: how long ago a leader was last heard from. pool: runs
-    the queries of other servers.
+    Args:
+        leader: Returns the ID of the known leader, or None.
+        silent_ms: Returns the time since a leader was last heard from.
+        pool: Runs the queries forwarded by other members.
     """
 
     def __init__(
@@ -123,7 +125,7 @@ class Forwarder:
                 if self._silent_ms() > SILENCE_MS and is_repair(body):
                     raise ReqlOpFailedError(NO_REPAIR, ())
             except NotLeader:
-                pass  # another server leads by now; nothing was done
+                pass  # the leader changed; the query had no effect
             except LinkLost:
                 if may_write(body):
                     raise ReqlOpIndeterminateError(
@@ -135,7 +137,7 @@ class Forwarder:
             waited_s += LOOK_AGAIN_S
 
     def forward(self, leader: int, body: bytes, context: QueryContext) -> Answer:
-        """Has another server run a query. Raises NotLeader if nothing was done, LinkLost, or the query's ReqlError."""
+        """Runs a query on another server. Raises NotLeader (no effect), LinkLost or the query's ReqlError."""
         self._numbers += 1
         query = _ForwardedQuery(self, leader, self._numbers, context)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply
@@ -162,24 +164,23 @@ class Forwarder:
     # -- for the system tables
 
     def running(self) -> list[RunningQuery]:
-        """The queries and open streams that this server runs for drivers of other servers."""
+        """Lists the queries and open streams that other servers have forwarded to this one."""
         return [served.described() for served in self._serving.values()]
 
     def kill(self, query_id: str) -> bool:
-        """Ends a query of `running`; False if there is none with this id."""
+        """Cancels a query listed by `running`. Returns False if the ID is unknown."""
         for served in list(self._serving.values()):
             if served.query_id == query_id:
                 served.kill(KILLED)
                 return True
         return False
 
-    # -- for links, when they break
+    # -- link failures
 
     def lost(self, member: int) -> None:
-        """The link to or from a member broke. What it runs for this server is lost, and what this server runs for it is
-        ended.
+        """Handles a broken link to or from a member by ending the forwarded queries in both directions.
 
-        An answer that was on its way may be lost as well, and would not be sent again.
+        A response in transit may have been lost too, and would not be resent.
         """
         for query in [query for query in self._forwarded.values() if query.leader == member]:
             query.break_off()
@@ -189,7 +190,7 @@ class Forwarder:
             self._unsent.discard(unsent)
 
     def answer(self, member: int, reply: tuple[Any, ...]) -> None:
-        """Sends an answer. If the link takes nothing now, sends it as soon as possible."""
+        """Sends a response, and retries in the background if the link does not accept it."""
         payload = msgspec.msgpack.encode(reply)
         if len(payload) > self._channel.max_bytes:
             error = ReqlResourceLimitError(
@@ -207,9 +208,11 @@ class Forwarder:
         return self._numbers
 
     def abandon(self, member: int, forwarded_count: int) -> None:
-        """Gives up queries that a member did not answer since it lost the lead.
+        """Fails the queries that a former leader has not answered.
 
-        forwarded_count: as it was when the member lost the lead. Later queries stay, since it may lead again.
+        Args:
+            forwarded_count: Its value when the member lost leadership. Later queries are kept, since the member may
+                have been reelected.
         """
         queries = [
             query for query in self._forwarded.values() if query.leader == member and query.number <= forwarded_count
@@ -268,7 +271,7 @@ class _ForwardedQuery:
         return Answer(kind, items, notes, profile, cursor)
 
     def next_batch(self) -> Answer:
-        """The next batch of the stream (the Cursor port)."""
+        """Fetches the next batch from the leader."""
         try:
             return self.exchange((MORE, self.number))
         except (LinkLost, NotLeader):
@@ -281,7 +284,6 @@ class _ForwardedQuery:
             self._forwarder._channel.send(self.leader, msgspec.msgpack.encode((STOP, self.number)))
 
     def on_answer(self, message: list[Any]) -> None:
-        """An answer came."""
         done, self._done = self._done, None
         if done is None:
             return
@@ -305,7 +307,7 @@ class _ForwardedQuery:
 
 
 class _Served(Entrance):
-    """A query that this server runs for another one. It is adopted, evaluated and answered by itself."""
+    """A query that another server forwarded to this one. It acts as its own `Entrance`."""
 
     def __init__(self, forwarder: Forwarder, member: int, number: int, body: bytes, context: QueryContext) -> None:
         super().__init__(forwarder._local, forwarder._pool)
@@ -316,7 +318,7 @@ class _Served(Entrance):
         self._context = context
         self._cursor: Cursor | None = None
         self._is_stopped = False
-        self._refusal: ReqlError | None = None  # why it was ended from outside
+        self._refusal: ReqlError | None = None  # set when the query is killed
         self._began_s = forwarder.seconds()
         self.fiber: Any = None  # set by the pool while it runs
 
@@ -331,7 +333,7 @@ class _Served(Entrance):
         return RunningQuery(self.query_id, context.connection_id, context.user, context.address, spent_s, self._body)
 
     def kill(self, message: str) -> None:
-        """Ends it. Its driver gets the message as its answer, or when it asks for more."""
+        """Cancels the query. The driver receives the message in its pending or next response."""
         self._refusal = ReqlOpIndeterminateError(message)
         if self.fiber is not None:
             self._forwarder._pool.interrupt(self, message)
@@ -348,7 +350,7 @@ class _Served(Entrance):
 
     def _answered(self, query: _Served, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
         cause = None if error is None else error.__cause__
-        # If this server does not lead, and so nothing was done, the other one looks for the leader again.
+        # Pass NotLeader on: the query had no effect, so the sender can retry on the new leader.
         self.finished(answer, cause if isinstance(cause, NotLeader) else error)
 
     def _more(self) -> Answer:
@@ -369,7 +371,7 @@ class _Served(Entrance):
             self._end()
 
     def finished(self, answer: Answer | None, error: BaseException | None) -> None:
-        """A run ended: sends its outcome, unless the driver has stopped the query."""
+        """Sends the outcome of a run, unless the driver has stopped the query."""
         if answer is not None and answer.cursor is not None:
             self._cursor = answer.cursor
         if self._is_stopped or error is not None or answer is None or answer.cursor is None:
@@ -382,7 +384,7 @@ class _Served(Entrance):
             reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
         else:
             assert answer is not None
-            answer = as_atom(answer)  # members of an older version know no arrays
+            answer = as_atom(answer)  # older members do not support the "array" kind
             is_open = answer.cursor is not None
             reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open)
         self._forwarder.answer(self._member, reply)
@@ -395,7 +397,7 @@ class _Served(Entrance):
 
 
 class _UnsentAnswer:
-    """An answer that the link did not take, since it is full or just being made. The other server waits for it."""
+    """A response that is retried because the link is full or still connecting."""
 
     def __init__(self, forwarder: Forwarder, member: int, payload: bytes) -> None:
         self._forwarder = forwarder
@@ -404,7 +406,7 @@ class _UnsentAnswer:
         self.fiber: Any = None
 
     def send(self) -> None:
-        """Tries again until the link takes it or breaks."""
+        """Retries until the link accepts the response or breaks."""
         forwarder = self._forwarder
         while self in forwarder._unsent:
             forwarder._pool.rest(LOOK_AGAIN_S)

@@ -1,6 +1,6 @@
-"""Tells from a query's terms which server may run it, and whether it may be run again.
+"""Inspects a query's terms to decide whether it needs the leader and whether it can be retried.
 
-One rule: in doubt a query writes, and needs the leader.
+When in doubt, a query is assumed to write and to need the leader.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.proxy.reql.permissions import SYSTEM_DB
 from rewinddb.proxy.reql.terms import has
 from rewinddb.proxy.reql.traits import ADMINISTERS, FOR_LEADER, READS_NO_ROWS, WRITES_ROWS
 
-CHANGES: Final = b"[%d," % Term.CHANGES  # stands in the text of every query that opens a changefeed
+CHANGES: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | FOR_LEADER
 _ABOUT_THE_SYSTEM: Final = [int(Term.DB), [SYSTEM_DB]]
 
@@ -26,15 +26,15 @@ def may_write(body: bytes) -> bool:
 
 
 def for_anybody(body: bytes) -> bytes | None:
-    """The query in a form that any server may answer; None if it needs the leader.
+    """Rewrites a query so that any server can run it, or returns None if it needs the leader.
 
-    Such a query reads system tables, or no table, or how tables are configured. Raises ReqlError for what is no query.
+    Eligible queries read only system tables, table configuration, or no table. Raises ReqlError for a malformed query.
     """
     kind, root, *options = parse_query(body)
-    named: list[Any] = []  # terms on tables that read no row
+    named: list[Any] = []  # table arguments of terms that read no rows
     for term in terms_of(root):
         arguments = term[1] if len(term) > 1 and term[1].__class__ is list else []
-        if has(term[0], READS_NO_ROWS):  # an estimate of their number may be old
+        if has(term[0], READS_NO_ROWS):  # row count estimates may be stale
             named += arguments[:1]
             continue
         is_of_users = term[0] == Term.TABLE and arguments[:1] != [_ABOUT_THE_SYSTEM]
@@ -46,7 +46,7 @@ def for_anybody(body: bytes) -> bytes | None:
 
 
 def is_repair(body: bytes) -> bool:
-    """Whether a query asks for `reconfigure(emergency_repair=...)`."""
+    """Whether a query calls `reconfigure(emergency_repair=...)`."""
     return any(
         term[0] == Term.RECONFIGURE and len(term) > 2 and term[2].__class__ is dict and "emergency_repair" in term[2]
         for term in terms_of(parse_query(body)[1])
@@ -54,7 +54,7 @@ def is_repair(body: bytes) -> bool:
 
 
 def terms_of(raw: Any) -> Iterator[list[Any]]:
-    """All terms of a raw tree. The content of a literal is data, whatever it looks like."""
+    """Yields all terms of a raw term tree, without descending into literals."""
     stack = [raw]
     while stack:
         raw = stack.pop()

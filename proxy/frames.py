@@ -1,12 +1,12 @@
-"""The bytes of the query protocol: frames in, response frames out. Pure.
+"""Framing of the query protocol: parses request frames and builds response frames. No I/O.
 
-A frame, either way, is token (8 bytes) + length (4 bytes), little-endian, + that many bytes of JSON. A query's
-JSON is [type], [type, term] or [type, term, optargs]; a response's is
+A frame in either direction is a token (8 bytes) and a length (4 bytes), both little-endian, followed by that many bytes
+of JSON. A query is [type], [type, term] or [type, term, optargs]. A response is
 
     {"t":type, "e":error type, "r":[items], "b":[backtrace], "p":profile, "n":[notes]}
 
-One rule: a body is copied once out of what the socket gave and is otherwise left alone. Items of a response are
-JSON texts already; they are joined, never parsed.
+A request body is copied once from the socket's data. Response items are already JSON text; they are joined, never
+parsed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NOREPLY_WAIT: Final = 4
 SERVER_INFO: Final = 5
 
 MAX_QUERY_BYTES: Final = 128 << 20  # a query of this size is refused
-DRAIN_LIMIT_BYTES: Final = 1 << 30  # a query of this size is not even read to its end
+DRAIN_LIMIT_BYTES: Final = 1 << 30  # a query of this size is refused without being drained
 MAX_RESPONSE_BYTES: Final = (1 << 32) - 1
 
 UNPARSEABLE: Final = "Client is buggy (failed to deserialize query)."
@@ -48,10 +48,10 @@ Frame = tuple[int, bytes]
 
 
 class FrameReader:
-    """Cuts a stream of bytes into (token, body) frames.
+    """Splits a byte stream into (token, body) frames.
 
-    A query of `max_query_bytes` or more is skipped and not stored. Then `refused` is its (token, size), no further
-    frame follows, and the caller answers and disconnects. `is_draining` is true while it is being skipped.
+    A query of `max_query_bytes` or more is discarded as it arrives, while `is_draining` is true. Then `refused` holds
+    its (token, size), no further frames are returned, and the caller sends an error and disconnects.
     """
 
     __slots__ = (
@@ -70,12 +70,12 @@ class FrameReader:
 
     def __init__(self, max_query_bytes: int = MAX_QUERY_BYTES) -> None:
         self._max_query_bytes = max_query_bytes
-        self._head = b""  # the beginning of a header
+        self._head = b""  # a partial header
         self.token = 0  # of the current body
         self._size = 0  # of the current body
-        self._missing = -1  # bytes of it still to come; -1: between frames
-        self._chunks: list[bytes] = []  # what there is of the current body
-        self._tail = bytearray()  # its last small pieces, joined: a slow sender does not cause an object for each
+        self._missing = -1  # bytes of the body still to come; -1 between frames
+        self._chunks: list[bytes] = []  # the received part of the current body
+        self._tail = bytearray()  # coalesces small chunks, so a slow sender does not cost an object for each
         self._discard = 0  # bytes of an oversized body still to be skipped
         self._oversize: tuple[int, int] | None = None
         self.refused: tuple[int, int] | None = None
@@ -87,11 +87,11 @@ class FrameReader:
 
     @property
     def received_bytes(self) -> int:
-        """How much there is of the current body."""
+        """The bytes of the current body received so far."""
         return self._size - self._missing if self._missing >= 0 else 0
 
     def take_part(self) -> bytes:
-        """What there is of a frame that is not whole yet, with its header: somebody else reads the rest."""
+        """Removes and returns the incomplete frame, including its header, for another reader to finish."""
         part = self._head
         if self._missing >= 0:
             part = _pack(self.token, self._size) + b"".join(self._chunks) + bytes(self._tail)
@@ -173,9 +173,9 @@ _SIMPLE_QUERIES: Final = {b"[2]": CONTINUE, b"[3]": STOP, b"[4]": NOREPLY_WAIT, 
 
 
 def query_type(body: bytes) -> int:
-    """The query's type, from its first bytes where possible. The body of a START is not checked here.
+    """Returns the query type, from the first bytes where possible. The body of a START is not validated.
 
-    Raises ReqlClientError in RethinkDB's words for what is no query.
+    Raises ReqlClientError with RethinkDB's message for a malformed query.
     """
     if body.startswith(b"[1,"):
         return START
@@ -187,8 +187,8 @@ def query_type(body: bytes) -> int:
 
 
 def is_noreply(body: bytes) -> bool:
-    """Whether the query's global optargs say `noreply`. False for what is no query."""
-    if body.find(b'"noreply"') < 0:  # faster than `in`, which tries the number first
+    """Whether the global optargs set `noreply`. False for a malformed query."""
+    if body.find(b'"noreply"') < 0:  # faster than `in`, which first tries its operand as an integer
         return False
     try:
         option = msgspec.json.decode(_NoreplyDecoder.decode(body)[2]["noreply"])
@@ -200,11 +200,14 @@ def is_noreply(body: bytes) -> bool:
 
 
 def parse_query(body: bytes, maybe_yield: Callable[[], object] = run_on) -> list[Any]:
-    """The query as [type, term, optargs], without parts that are missing. Its outer shape is checked, the term is not.
+    """Parses a query into [type, term, optargs], omitting absent parts. Validates the envelope but not the term.
 
-    maybe_yield: called while a large one is parsed, so that other queries get a turn.
+    Args:
+        maybe_yield: Called periodically while a large query is parsed.
 
-    Raises ReqlClientError in RethinkDB's words, and ReqlResourceLimitError if the JSON is nested too deeply.
+    Raises:
+        ReqlClientError: The query is malformed. The message is RethinkDB's.
+        ReqlResourceLimitError: The JSON is nested too deeply.
     """
     try:
         query = orjson.loads(body) if len(body) < LARGE_QUERY_BYTES else loads_large(body, maybe_yield)
@@ -214,7 +217,7 @@ def parse_query(body: bytes, maybe_yield: Callable[[], object] = run_on) -> list
         query = _parse_deep(body)
     is_list = query.__class__ is list
     if is_list and len(query) == 3 and query[0].__class__ is int and query[0] == START and query[2].__class__ is dict:
-        return query  # type: ignore[no-any-return]  # as drivers send it: its shape needs no further look
+        return query  # type: ignore[no-any-return]  # the usual shape
     problem = _shape_problem(query)
     if problem:
         raise ReqlClientError(f"Server could not parse query: {problem}")
@@ -223,7 +226,7 @@ def parse_query(body: bytes, maybe_yield: Callable[[], object] = run_on) -> list
 
 
 def _parse_deep(body: bytes) -> Any:
-    """Parses JSON of more levels than orjson's 1024. Long chains such as r.expr(1).add(1).add(1)... have so many."""
+    """Parses JSON nested beyond orjson's 1024 levels, as in long chains such as r.expr(1).add(1).add(1)..."""
     try:
         query = json.loads(body, parse_constant=_refuse_constant)
         json.dumps(query, ensure_ascii=False).encode()  # raises for invalid Unicode, as orjson does
@@ -269,7 +272,7 @@ def _json_type(value: object) -> str:
 
 
 PIECE_ITEMS: Final = 256
-LARGE_BYTES: Final = 4 << 20  # answers from this size on are sent in pieces
+LARGE_BYTES: Final = 4 << 20  # responses from this size on are sent in chunks
 
 _ATOM_BYTES: Final = len(b'{"t":1,"r":[]}')
 _KIND_PREFIX: Final = {
@@ -278,12 +281,12 @@ _KIND_PREFIX: Final = {
 
 
 class Pieces:
-    """A response frame that is made while it is sent, so that its items are not in memory twice. For one use."""
+    """A response frame that is built in chunks as it is sent, so its items are not in memory twice. Single use."""
 
     __slots__ = ("_head", "_items", "_suffix", "size")
 
     def __init__(self, head: bytes, items: list[bytes], suffix: bytes, size: int) -> None:
-        """items: at least one; they are removed from the list. size: of the frame's body."""
+        """`items` must not be empty, and is consumed. `size` is the length of the frame's body."""
         self.size = size
         self._head = head
         self._items = items
@@ -302,7 +305,7 @@ class Pieces:
 
 
 def answer_pieces(token: int, answer: Answer) -> Pieces | None:
-    """The response frame for a large answer, whose items are used up; None for any other."""
+    """Returns a chunked frame that consumes the items of a large response, or None for other responses."""
     items = answer.items
     if len(items) <= PIECE_ITEMS or answer.body is not None:
         return None
@@ -314,7 +317,7 @@ def answer_pieces(token: int, answer: Answer) -> Pieces | None:
 
 
 def answer_frame(token: int, answer: Answer) -> bytes:
-    """The response frame for an answer. If it is too long for a frame: that of a resource limit error."""
+    """Builds the frame for a response, or for a resource limit error if the response is too large."""
     if answer.body is not None:
         return frame(token, answer.body)
     items = answer.items
@@ -329,11 +332,11 @@ def answer_frame(token: int, answer: Answer) -> bytes:
         return error_frame(token, ReqlResourceLimitError(text))
     if len(items) < 2:
         return b"".join((head, *items, suffix))
-    return b",".join([head + items[0], *items[1:-1], items[-1] + suffix])  # all bytes between are copied only once
+    return b",".join([head + items[0], *items[1:-1], items[-1] + suffix])  # copies the inner items only once
 
 
 def _around(token: int, answer: Answer, items_bytes: int) -> tuple[bytes, bytes, int]:
-    """What comes before and after an answer's items in its frame, and the length of its body."""
+    """Returns the bytes before and after a response's items in its frame, and the length of the body."""
     suffix = b"]]" if answer.kind == ARRAY else b"]"
     if answer.profile is not None:
         suffix += b',"p":' + answer.profile
@@ -351,24 +354,23 @@ def datum_frame(token: int, text: bytes) -> bytes:
 
 
 def as_atom(answer: Answer) -> Answer:
-    """An array as an atom, for clients that know no arrays; any other answer as it is."""
+    """Converts an "array" response to an "atom" for peers that lack that kind. Others are returned unchanged."""
     if answer.kind != ARRAY:
         return answer
     return Answer(ATOM, [b"[%b]" % b",".join(answer.items)], profile=answer.profile)
 
 
 def partial_body(items: list[bytes], notes: list[int]) -> bytes:
-    """The body of a response with more to come. It can be sent in several frames."""
+    """Builds the body of a SUCCESS_PARTIAL response, which can be shared by several frames."""
     return b'{"t":3,"r":[%b],"n":[%b]}' % (b",".join(items), ",".join(map(str, notes)).encode())
 
 
 def frame(token: int, body: bytes) -> bytes:
-    """A response frame of a body."""
+    """Prefixes a response body with its header."""
     return _pack(token, len(body)) + body
 
 
 def frame_header(token: int, body: bytes) -> bytes:
-    """What comes before a body in its frame."""
     return _pack(token, len(body))
 
 
@@ -378,7 +380,7 @@ def error_frame(token: int, error: ReqlError) -> bytes:
     if error.error_type is not None:
         response["e"] = error.error_type
     response["r"] = [error.message]
-    response["b"] = list(takewhile(lambda frame: len(str(frame)) <= MAX_MESSAGE, error.path or ()))  # keys are input
+    response["b"] = list(takewhile(lambda frame: len(str(frame)) <= MAX_MESSAGE, error.path or ()))  # keys can be long
     try:
         body = orjson.dumps(response)
     except TypeError:  # a lone surrogate in the message
@@ -396,22 +398,22 @@ _WAITED_SIZE, _WAITED = _fixed(b'{"t":4,"r":[]}')
 
 
 def end_frame(token: int) -> bytes:
-    """An empty SUCCESS_SEQUENCE: how a stopped stream answers."""
+    """Builds an empty SUCCESS_SEQUENCE, the response of a stopped stream."""
     return _pack(token, _END_SIZE) + _END
 
 
 def wait_complete_frame(token: int) -> bytes:
-    """The answer to NOREPLY_WAIT."""
+    """Builds the response to NOREPLY_WAIT."""
     return _pack(token, _WAITED_SIZE) + _WAITED
 
 
 def server_info_frame(token: int, info: bytes) -> bytes:
-    """The answer to SERVER_INFO; `info` is the JSON text of {"id", "name", "proxy"}."""
+    """Builds the response to SERVER_INFO. `info` is the JSON text of {"id", "name", "proxy"}."""
     body = b'{"t":5,"r":[' + info + b"]}"
     return _pack(token, len(body)) + body
 
 
 def too_large_frame(token: int, size: int, max_query_bytes: int = MAX_QUERY_BYTES) -> bytes:
-    """The answer to a query of `size` bytes, which was not read."""
+    """Builds the error response to an oversized query of `size` bytes."""
     text = f"Query size ({size}) greater than maximum ({max_query_bytes - 1})."
     return error_frame(token, ReqlClientError(text))

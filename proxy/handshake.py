@@ -1,4 +1,4 @@
-"""What is said before the first query: V0_3 and V0_4 (a key), V1_0 (SCRAM-SHA-256, RFC 5802). Pure.
+"""The driver handshake: V0_3 and V0_4 (authorization key), and V1_0 (SCRAM-SHA-256, RFC 5802). No I/O.
 
     V0_x   client: magic(4) key length(4) key wire protocol(4)            server: SUCCESS NUL | ERROR: ... LF NUL
     V1_0   client: magic(4)  {protocol_version, authentication_method, authentication: client-first} NUL
@@ -6,10 +6,10 @@
            server: {min/max_protocol_version, server_version, success} NUL
                              {authentication: server-first, success} NUL   {authentication: server-final, success} NUL
 
-Numbers are little-endian; the words of errors and their codes are RethinkDB's. A client may send its first JSON
-together with the magic number, and queries right behind its last word: what is left over is handed on.
+Numbers are little-endian; error messages and codes are RethinkDB's. A client may send its first JSON message together
+with the magic number, and queries directly after its last message; leftover bytes are passed on.
 
-One rule: nothing beyond 2048 bytes is buffered for a message, and an unknown user cannot be told from a wrong password.
+Invariant: at most 2048 bytes are buffered per message, and an unknown user is indistinguishable from a wrong password.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ MAGIC_V1_0: Final = 0x34C2BDC3
 WIRE_PROTOBUF: Final = 0x271FFC41
 WIRE_JSON: Final = 0x7E6970C7
 
-_TLS: Final = 0x0316  # how each TLS handshake begins
+_TLS: Final = 0x0316  # the first bytes of a TLS handshake
 
 MAX_MESSAGE_BYTES: Final = 2048
-PATIENCE_S: Final = 2.0  # the longest wait after failures; beyond it an attempt is refused. Drivers wait for 20 s
+PATIENCE_S: Final = 2.0  # attempts that would be delayed longer are refused; drivers time out after 20 s
 _NONCE_BYTES: Final = 18
-_KEY_USER: Final = "admin"  # whose password V0_x keys are compared with
+_KEY_USER: Final = "admin"  # V0_x keys are compared with this user's password
 
 _WRONG_PORT = (
     "Received an unsupported protocol version. This port is for RethinkDB queries. "
@@ -46,7 +46,7 @@ _WRONG_PORT = (
 )
 _PROTOBUF = "The PROTOBUF client protocol is no longer supported"
 
-# SCRAM's messages as drivers write them. Others are parsed by `_attributes`, which takes longer.
+# Fast paths for SCRAM messages as drivers format them. Others go through the slower `_attributes`.
 _CLIENT_FIRST = re.compile(r"n,[^,]*,(n=([^,=]+),r=([^,]+))")
 _CLIENT_FINAL = re.compile(r"(c=biws,r=([^,]+)),p=([^,]+)")
 
@@ -60,28 +60,28 @@ class Verifier(Protocol):
     def iterations(self) -> int: ...
     @property
     def keys(self) -> tuple[tuple[bytes, bytes], ...]:
-        """Each StoredKey that fits, with its ServerKey: a password may have several forms."""
+        """The accepted (StoredKey, ServerKey) pairs, one for each encoding of the password."""
 
 
 class Authenticator(Protocol):
-    """Who may log in; implemented by `proxy/auth`."""
+    """Credential lookup and login throttling; implemented by `proxy/auth`."""
 
     def verifier(self, user: str) -> Verifier:
-        """The user's keys. For an unknown user: made-up ones that fit no password."""
+        """Returns the user's keys. An unknown user gets dummy keys that match no password."""
 
     def refusal(self, address: str, user: str, patience_s: float = 0.0) -> str | None:
-        """Why this attempt is refused without a check, or None. It is refused after too many failures."""
+        """Returns the reason to reject an attempt unchecked (too many failures), or None."""
 
     def join_queue(self, address: str, user: str) -> float:
-        """How many seconds this attempt has to wait before it is checked."""
+        """Queues an attempt and returns the seconds that it must wait before it is checked."""
 
     def note(self, address: str, user: str, success: bool) -> None:
-        """Notes whether an attempt succeeded."""
+        """Records the outcome of an attempt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The handshake is done. `rest`: queries that were received with its last message."""
+    """The handshake succeeded. `rest` holds query bytes received with its last message."""
 
     user: str
     one_at_a_time: bool  # V0_3: queries are answered in order
@@ -98,8 +98,10 @@ class CheckKey:
 
 @dataclass(frozen=True, slots=True)
 class Elsewhere:
-    """Another server checks the password of `user`, and gets all that the client says, which begins with `message`.
-    This handshake is over; `rest` is what came after the message."""
+    """Authentication of `user` is delegated to an upstream server, which ends this handshake.
+
+    The upstream server receives `message` and all later input. `rest` is what arrived after the message.
+    """
 
     user: str
     message: bytes
@@ -108,25 +110,24 @@ class Elsewhere:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """Nothing may be read for this time; then call `held`."""
+    """Pause reading for this time, then call `held`."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """The handshake failed: close the connection once everything is sent. `reason` is for the log and holds no
-    secret."""
+    """The handshake failed: flush and close the connection. `reason` is for the log and contains no secret."""
 
     reason: str
 
 
 Event = bytes | Ready | CheckKey | Elsewhere | Hold | Refuse
-"""bytes are to be sent."""
+"""A `bytes` event is data to send."""
 
 
 class _Failure(Exception):
-    """Ends the handshake with RethinkDB's code and words."""
+    """Ends the handshake with RethinkDB's error code and message."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
@@ -135,7 +136,7 @@ class _Failure(Exception):
 
 
 class Handshake:
-    """The handshake of one connection. It takes bytes and gives events, which the caller performs in order."""
+    """The handshake state machine of one connection. It takes bytes and returns events to be handled in order."""
 
     def __init__(
         self,
@@ -146,8 +147,12 @@ class Handshake:
         refusal: Callable[[str], str | None] = lambda user: None,
         is_elsewhere: Callable[[str], bool] = lambda user: False,
     ) -> None:
-        """refusal: why a user who has given the password is not let in, or None. is_elsewhere: whether another server
-        has the user's password."""
+        """Starts in the state that expects the magic number.
+
+        Args:
+            refusal: Returns the reason to reject an authenticated user, or None.
+            is_elsewhere: Returns whether an upstream server authenticates the user.
+        """
         self._authenticator = authenticator
         self._refusal = refusal
         self._is_elsewhere = is_elsewhere
@@ -173,7 +178,7 @@ class Handshake:
         return self._advance([])
 
     def key_checked(self, is_right: bool) -> list[Event]:
-        """Gives the answer to CheckKey."""
+        """Continues after CheckKey with its result."""
         self._authenticator.note(self._address, self._user, is_right)
         if not is_right:
             return self._refused(_Failure(-1, "Incorrect authorization key."), [])
@@ -181,12 +186,12 @@ class Handshake:
         return self._advance([])
 
     def held(self) -> list[Event]:
-        """The time of Hold is over."""
+        """Continues after the delay of Hold."""
         self._step = self._after_hold
         return self._advance([])
 
     def _attempt(self, step: Callable[[], list[Event] | None]) -> list[Event] | None:
-        """Goes on with `step`, which checks the attempt: at once, or after a wait if there were failures."""
+        """Runs the authentication `step`, after a delay if earlier attempts failed."""
         refusal = self._authenticator.refusal(self._address, self._user, PATIENCE_S)
         if refusal is not None:
             raise _Failure(20 if self._speaks_json else -1, refusal)
@@ -317,7 +322,7 @@ class Handshake:
             raise _Failure(4, "Unsupported `authentication_method`.")
         text = _authentication(message)
         self._client_first_message(text)
-        is_plain = text.startswith(f"n,,n={self._user},r=")  # others may be read as another name there
+        is_plain = text.startswith(f"n,,n={self._user},r=")  # the upstream server might parse other forms differently
         if is_plain and self._is_elsewhere(self._user):
             return self._attempt(lambda: self._pass_on(message))
         return self._attempt(self._challenge)
@@ -398,7 +403,7 @@ class Handshake:
     def _check_proof(self, proof: str, signed: bytes) -> None:
         assert self._keys is not None
         is_right = False
-        for stored_key, server_key in self._keys.keys:  # all of it is compared, so that the time tells nothing
+        for stored_key, server_key in self._keys.keys:  # no early exit, to keep the timing constant
             if _proof_fits(proof, stored_key, signed):
                 is_right, self._server_key = True, server_key
         if self._keys != self._authenticator.verifier(self._user):  # the password was changed, or the user deleted
@@ -413,7 +418,7 @@ class Handshake:
 
 
 def _nothing() -> list[Event] | None:
-    """The step of a finished handshake. It is no method, so that the handshake does not refer to itself."""
+    """The step of a finished handshake. A bound method would create a reference cycle."""
     return None
 
 
@@ -433,7 +438,7 @@ def _base64(data: bytes) -> str:
 
 
 def _attributes(text: str) -> dict[str, str]:
-    """SCRAM's `a=value,b=value` by letter; each letter once."""
+    """Parses SCRAM's `a=value,b=value`. Each attribute may occur once."""
     attributes: dict[str, str] = {}
     for part in text.removesuffix(",").split(",") if text else ():
         if part[1:2] != "=" or part[0] == "=" or part[0] in attributes:
@@ -443,7 +448,7 @@ def _attributes(text: str) -> dict[str, str]:
 
 
 def _decoded_user(text: str) -> str:
-    """The user's name out of a SCRAM saslname, where =2C is a comma and =3D an equals sign."""
+    """Decodes a SCRAM saslname, in which =2C is a comma and =3D an equals sign."""
     pieces = text.split("=")
     user = pieces[0]
     for piece in pieces[1:]:

@@ -1,19 +1,19 @@
-"""The web port: ReQL over HTTP, the console, and metrics for Prometheus.
+"""The HTTP server: ReQL over HTTP, the web console, Prometheus metrics and health probes.
 
-    POST /ajax/reql/open-new-connection                id of a new connection
-    POST /ajax/reql/?conn_id=ID                        token (8 bytes) + query's JSON -> response frame
+    POST /ajax/reql/open-new-connection                returns the ID of a new connection
+    POST /ajax/reql/?conn_id=ID                        token (8 bytes) + query JSON -> response frame
     POST /ajax/reql/close-connection?conn_id=ID
-    GET  /  /explorer  /assets/...                     the console (`console/`), which asks through the addresses above
-    GET, POST, DELETE /session                         who am I, log in, log out: see proxy/http_session
-    GET  /metrics                                      what the server says of itself, as figures
-    GET  /health/live  /health/ready                   for probes: 200 if it runs, and if it can answer; else 503
+    GET  /  /explorer  /assets/...                     the console (`console/`), which uses the routes above
+    GET, POST, DELETE /session                         current user, login, logout: see proxy/http_session
+    GET  /metrics                                      Prometheus metrics
+    GET  /health/live  /health/ready                   liveness and readiness: 200 or 503
 
-RethinkDB lets every request run as `admin`. Here a request has to name this server as its host (against DNS that is
-rebound to it), must not come from another site's page, and has to log in (the drivers' users and passwords, by HTTP
-Basic or with a session) as soon as `admin` has a password or the port is open to other machines.
+RethinkDB runs every request as `admin`. Here a request must name this server in its Host header (against DNS rebinding)
+and must not be cross-site. It must also authenticate as a database user, with HTTP Basic or a session, once `admin` has
+a password or the port is open to other machines.
 
-One rule: nothing of a request is acted on before it has passed the gate. The console's files and the probes alone are
-anybody's: they hold no data.
+Invariant: these checks precede any action. Only the probes and the console's static files are public; they hold no
+data.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class _Request(server.Request):
         defer.maybeDeferred(lambda: gate.user(_web_request(self, gate.place(self), may_change=True))).addBoth(decided)
 
     def _cut(self, status: int) -> None:
-        """Refuses the request before its body is complete, and closes the connection."""
+        """Rejects the request before its body is complete, and closes the connection."""
         if not self.is_cut:
             self.is_cut = True
             self._release()
@@ -135,17 +135,17 @@ def _web_request(request: Any, place: Place, may_change: bool) -> WebRequest:
 
 
 class Root(resource.Resource):
-    """Serves all addresses of the web port."""
+    """Routes all HTTP requests."""
 
     isLeaf = True
 
     def __init__(self, clients: Clients, gate: WebLogin, pages: Pages, path: str = "") -> None:
-        """path: what stands before all paths, if a proxy leaves it there."""
+        """`path` is the URL prefix, for a reverse proxy that does not strip it."""
         super().__init__()  # type: ignore[no-untyped-call]
         self.gate = gate
         self.max_body_bytes = clients.limits.max_query_bytes + 8
         self.max_buffered_bytes = max(clients.limits.max_receiving_bytes, self.max_body_bytes)
-        self.buffered_bytes = 0  # of all bodies that have been received in part
+        self.buffered_bytes = 0  # total size of all partially received bodies
         self._clients = clients
         self._pages = pages
         self._files = files()
@@ -154,7 +154,7 @@ class Root(resource.Resource):
         self._connections = HttpConnections(clients)
 
     def render(self, request: Any) -> Any:
-        """Called by Twisted for each request: checks it, and passes it on by its address."""
+        """Authenticates a request and dispatches it by path."""
         request.setHeader("server", "RewindDB")
         request.setHeader("cache-control", "no-store")
         request.setHeader("x-content-type-options", "nosniff")
@@ -167,7 +167,7 @@ class Root(resource.Resource):
             place = self.gate.place(request)
             address = (place.address, int(getattr(request.getClientAddress(), "port", 0)))
             if self._path and request.path == self._path:
-                request.redirect(self._path + b"/")  # the console's links begin at its folder
+                request.redirect(self._path + b"/")  # the console's links are relative
                 return b""
             if self._path and request.path.startswith(self._path + b"/"):
                 request.path = request.path[len(self._path) :]
@@ -242,7 +242,7 @@ class Root(resource.Resource):
 
 
 def _is_for_a_browser(request: Any) -> bool:
-    """Whether a console asks for one of its own files. Programs without a password are told to log in."""
+    """Whether a browser is requesting a console file. Other clients must authenticate first."""
     return request.method in (b"GET", b"HEAD") and (
         request.path.startswith(b"/assets/") or "text/html" in (header(request, "accept") or "")
     )
@@ -284,7 +284,7 @@ class _Site(server.Site):
 
 
 class _Bounded(policies.WrappingFactory):
-    """Has a limit for connections. Beyond it, the address with the most loses the oldest that has no request."""
+    """Limits open connections. At the limit, evicts the oldest idle connection of the address that has the most."""
 
     noisy = False
     protocols: dict[Any, Any]  # connections that are open
@@ -312,7 +312,15 @@ class _Bounded(policies.WrappingFactory):
 
 
 class HttpListener:
-    """The web port. hosts: names of the server that a proxy may stand for. path: what stands before all paths."""
+    """Listens on the HTTP port.
+
+    Args:
+        address: A host name or IP address; "" for all interfaces.
+        port: 0 for any free port.
+        tls: The server's certificate.
+        hosts: Additional host names of the server, such as those of a reverse proxy.
+        path: The URL prefix.
+    """
 
     def __init__(
         self,
@@ -325,7 +333,6 @@ class HttpListener:
         hosts: Iterable[str] = (),
         path: str = "",
     ) -> None:
-        """address: a name or IP number, "" for all; port: 0 for any free one; tls: the server's certificate."""
         names = frozenset(name.lower() for name in (socket.gethostname(), address) if name)
         gate = WebLogin(clients, names, not _is_loopback(address), frozenset(name.lower() for name in hosts))
         make_site: Any = _Site
@@ -345,12 +352,12 @@ class HttpListener:
         self.port = 0
 
     async def start(self) -> None:
-        """Begins to listen, and sets `port`. Raises Twisted's CannotListenError."""
+        """Starts listening and sets `port`. Raises Twisted's CannotListenError."""
         self._listening = await self._endpoint.listen(self._factory)
         self.port = self._listening.getHost().port
 
     async def stop(self) -> None:
-        """Accepts no more requests. `Clients.drain` ends the connections."""
+        """Stops listening. `Clients.drain` closes the open connections."""
         if self._listening is not None:
             listening, self._listening = self._listening, None
             await defer.maybeDeferred(listening.stopListening)

@@ -1,4 +1,4 @@
-"""Answers of the web port that several of its addresses give."""
+"""Response helpers shared by the HTTP routes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rewinddb.proxy.web_place import header
 
 
 def refuse(request: Any, refused: Refused) -> bytes:
-    """The answer to a refused request. A program is asked for a password; the console has a login of its own."""
+    """Builds an error response. A 401 carries a Basic challenge, except for the console, which has its own login."""
     request.setResponseCode(refused.status)
     request.setHeader("content-type", "text/plain; charset=utf-8")
     if refused.status == 401 and header(request, "x-csrf-token") is None:
@@ -18,7 +18,7 @@ def refuse(request: Any, refused: Refused) -> bytes:
 
 
 def finish(request: Any, body: bytes) -> None:
-    """Ends a request that was answered later. Its client may have gone."""
+    """Completes a deferred request, unless its client has disconnected."""
     if not request.is_gone and not request.finished:
         request.setHeader("content-length", str(len(body)))
         request.write(body)

@@ -1,7 +1,7 @@
-"""ReQL over HTTP: connections that live in the server under secret ids, and requests with one query each.
+"""ReQL over HTTP: server-side connections identified by secret IDs, with one query per request.
 
-One rule: a response frame goes to the request that it answers. A frame that answers at once belongs to that request.
-Later frames go to the requests with the same token, in the order of these requests.
+An immediate response frame goes to the request that caused it. Later frames go to the pending requests with the same
+token, in request order.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Reply = Callable[[bytes], None]
 
 
 def not_open(token: int) -> bytes:
-    """What a request with an unknown connection id is answered."""
+    """Builds the error frame for an unknown connection ID."""
     return error_frame(token, ReqlClientError("This HTTP connection is not open."))
 
 
@@ -41,11 +41,11 @@ class HttpConnection(SessionRunner):
     """A session without a socket. It expires when it is not used."""
 
     def __init__(self, clients: Clients, user: str, address: tuple[str, int], left: Callable[[], None]) -> None:
-        """left: called when the connection has ended."""
+        """`left` is called when the connection has ended."""
         super().__init__(clients)
         self.address = address
         self._left = left
-        self._waiting: dict[int, deque[tuple[Reply, float]]] = {}  # by token: who asked, and when
+        self._waiting: dict[int, deque[tuple[Reply, float]]] = {}  # by token: (reply callback, start time)
         self._is_over = False
         self._last_used_s = clients.seconds()
         self._timer: DelayedCall = clients.timers.callLater(TIMEOUT_S, self._check_idle)
@@ -59,7 +59,7 @@ class HttpConnection(SessionRunner):
         return len(self.session.queries) >= self.clients.limits.max_running - 1
 
     def run_query(self, token: int, body: bytes, reply: Reply) -> None:
-        """Runs one query; `reply` is called once, now or later. Not for noreply queries, nor where `is_full`."""
+        """Runs one query and calls `reply` once, now or later. Not for noreply queries, or while `is_full`."""
         session = self.session
         assert session is not None
         self._last_used_s = self.clients.seconds()
@@ -75,7 +75,7 @@ class HttpConnection(SessionRunner):
                 self._perform([action])
 
     def forget(self, token: int, reply: Reply) -> None:
-        """The client of this request has gone: ends its query."""
+        """Cancels the query of a request whose client has disconnected."""
         waiting = self._waiting.get(token, deque())
         if not any(asker is reply for asker, _ in waiting):
             return
@@ -86,11 +86,11 @@ class HttpConnection(SessionRunner):
             self.kill(query, _TERMINATED)
 
     def close(self) -> None:
-        """Ends everything of this connection."""
+        """Cancels all queries and closes the connection."""
         self.finish(_TERMINATED)
 
     def abort(self) -> None:
-        """Closes without waiting for anything."""
+        """Closes immediately."""
         self._disconnect()
 
     def _check_idle(self) -> None:
@@ -124,7 +124,7 @@ class HttpConnection(SessionRunner):
         self._send(answer_frame(token, answer))
 
     def _timed(self, token: int, answer: Answer | None) -> Answer | None:
-        """The answer with a profile that tells how long the request took. Answers may be shared, so it is another."""
+        """Adds a profile with the request's duration. Returns a copy, since responses may be shared."""
         waiting = self._waiting.get(token)
         if answer is None or answer.profile is not None or not waiting:
             return answer
@@ -137,7 +137,7 @@ class HttpConnection(SessionRunner):
             self._pop_request(token, 0)(data)
 
     def _pop_request(self, token: int, place: int) -> Reply:
-        """Removes and gives the request at a place (0: the first, -1: the newest) among those of the token."""
+        """Removes and returns the token's oldest (`place` 0) or newest (-1) pending request."""
         waiting = self._waiting[token]
         reply, _ = waiting.popleft() if place == 0 else waiting.pop()
         if not waiting:
@@ -146,7 +146,7 @@ class HttpConnection(SessionRunner):
 
 
 class HttpConnections:
-    """The HTTP connections of a server by their ids, which nobody can guess."""
+    """The HTTP connections of a server, by unguessable ID."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
@@ -154,20 +154,20 @@ class HttpConnections:
         self._places = Places(MAX_CONNECTIONS, KEPT_FOR_ADMIN)
 
     def refusal(self, user: str) -> str | None:
-        """Why a user gets no new connection, or None."""
+        """Returns the reason to refuse the user a new connection, or None."""
         if not self._places.has_one_for(user):
             return "Too many connections."
         return self._clients.refusal() or self._clients.users.refusal(user)
 
     def create(self, user: str, address: tuple[str, int]) -> str:
-        """Opens a connection; gives its id."""
+        """Opens a connection and returns its ID."""
         key = base64.urlsafe_b64encode(self._clients.random_bytes(_KEY_BYTES)).decode().rstrip("=")
         self._by_key[key] = HttpConnection(self._clients, user, address, lambda: self._drop(key))
         self._places.take(user)
         return key
 
     def find(self, key: str, user: str) -> HttpConnection | None:
-        """The connection of this id, if it is this user's."""
+        """Returns the connection with this ID if it belongs to the user."""
         connection = self._by_key.get(key)
         return connection if connection is not None and connection.user == user else None
 
@@ -178,7 +178,7 @@ class HttpConnections:
 
 
 def split_request(body: bytes) -> tuple[int, bytes]:
-    """(token, query) of a request's body. Raises ValueError where it is too short."""
+    """Splits a request body into (token, query). Raises ValueError if it is too short."""
     if len(body) < 8:
         raise ValueError("Client is buggy (request too small).")
     token: int = struct.unpack_from("<q", body)[0]

@@ -1,11 +1,11 @@
-"""Sessions of browsers on the web port: who am I, log in, log out.
+"""The /session route for browsers: current user, login and logout.
 
     GET    /session    {"user", "needs_login", "token", "server", "environment"}; user: null before the login
     POST   /session    {"user", "password"} -> the same, and a cookie
     DELETE /session    the session ends
 
-One rule: the cookie is out of reach of scripts and of other sites. Its name has the port in it, since cookies do not
-know ports, and two servers of one machine must not log each other's users out.
+The cookie is HttpOnly and SameSite=Strict. Its name includes the port: cookies are not scoped by port, and two servers
+on one machine must not log out each other's users.
 """
 
 from __future__ import annotations
@@ -33,15 +33,18 @@ def _cookie_name(request: Any) -> bytes:
 
 
 def session_key(request: Any) -> str | None:
-    """The key of the session that a request belongs to, if it names one."""
+    """Returns the session key from the request's cookie, if any."""
     key = request.getCookie(_cookie_name(request))
     return None if key is None else key.decode("latin-1")
 
 
 class SessionResource:
-    """Answers requests to SESSION_PATH that come from this server's own pages. name, environment: of the server.
+    """Handles same-origin requests to SESSION_PATH.
 
-    path: what stands before all paths of the console.
+    Args:
+        name: The server's name.
+        environment: The server's environment label.
+        path: The console's URL prefix.
     """
 
     def __init__(self, login: WebLogin, name: str, environment: str = "", path: str = "") -> None:
@@ -54,7 +57,7 @@ class SessionResource:
         """The answer, or NOT_DONE_YET. Raises Refused."""
         if request.method in (b"GET", b"HEAD"):
             return self._describe(request, place, session_key(request))
-        if header(request, TOKEN_HEADER) is None:  # which another site's page cannot set
+        if header(request, TOKEN_HEADER) is None:  # a cross-site request cannot set this header
             raise Refused(403, f"The request has no {TOKEN_HEADER}.")
         if request.method == b"DELETE":
             return self._log_out(request, place)

@@ -1,9 +1,8 @@
-"""Parses a large query in parts. It is nearly always a term with one long array, such as an insert.
+"""Parses a large query in chunks. Such a query is nearly always one term with a long array, such as an insert.
 
-orjson keeps a tree of the whole text beside the objects that it makes: an insert of 60 MB took another 60 MB for a
-moment.
+orjson builds a tree of the whole text besides the Python objects, so a 60 MB insert would briefly need another 60 MB.
 
-One rule: the result, or the error, is that of `orjson.loads` for the whole text.
+Invariant: the result or error equals that of `orjson.loads` on the whole text.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ from rewinddb.model.undecodable import UNDECODABLE
 LARGE_QUERY_BYTES: Final = 4 << 20
 PIECE_BYTES: Final = 256 << 10
 MAX_CONTAINERS: Final = 4_000_000
-"""Arrays and objects in one query. Each takes ten times as long as a number, and nobody has a turn meanwhile."""
+"""Maximum arrays and objects per query. Each takes ten times as long to parse as a number, and blocks the reactor."""
 
 
 class _Array(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
-    """[id, [...]]: how an array is written out."""
+    """[id, [...]]: the wire form of an array."""
 
     term: msgspec.Raw
     items: list[msgspec.Raw]
@@ -53,13 +52,13 @@ _decode: Final = msgspec.json.Decoder(_Query).decode
 
 
 def run_on() -> None:
-    """The `maybe_yield` of callers that cannot let others run."""
+    """A no-op `maybe_yield`, for callers that cannot yield."""
 
 
 def loads_large(body: bytes, maybe_yield: Callable[[], object] = run_on) -> Any:
-    """The query's JSON as Python objects. Others may run between the parts.
+    """Decodes the query's JSON, yielding between chunks.
 
-    Raises orjson.JSONDecodeError, and ReqlResourceLimitError for too many arrays and objects.
+    Raises orjson.JSONDecodeError, or ReqlResourceLimitError for too many arrays and objects.
     """
     if body.count(b"[") + body.count(b"{") > MAX_CONTAINERS:
         raise ReqlResourceLimitError(f"The query has more than {MAX_CONTAINERS} arrays and objects.")
@@ -85,7 +84,7 @@ def _loads(text: msgspec.Raw) -> Any:
 
 
 def _items(texts: list[msgspec.Raw], size: int, maybe_yield: Callable[[], object]) -> list[Any]:
-    """The items of an array, in parts of about `PIECE_BYTES`."""
+    """Decodes the items of an array in chunks of about `PIECE_BYTES`."""
     out: list[Any] = []
     count = max(1, len(texts) * PIECE_BYTES // size)
     for at in range(0, len(texts), count):

@@ -1,6 +1,6 @@
-"""How long queries took until their first answer, for Prometheus.
+"""Histogram of the time to a query's first response, for Prometheus.
 
-One rule: noting a time takes less than a microsecond, since most queries take a few tens of them.
+Recording must take less than a microsecond, since most queries take only tens of microseconds.
 """
 
 from __future__ import annotations
@@ -31,33 +31,33 @@ BOUNDS_S: Final = (
 
 
 class Latencies:
-    """A histogram: for each of BOUNDS_S, and beyond, how many queries took at most so long."""
+    """A latency histogram with a bucket for each of BOUNDS_S and an overflow bucket."""
 
     __slots__ = ("_counts", "inline", "sum_s")
 
     def __init__(self) -> None:
         self._counts = [0] * (len(BOUNDS_S) + 1)
         self.sum_s = 0.0
-        self.inline = 0  # queries answered inline: they take less than the lowest bound, and are not timed
+        self.inline = 0  # inline queries are not timed; they count in the lowest bucket
 
     def note(self, seconds: float) -> None:
-        """A query was answered."""
+        """Records one query's latency."""
         self._counts[bisect_left(BOUNDS_S, seconds)] += 1
         self.sum_s += seconds
 
     def take(self) -> tuple[tuple[int, ...], int, float]:
-        """What was noted since the last call, for `add` in another process; it is forgotten here."""
+        """Returns and resets the counts, for `add` in another process."""
         taken = tuple(self._counts), self.inline, self.sum_s
         self._counts, self.inline, self.sum_s = [0] * len(self._counts), 0, 0.0
         return taken
 
     def add(self, counts: Iterable[int], inline: int, sum_s: float) -> None:
-        """Takes in what another process noted. `inline` goes on to count this one's own."""
+        """Merges the counts of another process. `self.inline` keeps counting local queries only."""
         self._counts = [own + other for own, other in zip(self._counts, counts, strict=True)]
         self._counts[0] += inline
         self.sum_s += sum_s
 
     def buckets(self) -> list[tuple[str, float]]:
-        """(upper bound, queries up to it), as Prometheus counts them."""
+        """Returns (upper bound, cumulative count) pairs in Prometheus's format."""
         counts = [self._counts[0] + self.inline, *self._counts[1:]]
         return list(zip([*map(str, BOUNDS_S), "+Inf"], accumulate(counts), strict=True))

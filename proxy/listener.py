@@ -1,12 +1,10 @@
-"""Accepts drivers' connections: on sockets of the reactor's event loop, or on Twisted endpoints (TLS, other reactors).
+"""Listens for driver connections, on asyncio sockets or on Twisted endpoints (TLS, other reactors).
 
-On an asyncio reactor (with uvloop) the event loop calls a connection directly, which halves the cost of a small query.
-For TLS and other reactors, a Twisted protocol adapts its transport to asyncio's interface.
+On an asyncio reactor (with uvloop) the event loop calls the Connection directly, which halves the cost of a small
+query. For TLS and other reactors, a Twisted protocol adapts its transport to asyncio's interface.
 
-A port can be shared with other processes: a new connection is served here, or its socket is passed on before anything
-was read from it. A server may also get sockets that another process has opened.
-
-One rule: both ways lead to the same Connection.
+A port can be shared with other processes: a new connection is either served here or passed on before anything is read
+from it. A server may also receive listening sockets that another process opened.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ DriverConnection = Connection | RelayedConnection
 
 
 async def open_sockets(loop: asyncio.AbstractEventLoop, address: str, port: int) -> list[socket.socket]:
-    """Sockets that listen at an address, for a `DriverListener` of whatever process. Raises OSError."""
+    """Opens listening sockets for a `DriverListener` in any process. Raises OSError."""
     server = await loop.create_server(asyncio.Protocol, address or None, port, start_serving=False)
     opened: list[socket.socket] = []
     try:
@@ -50,7 +48,7 @@ async def open_sockets(loop: asyncio.AbstractEventLoop, address: str, port: int)
             listening.close()
         raise
     finally:
-        server.close()  # the loop would accept as many as there are, and ask nobody
+        server.close()  # the loop would accept every connection unconditionally
     return opened
 
 
@@ -67,9 +65,16 @@ class DriverListener:
         give_away: GiveAway | None = None,
         sockets: Sequence[socket.socket] = (),
     ) -> None:
-        """make: makes a connection for each client. address: a name or IP number, "" for all; port: 0 for any free one;
-        tls: the server's certificate. give_away: for a port that is shared with other processes. sockets: those of
-        `open_sockets`, in the place of address and port."""
+        """Configures the listener; `start` opens the port.
+
+        Args:
+            make: Creates a connection for each client.
+            address: A host name or IP address; "" for all interfaces.
+            port: 0 for any free port.
+            tls: The server's certificate.
+            give_away: Passes connections on, if the port is shared with other processes.
+            sockets: Sockets from `open_sockets`, used instead of address and port.
+        """
         self._make = make
         self._reactor = reactor
         self._address = address
@@ -81,11 +86,10 @@ class DriverListener:
         self._twisted_port: Any = None
         self._is_offering = False
         self.port = 0
-        self.adopting = 0  # connections that are accepted, and not yet known to their `Clients`
+        self.adopting = 0  # connections accepted but not yet registered with `Clients`
 
     def start(self) -> defer.Deferred[None]:
-        """Begins to listen. `port` is set when the Deferred fires. It fails with OSError where the address cannot be
-        used."""
+        """Starts listening. The Deferred fires once `port` is set, or fails with OSError."""
         loop = getattr(self._reactor, "_asyncioEventloop", None)
         if loop is not None and (self._tls is None or self._give_away is not None or self._given):
             return defer.Deferred.fromFuture(asyncio.ensure_future(self._start_native(loop), loop=loop))
@@ -93,7 +97,7 @@ class DriverListener:
 
     @defer.inlineCallbacks
     def stop(self) -> Any:
-        """Accepts no more connections. `Clients.drain` ends those that are open."""
+        """Stops listening. `Clients.drain` closes the open connections."""
         if self._acceptor is not None:
             self._acceptor.stop()
         if self._twisted_port is not None:
@@ -102,18 +106,18 @@ class DriverListener:
 
     @property
     def handles(self) -> list[int]:
-        """The open files of the sockets that listen."""
+        """The file descriptors of the listening sockets."""
         return [] if self._acceptor is None else [listening.fileno() for listening in self._acceptor.listening]
 
     def accept_from(self, listening: socket.socket) -> None:
-        """Takes connections from a socket of `open_sockets`, in the place of `start` or beside it."""
+        """Accepts connections on a socket from `open_sockets`, instead of or in addition to `start`."""
         if self._acceptor is None:
             self._acceptor = Acceptor(self._reactor._asyncioEventloop, self._make, self._take)
         self._acceptor.add(listening)
         self.offer(self._is_offering)
 
     def offer(self, is_wanted: bool) -> None:
-        """Whether new connections are offered to `give_away` from now on."""
+        """Sets whether new connections are offered to `give_away`."""
         self._is_offering = is_wanted
         if self._acceptor is not None:
             self._acceptor.leave_to_loop(self._tls is None and not is_wanted)
@@ -125,9 +129,10 @@ class DriverListener:
             self.adopt(connection)
 
     def adopt(self, connection: socket.socket, make: Callable[[], Connection] | None = None) -> None:
-        """Serves a connection that was accepted elsewhere, or one by one, as if it had come here.
+        """Serves a socket that was accepted explicitly or by another process.
 
-        make: makes a connection that goes on after its login; without TLS.
+        Args:
+            make: Creates a connection that is already authenticated. TLS is not applied to it.
         """
         connection.setblocking(False)
         if self._tls is None or make is not None:
@@ -140,7 +145,7 @@ class DriverListener:
         options: Any = self._tls
         secured = TLSMemoryBIOFactory(options, False, factory)
         self._reactor.adoptStreamConnection(connection.fileno(), connection.family, secured)
-        connection.close()  # the reactor has its own
+        connection.close()  # the reactor has duplicated the descriptor
 
     def _adopted(self, adopting: asyncio.Future[Any]) -> None:
         self.adopting -= 1
@@ -175,7 +180,7 @@ def _keep_alive(listening: Any) -> None:
 
 
 class _Factory(protocol.Factory):
-    """Makes connections for which there is a place."""
+    """Refuses connections when the file descriptor budget is exhausted."""
 
     def buildProtocol(self, addr: Any) -> Any:
         return None if PLACES.refusal() is not None else super().buildProtocol(addr)
@@ -264,7 +269,7 @@ class TwistedDriver(protocol.Protocol):
         return bool(getattr(self.transport, "disconnecting", True))
 
     def pass_on(self, send: Callable[[int], bool]) -> bool:
-        """See `Wire`. TLS stays in this process."""
+        """Hands the decrypted stream to another process through a `Tunnel`. TLS stays in this process."""
         tunnel = pass_on(self, self._connection.address, send)
         if tunnel is not None:
             self._connection = tunnel

@@ -1,6 +1,6 @@
-"""Figures of drivers and queries for Prometheus. Other folders have collectors of their own.
+"""Prometheus metrics for connections and queries. Other packages have their own collectors.
 
-One rule: figures are read on request; nothing is counted twice to be shown.
+Values are read from existing state at scrape time.
 """
 
 from __future__ import annotations

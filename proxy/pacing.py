@@ -1,11 +1,11 @@
-"""Slows down long reads by clients on the server's own machine, while others wait for processors.
+"""Throttles long reads by local clients while the server is starved of CPU.
 
-A program that reads a whole table beside the server, such as `rethinkdb-dump`, keeps two processors busy as long as it
-gets rows. Everybody else then waits for milliseconds until the scheduler interrupts it. If it gets a few rows at a
-time, with pauses between, it is idle again before others have to wait (docs/decisions/011).
+A local program that reads a whole table, such as `rethinkdb-dump`, keeps two cores busy. Other clients then wait
+milliseconds for the OS scheduler to preempt it. If it receives small batches with pauses in between, it goes idle
+before others have to wait (docs/decisions/011).
 
-One rule: no read is slowed down without need. It has to be a long one, its reader on this machine, others have to send
-queries, and this thread must have waited for a processor.
+A read is throttled only if it is long, its client is on this machine, other clients are sending queries, and this
+thread has been waiting for a CPU.
 """
 
 from __future__ import annotations
@@ -16,26 +16,27 @@ from typing import Final
 from rewinddb.proxy.answers import PARTIAL, Answer, Cursor
 from rewinddb.proxy.fibers import FiberPool
 
-LONG_RESPONSES: Final = 4  # after so many responses, some megabytes, a read is a long one
-WORK_S: Final = 0.0006  # a reader gets as many rows at a time as it processes in this time
+LONG_RESPONSES: Final = 4  # a read counts as long after this many responses (a few megabytes)
+WORK_S: Final = 0.0006  # a throttled batch holds as many rows as the client processes in this time
 MIN_BYTES: Final = 16 << 10
-REST_S: Final = 0.001  # a turn of the loop's timers
+REST_S: Final = 0.001  # one tick of the event loop's timers
 LOOK_S: Final = 0.05
 STAYS_S: Final = 1.0
-ASKED_PER_S: Final = 20.0  # queries of others, at least
-WAITED_SHARE: Final = 0.015  # of the time; without other busy processes it is half a per cent
+ASKED_PER_S: Final = 20.0  # minimum query rate of other clients
+WAITED_SHARE: Final = 0.015  # minimum fraction of time spent waiting for a CPU; 0.5% without other busy processes
 
 
 class Pacer:
-    """Decides whether long reads have to give way. One per process.
+    """Decides whether long reads are throttled. One per process.
 
-    asked: gives the number of queries and CONTINUEs so far, with those of long reads. waited_s: gives for how many
-    seconds this thread has waited for a processor; constant on systems that do not tell.
+    Args:
+        asked: Returns the total of queries and CONTINUEs, including those of long reads.
+        waited_s: Returns the seconds that this thread has waited for a CPU; constant if the OS does not report it.
     """
 
     def __init__(self, fibers: FiberPool, asked: Callable[[], int], waited_s: Callable[[], float]) -> None:
         self.fibers = fibers
-        self.responses = 0  # of long reads, which give way to others and not to each other
+        self.responses = 0  # responses of long reads, which do not throttle each other
         self._asked = asked
         self._waited_s = waited_s
         self._looked_s = 0.0
@@ -43,9 +44,9 @@ class Pacer:
         self._gives_way_until_s = 0.0
 
     def begin(self) -> None:
-        """Starts to count anew for a read that begins: what was asked before may have come from its own reader."""
+        """Restarts the measurement for a new read, since earlier queries may have come from the same client."""
         now_s = self.fibers.seconds()
-        if now_s - self._looked_s >= 2 * LOOK_S:  # otherwise another long read counts already
+        if now_s - self._looked_s >= 2 * LOOK_S:  # otherwise another long read is already measuring
             self._note(now_s, self._asked() - self.responses, self._waited_s())
 
     def _note(self, now_s: float, others: int, waited_s: float) -> None:
@@ -53,7 +54,7 @@ class Pacer:
         self._before = (others, waited_s)
 
     def gives_way(self) -> bool:
-        """Whether long reads have to give way now."""
+        """Whether long reads should be throttled now."""
         now_s = self.fibers.seconds()
         spent_s = now_s - self._looked_s
         if spent_s >= LOOK_S:
@@ -67,20 +68,20 @@ class Pacer:
 
 
 class PacedCursor:
-    """The batches of another cursor for a reader on this machine, in pieces while it has to give way."""
+    """Wraps the cursor of a local client, and splits its batches while long reads are throttled."""
 
     def __init__(self, cursor: Cursor, pacer: Pacer) -> None:
         self._cursor = cursor
         self._pacer = pacer
         self._responses = 0
-        self._asked_s = 0.0  # when the previous of the first responses was requested
+        self._asked_s = 0.0  # when the previous initial batch was requested
         self._piece_bytes = MIN_BYTES
-        self._batch: Answer | None = None  # the batch that is given in pieces
-        self._given = 0  # how many of its rows were given
+        self._batch: Answer | None = None  # the batch being split
+        self._given = 0  # how many of its rows have been returned
         pacer.begin()
 
     def next_batch(self) -> Answer:
-        """The next batch, or a piece of it (the Cursor port)."""
+        """Returns the next batch, or a part of it."""
         pacer = self._pacer
         pacer.responses += 1
         gives_way = pacer.gives_way()
@@ -93,12 +94,11 @@ class PacedCursor:
         return self._piece(self._batch, self._piece_bytes if gives_way else None)
 
     def close(self) -> None:
-        """Closes the other cursor."""
         self._batch = None
         self._cursor.close()
 
     def _begin(self) -> Answer:
-        """One of the first batches. How soon the next one is requested tells how fast the reader is."""
+        """Returns one of the initial batches. The time between their requests measures the client's speed."""
         now_s = self._pacer.fibers.seconds()
         spent_s, self._asked_s = now_s - self._asked_s, now_s
         self._responses += 1
@@ -111,7 +111,7 @@ class PacedCursor:
         return batch
 
     def _piece(self, batch: Answer, max_bytes: int | None) -> Answer:
-        """The next piece of a batch: as many rows as have max_bytes, or all that are left."""
+        """Returns the next rows of a batch: about max_bytes of them, or all that remain."""
         rows, begin = batch.items, self._given
         end = len(rows)
         if max_bytes is not None:

@@ -1,7 +1,7 @@
-"""What the web port shows to people and to Prometheus: the console's files, and figures.
+"""Content served on the HTTP port: the console's static files and the metrics registry.
 
-One rule: no page may load or run anything that does not come from this server. The console's files are built from
-`console/` and lie in `proxy/console/`. A version in their address changes with them, so browsers keep them.
+The content security policy lets pages load and run only this server's files. They are built from `console/` into
+`proxy/console/`. Asset URLs contain a content hash, so browsers can cache them indefinitely.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _TOLD_BY: Final = {
     "vault": "vaults",
     "member": "members",
     "source": "sources",
-}  # labels of figures, and the system tables with the same names
+}  # metric label -> the system table whose read permission it requires
 
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
@@ -49,8 +49,15 @@ _KEEP: Final = "public, max-age=31536000, immutable"
 
 @dataclass(frozen=True, slots=True)
 class Pages:
-    """What the server shows. name: the server's; registry: all collectors; may_read: who is told of which table;
-    environment: what the server is for, in its users' words; state: what it can do at the moment."""
+    """The server state that the HTTP routes expose.
+
+    Attributes:
+        name: The server's name.
+        registry: All metric collectors.
+        may_read: Decides which tables' metrics a user sees.
+        environment: A user-defined label for the server's purpose.
+        state: Returns the current readiness state.
+    """
 
     name: str
     registry: CollectorRegistry
@@ -59,12 +66,12 @@ class Pages:
     state: Callable[[], State] = lambda: State.READY
 
     def figures_for(self, user: str) -> Any:
-        """The registry as a user may see it: what is said of a table, vault or member needs the right to read it."""
+        """Returns the metrics visible to a user. Those of a table, vault or member require read permission on it."""
         return self.registry if user == ADMIN else _Visible(self, user)
 
 
 class _Visible:
-    """A registry for `generate_latest`."""
+    """A registry for `generate_latest`, filtered by a user's permissions."""
 
     def __init__(self, pages: Pages, user: str) -> None:
         self._pages = pages
@@ -80,36 +87,36 @@ class _Visible:
 
     def _is_visible(self, labels: dict[str, str]) -> bool:
         may_read = partial(self._pages.may_read, self._user)
-        if "table" in labels:  # `stats` names all of them
+        if "table" in labels:  # `stats` lists all tables
             return may_read(labels.get("db", ""), labels["table"]) or may_read(SYSTEM_DB, "stats")
         return all(may_read(SYSTEM_DB, table) for label, table in _TOLD_BY.items() if label in labels)
 
 
 @dataclass(frozen=True)
 class Page:
-    """A file that is sent as it is."""
+    """A static file."""
 
     content: bytes
     headers: dict[str, str]
 
     @property
     def is_packed_fast(self) -> bool:
-        """Whether `packed` takes a millisecond at most: it is small, or was packed before."""
+        """Whether `packed` takes at most a millisecond, because the file is small or already compressed."""
         return len(self.content) < SMALL_BYTES or "packed" in self.__dict__
 
     @cached_property
     def packed(self) -> bytes:
-        """For clients that take gzip."""
+        """The gzip-compressed content."""
         return gzip.compress(self.content, 9, mtime=0)
 
     @cached_property
     def tag(self) -> bytes:
-        """Changes with the content."""
+        """The ETag."""
         return b'W/"%s"' % hashlib.sha256(self.content).hexdigest()[:20].encode()
 
 
 def terms_json() -> bytes:
-    """The table of terms for the editor: [[name, number, least arguments, [option, ...], *help], ...]."""
+    """Returns the term table for the editor: [[name, number, minimum arguments, [option, ...], *help], ...]."""
     rows = [
         [
             Term(number).name,
@@ -124,7 +131,7 @@ def terms_json() -> bytes:
 
 
 def files() -> dict[bytes, Page]:
-    """The files that never change, by path."""
+    """Loads the static files, by URL path."""
     folder = resources.files("rewinddb.proxy") / "console"
     assets = {file.name: file.read_bytes() for file in (folder / "assets").iterdir()}
     place = f"assets/{_version(assets)}/".encode()
@@ -139,7 +146,7 @@ def files() -> dict[bytes, Page]:
 
 
 def _version(assets: Mapping[str, bytes]) -> str:
-    """Another one for each build of the console."""
+    """Returns a hash that identifies the console build."""
     digest = hashlib.sha256()
     for name, content in sorted(assets.items()):
         digest.update(b"%s %d " % (name.encode(), len(content)) + content)

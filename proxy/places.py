@@ -1,6 +1,6 @@
-"""Places that all users share, such as connections, or processes that run scripts.
+"""Fair allocation of a fixed number of slots, such as connections or script processes, among users.
 
-One rule: no user takes so many that others get none, and some are kept for `admin`.
+No user can take so many slots that others get none, and some are reserved for `admin`.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ NOBODY: Final[Mapping[str, int]] = {}
 
 
 class Places:
-    """So many places, and who has them.
+    """A pool of slots, with counts by user.
 
-    A user may take a place while the user has less than `share` times as many as are free: with 4 that is up to four
-    fifths of all, and less while others have many, too. The last `for_admin` are never given to others.
+    A user may take a slot while holding fewer than `share` times the free ones. With 4 that is up to four fifths of all
+    slots, and fewer if others hold many too. The last `for_admin` slots are reserved for `admin`.
     """
 
     def __init__(self, count: int, for_admin: int, share: int = 4) -> None:
@@ -29,9 +29,11 @@ class Places:
         self._share = share
 
     def has_one_for(self, user: str, elsewhere: Mapping[str, int] = NOBODY, room: int | None = None) -> bool:
-        """Whether a user may take one more. elsewhere: places that other processes have given, by user.
+        """Whether a user may take another slot.
 
-        room: how many more there can be for another reason, if that may be less.
+        Args:
+            elsewhere: Slots held in other processes, by user.
+            room: An additional upper bound on the free slots.
         """
         free = self.count - self.taken - sum(elsewhere.values())
         if room is not None:
@@ -42,12 +44,11 @@ class Places:
         return self.held[user] + elsewhere.get(user, 0) < self._share * common
 
     def take(self, user: str) -> None:
-        """A user has one more."""
         self.held[user] += 1
         self.taken += 1
 
     def leave(self, user: str) -> None:
-        """A user has one less."""
+        """Releases one of the user's slots."""
         self.taken -= 1
         self.held[user] -= 1
         if not self.held[user]:

@@ -1,4 +1,4 @@
-"""The addresses for probes of systems that start and stop servers. A server without a cluster has these alone."""
+"""HTTP liveness and readiness probes. A server that has not joined a cluster serves only these."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ STARTING: Final = Refused(503, "The server is starting.")
 
 
 def is_probe(request: Any, path: bytes) -> bool:
-    """Whether a request is a probe. path: what stands before all paths of the server."""
+    """Whether a request is a probe. `path` is the server's URL prefix."""
     return request.path.removeprefix(path) in _ADDRESSES and request.method in (b"GET", b"HEAD")
 
 
 def answer_probe(request: Any, state: State) -> bytes:
-    """Each server that answers lives; it is ready if it can answer queries."""
+    """Answers a probe. Any responding server is live; it is ready if it can serve queries."""
     request.setResponseCode(200 if request.path.endswith(_LIVE) or state is State.READY else 503)
     request.setHeader("content-type", "text/plain; charset=utf-8")
     return f"{state.value}\n".encode()
 
 
 class ProbesOnly(resource.Resource):
-    """What the web port answers as long as the server belongs to no cluster."""
+    """The HTTP root resource until the server joins a cluster."""
 
     isLeaf = True
 
@@ -38,12 +38,11 @@ class ProbesOnly(resource.Resource):
         self._path = path.encode()
 
     def render(self, request: Any) -> bytes:
-        """Called by Twisted for each request."""
         return answer_probe(request, State.STARTING) if is_probe(request, self._path) else refuse(request, STARTING)
 
 
 class _ClosingFactory(WrappingFactory):
-    """Closes its connections with its port. A scraper that kept one would get 503 from it for ever."""
+    """Closes open connections together with the port. A scraper that kept one would otherwise get 503 forever."""
 
     noisy = False
 

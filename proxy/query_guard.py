@@ -1,10 +1,10 @@
-"""Ends queries that would stop the server for everybody: those that fill its memory, and those that never yield.
+"""Aborts queries that would stall the whole server by exhausting memory or by never yielding.
 
-One rule: a query is ended only while it evaluates terms. What it has begun to write is finished first, and if it has
-written something before that, its error says so.
+Invariant: a query is aborted only while it evaluates terms. A write in progress completes first, and the error states
+if earlier writes were applied.
 
-`look` is the handler of a signal that comes after a fixed amount of processor time. So it costs nothing while the
-server is idle, and also sees loops that never call the scheduler.
+`look` handles a signal that fires at fixed intervals of CPU time. It therefore costs nothing on an idle server, and
+also catches loops that never call the scheduler.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _EVALUATES: Final = (f"{_ROOT}proxy.", f"{_ROOT}model.")
 _KEEPS_BOOKS: Final = (f"{_ROOT}proxy.reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
 _PURE: Final = frozenset({"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"})
 _BEGINS: Final = frozenset({f"{_ROOT}proxy.reql.evaluator", f"{_ROOT}proxy.reql.feeds.cursor"})
-"""The functions through which terms are evaluated from outside."""
+"""The modules that are entry points to term evaluation."""
 
 
 class Memory(Protocol):
@@ -44,11 +44,13 @@ class Memory(Protocol):
 
 
 class QueryGuard:
-    """Watches the fibers of a pool. tell: gives the log's name of a fiber's item, None for what is no query.
+    """Monitors the CPU time and memory use of a pool's fibers.
 
-    thread_s: the processor time of the thread that runs the fibers. on_long_step: is called, maybe several times, with
-    an item that keeps all others waiting for longer than `LONG_STEP_S`. has_written: whether the query of a fiber has
-    written anything so far.
+    Args:
+        tell: Describes a fiber's item for the log; returns None if it is not a query.
+        thread_s: Returns the CPU time of the thread that runs the fibers.
+        on_long_step: Called, possibly repeatedly, with an item that blocks the reactor for over `LONG_STEP_S`.
+        has_written: Returns whether a fiber's query has written anything so far.
     """
 
     def __init__(
@@ -67,13 +69,13 @@ class QueryGuard:
         self._on_long_step = on_long_step
         self._has_written = has_written
         self._used = memory.used_bytes()
-        self._tolerated = 0  # bytes over the limit that are accepted, since they may already be free
-        self._seen: WeakSet[Fiber] = WeakSet()  # those that ran during a look
+        self._tolerated = 0  # usage above the limit that is tolerated, since it may already have been freed
+        self._seen: WeakSet[Fiber] = WeakSet()  # fibers that were running when a signal arrived
         self._step: tuple[Fiber | None, float] = (None, 0.0)
-        self._step_began_s = 0.0  # on the clock `thread_s`: a long call into a library takes many looks' time for one
+        self._step_began_s = 0.0  # on the `thread_s` clock; signals coalesce during a long library call
 
     def look(self, signal: int, frame: FrameType | None) -> None:
-        """Raises Ended in the running query, if that is the one to end."""
+        """Checks the limits, and raises Ended if the running query must be aborted."""
         fiber = self._pool.current
         used = self._memory.used_bytes()
         grown, self._used = used - self._used, used
@@ -113,7 +115,7 @@ class QueryGuard:
             fiber.taken_bytes = 0
             self._tolerated = used + MIN_BYTES
             if fiber.wait is not None and self._has_written(fiber):
-                return  # the log needs what it has written, and its memory is free once that is applied
+                return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
                 "ended a query that took %d MB of memory, as the server has %d MB and may have %d: %s",
                 taken >> 20, used >> 20, self._memory.most_bytes >> 20, name,
@@ -128,7 +130,7 @@ class QueryGuard:
 
 
 def _evaluates(frame: FrameType | None) -> bool:
-    """Whether the running code evaluates terms, and nothing else."""
+    """Whether the stack is inside term evaluation only, where it is safe to abort."""
     while frame is not None:
         name = str(frame.f_globals.get("__name__"))
         if name in _BEGINS:

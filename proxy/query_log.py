@@ -1,8 +1,7 @@
-"""Describes queries in the log: who runs them and what they do, without their data unless the settings allow it.
+"""Formats queries for the server log, with literals redacted unless the settings allow them.
 
-One rule: names of databases, tables and fields are logged, since they are needed to find the query. Other literals are
-logged only if the settings say so, and never of a query that may hold a secret: passwords of users, and what `r.http`
-sends. What a driver sent is escaped and shortened.
+Database, table and field names are always logged, since they identify the query. Other literals are never logged for a
+query that may contain a secret, such as a password or an `r.http` request. Client input is escaped and truncated.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from rewinddb.proxy.reql.query_text import hide, query_text
 
 log = logging.getLogger("rewinddb.queries")
 
-MAX_QUERY_BYTES: Final = 64 << 10  # of a longer one only the size is logged, since printing it takes long
+MAX_QUERY_BYTES: Final = 64 << 10  # for longer queries only the size is logged, since formatting is slow
 MAX_CHARACTERS: Final = 1000
 MAX_LITERAL: Final = 200
 
@@ -49,7 +48,7 @@ def may_hold_secret(query: Any) -> bool:
 
 
 def _is_open_table(raw: Any, default_is_open: bool) -> bool:
-    """Whether a `table` names one that is surely not of the system."""
+    """Whether a `table` term certainly refers to a user table."""
     arguments = raw[1] if len(raw) > 1 and raw[1].__class__ is list else []
     if len(arguments) == 1:
         return default_is_open and arguments[0].__class__ is str
@@ -62,22 +61,22 @@ def _is_open_db(raw: Any) -> bool:
 
 
 class QueryLog:
-    """How queries are logged. slow_s: queries that take at least so long are logged when they end."""
+    """Formats and logs queries. Queries that take at least `slow_s` are logged when they end."""
 
     def __init__(self, slow_s: float = math.inf, shows_data: bool = False) -> None:
         self.slow_s = slow_s
         self._shows_data = shows_data
 
     def name(self, user: str, address: tuple[str, int], body: bytes) -> str:
-        """A query and its user."""
+        """Describes a query together with its user and address."""
         return f"{self.text(body)} (user {json.dumps(user)} from {address[0]}:{address[1]})"
 
     def slow(self, user: str, address: tuple[str, int], body: bytes, seconds: float) -> None:
-        """Logs a query that ended, or gave its first batch, after so many seconds."""
+        """Logs a query that took `seconds` to finish or to return its first batch."""
         log.warning("slow query, %.3f s: %s", seconds, self.name(user, address, body))
 
     def text(self, body: bytes) -> str:
-        """A query as one line of the drivers' language. body: the JSON text of [1, term, optargs]."""
+        """Formats a query as one line of ReQL. `body` is the JSON text of [1, term, optargs]."""
         if len(body) > MAX_QUERY_BYTES:
             return f"a query of {len(body)} bytes"
         try:

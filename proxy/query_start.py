@@ -1,9 +1,9 @@
-"""How a query starts, whoever sent it: over the driver port, over HTTP, or another member of the cluster.
+"""The common start path of queries from the driver port, HTTP and other cluster members.
 
-One rule: it is tried inline first. What cannot be answered at once is adopted by the entrance that it came through, and
-runs in a fiber; only from then on does anybody know of it.
+A query is first tried inline. If it cannot complete immediately, its entry point registers (adopts) it and runs it in a
+fiber. Only then is it visible to the rest of the server.
 
-    start ──► try_inline ──► the answer's text                        most queries: nothing was noted anywhere
+    start ──► try_inline ──► the result as JSON                       most queries; never registered
                   │
                   ├──► a write that waits for the log ──► adopt ──► promise ──► answered
                   └──► None ──► adopt ──► run in a fiber ──► answered, or a promise, then answered
@@ -19,17 +19,17 @@ from rewinddb.proxy.fibers import FiberPool
 
 
 class Entrance:
-    """Where queries come in. Subclasses say how a query is adopted, evaluated and answered."""
+    """An entry point for queries. Subclasses define how a query is registered, evaluated and answered."""
 
-    write_count = 0  # queries that were answered once the log had them
-    logs_slow_queries = False  # then it is told how long queries took that were answered inline
+    write_count = 0  # queries whose response waited for the log
+    logs_slow_queries = False  # if True, inline queries are timed and reported to `_took`
 
     def __init__(self, evaluator: Evaluator, fibers: FiberPool) -> None:
         self._try_inline = evaluator.try_inline
         self._pool = fibers
 
     def start(self, token: int, body: bytes, context: QueryContext) -> bytes | None:
-        """Starts a query. Gives the datum that answers it, as JSON. None: `_answered` was called, or will be."""
+        """Starts a query. Returns its result as JSON, or None if it is (or will be) delivered to `_answered`."""
         promised = None
         begun_s = self._pool.seconds() if self.logs_slow_queries else 0.0
         if self._pool.current is None and not context.noreply:
@@ -52,28 +52,28 @@ class Entrance:
         return None
 
     def _run(self, query: Any) -> None:
-        """Runs an adopted query in a fiber, as far as it goes without waiting."""
+        """Runs an adopted query in a fiber until it first suspends."""
         self._pool.run(self._evaluate, query, self._begun)
 
     def _begun(self, query: Any, answer: Answer | Promised | None, error: ReqlError | Interrupted | None) -> None:
-        """A query's run has ended. Its answer may still be a promise."""
+        """Handles the end of a query's run. The response may still be a promise."""
         if isinstance(answer, Promised):
             self.write_count += 1
             self._pool.promise(query, answer, self._answered)
         else:
             self._answered(query, answer, error)
 
-    # -- for children ---------------------------------------------------------------------------------------------
+    # -- subclass hooks -------------------------------------------------------------------------------------------
 
     def _has_to_queue(self, token: int, body: bytes) -> bool:
-        """Whether the query has to wait for its turn. It is started again then."""
+        """Returns True if the query was queued; it is then started again later."""
         return False
 
     def _took(self, body: bytes, seconds: float) -> None:
-        """Called with what was answered inline, if `logs_slow_queries`."""
+        """Receives the duration of an inline query, if `logs_slow_queries` is set."""
 
     def _adopt(self, token: int, body: bytes, context: QueryContext) -> Any:
-        """Registers the query, so that it can be listed and ended. Gives the item that the fiber works on."""
+        """Registers the query so that it can be listed and cancelled. Returns the fiber's work item."""
         raise AssertionError("a child says how")
 
     def _evaluate(self, query: Any) -> Answer | Promised:

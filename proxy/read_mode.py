@@ -1,4 +1,4 @@
-"""Decides from a query's terms whether a server that may be behind can look up its names and rows."""
+"""Decides from a query's terms whether it may run on a server whose catalog and rows may be stale."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def accepts_outdated(body: bytes, maybe_yield: Callable[[], object] = lambda: No
     Without tables, the global option decides. A mode that has to be computed counts as not outdated. Writes to system
     tables are accepted because some of them, such as `branches`, belong to each server.
     """
-    if OUTDATED.encode() not in body:  # spares nearly all queries the parsing
+    if OUTDATED.encode() not in body:  # avoids parsing nearly all queries
         return False
     try:
         _, root, *rest = parse_query(body, maybe_yield)

@@ -1,4 +1,4 @@
-"""What a server can do at the moment, for the probes of systems that start and stop servers."""
+"""The server states reported by health probes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import Enum
 
 
 class State(Enum):
-    """What a server can do; the value is what probes are told."""
+    """A server's readiness. The value is the body of the probe response."""
 
     STARTING = "starting"
     WAITING = "waiting for a leader or its data"

@@ -1,19 +1,19 @@
-"""One connection after its handshake: tokens, cursors, noreply, and what is to be done next. Pure.
+"""Protocol state machine of an authenticated connection: tokens, cursors and noreply queries. No I/O.
 
-Bytes and results of queries come in; what comes out is a list of actions, which the shell performs in order:
+It takes bytes and query results, and returns actions that `session_runner` executes in order:
 
-    bytes, Pieces        to be sent
-    Start                a query to be started: it is answered at once, or `adopt` makes a Query of it that runs
-    Query                an open stream to be run on: `cursor.next_batch`
-    Interrupt            a running query is to be interrupted (its run still ends in `finished` or `failed`)
-    Close                a cursor that nobody will ask again
-    Disconnect           close once everything sent so far is out
+    bytes, Pieces        send
+    Start                start a query; it completes inline, or `adopt` registers it as a Query
+    Query                fetch the next batch of an open stream: `cursor.next_batch`
+    Interrupt            interrupt a running query (its run still ends in `finished` or `failed`)
+    Close                close a cursor
+    Disconnect           flush and close the connection
 
-For each run of a Query `finished` or `failed` is called with the outcome, exactly once.
+The runner calls `finished` or `failed` exactly once for each run of a Query.
 
-One rule: a frame is looked at only when it may be acted on. Up to `max_running` queries are in flight, answered
-as they finish; while that many run, or the shell says that the peer does not read or that all have to wait, frames
-wait their turn, and the shell stops reading. Changefeeds do not count, since they wait for ever.
+Invariant: a frame is parsed only when it can be acted on. Up to `max_running` queries are in flight and are answered as
+they finish. At that limit, or while the session is blocked or held, frames are queued and the runner stops reading.
+Changefeeds do not count toward the limit, since they wait indefinitely.
 """
 
 from __future__ import annotations
@@ -64,9 +64,9 @@ class FeedReader(Protocol):
 
 
 class Query:
-    """A query from its START to its last answer.
+    """A query from its START to its last response.
 
-    The attributes with defaults stay in the class until a query needs its own: most queries never do.
+    Attributes with defaults are class attributes, since most queries never set them.
     """
 
     is_running = True  # being run now; otherwise an open stream that waits for CONTINUE
@@ -74,23 +74,23 @@ class Query:
     has_slot = True
     stopping = False
     cursor: Cursor | None = None
-    reader: FeedReader | None = None  # of an open changefeed; the shell sets it
-    killed: str | None = None  # what its driver is to be told
-    pending: list[tuple[int, bool]] | None = None  # (CONTINUE | STOP, noreply) that came while it ran
-    fiber: Any = None  # the pool's
-    resumed_s = 0.0  # the shell's: when an open stream was last run on
+    reader: FeedReader | None = None  # for an open changefeed; set by the runner
+    killed: str | None = None  # the error message for the driver
+    pending: list[tuple[int, bool]] | None = None  # (CONTINUE | STOP, noreply) received while it ran
+    fiber: Any = None  # set by the fiber pool
+    resumed_s = 0.0  # set by the runner: when an open stream was last resumed
 
     def __init__(self, token: int, body: bytes, noreply: bool, serial: int) -> None:
-        """serial: its number on this connection."""
+        """`serial` is the query's sequence number on this connection."""
         self.token = token
         self.body = body
         self.noreply = noreply
         self.serial = serial
-        self.started_s = 0.0  # the shell's: when it began to run
+        self.started_s = 0.0  # set by the runner
 
 
 class Start(NamedTuple):
-    """A START that may run now, and is not noted anywhere yet."""
+    """A START that may run now and is not registered yet."""
 
     token: int
     body: bytes
@@ -117,14 +117,17 @@ Action = bytes | Pieces | Start | Query | Interrupt | Close | Disconnect
 
 
 def nowhere(token: int, body: bytes) -> bool:
-    """No stream is open elsewhere."""
+    """The default `is_elsewhere`: no streams are open upstream."""
     return False
 
 
 class Session:
-    """The state of one driver connection. `context` is what its queries run with.
+    """The state of one driver connection.
 
-    is_elsewhere(token, body): takes a CONTINUE or STOP of a stream that is not open here; false if nobody knows it.
+    Args:
+        context: The context that its queries run with.
+        is_elsewhere: Called with the (token, body) of a CONTINUE or STOP for a stream that is not open here. Returns
+            True if it handled the frame.
     """
 
     def __init__(
@@ -137,7 +140,7 @@ class Session:
     ) -> None:
         self.context = context
         self.queries: dict[int, Query] = {}  # by token: running ones and open streams
-        self.held: deque[tuple[int, bytes]] = deque()  # frames that wait their turn
+        self.held: deque[tuple[int, bytes]] = deque()  # queued frames
         self.is_blocked = False  # see set_blocked
         self.is_held = False  # see set_held
         self.is_closed = False
@@ -151,46 +154,48 @@ class Session:
         self.serial = 0  # of the last query that was adopted
         self._noreply: dict[int, Query] = {}  # unfinished noreply queries by serial, oldest first
         self._waits: deque[tuple[int, int]] = deque()  # NOREPLY_WAITs: (token, serial before which all must be done)
-        self._feed: Query | None = None  # whose CONTINUE came last, and that frame:
+        self._feed: Query | None = None  # cache: the feed of the last CONTINUE, and (below) that frame
         self._feed_continue = b""
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing runs, is open or waits, and no frame has come in part."""
+        """Whether there are no queries, open streams, queued frames or partial frames."""
         return self._can_start and not self.queries and not self._waits
 
     @property
     def is_draining(self) -> bool:
-        """Whether an oversized query is being skipped, which should not last for ever."""
+        """Whether an oversized query is being discarded. The caller should apply a timeout."""
         return self._reader.is_draining
 
     @property
     def received_bytes(self) -> int:
-        """How much there is of a query that has come in part."""
+        """The received size of the partial query."""
         return self._reader.received_bytes
 
     @property
     def received_token(self) -> int:
-        """The token of the query that has come in part."""
+        """The token of the partial query."""
         return self._reader.token
 
     def receive_start(self, data: bytes) -> tuple[int, bytes] | None:
-        """(token, body) of one whole START that may run now, which nearly all that comes is: as a `Start`, without the
-        frames' reader. None: nothing was taken, use `receive`."""
+        """Fast path for the common input, exactly one START that may run now. Bypasses the frame reader.
+
+        Returns (token, body), or None if nothing was consumed; then call `receive`.
+        """
         if not self._can_start or data[HEADER_BYTES:_START_END] != b"[1,":
             return None
         token, size = unpack_header(data)
         if size != len(data) - HEADER_BYTES or size >= self._max_query_bytes or token in self.queries:
             return None
         body = data[HEADER_BYTES:]
-        if body.rfind(b'"noreply"') >= 0:  # a third of `find`'s time
+        if body.rfind(b'"noreply"') >= 0:  # three times as fast as `find`
             return None
         return token, body
 
     def receive_continue(self, data: bytes) -> Query | None:
-        """The short way for what readers of changefeeds send: a feed that now runs again, for one whole CONTINUE.
+        """Fast path for exactly one CONTINUE of a changefeed. Marks the feed as running and returns it.
 
-        None: nothing was taken, use `receive`.
+        Returns None if nothing was consumed; then call `receive`.
         """
         if not self._can_start:
             return None
@@ -208,7 +213,7 @@ class Session:
         return query
 
     def adopt(self, token: int, body: bytes, noreply: bool = False) -> Query:
-        """Notes a query that was not answered at once, and runs from now on."""
+        """Registers a query that did not complete inline as running."""
         self.serial = serial = self.serial + 1
         self.queries[token] = query = Query(token, body, noreply, serial)
         self._running += 1
@@ -219,17 +224,17 @@ class Session:
         return query
 
     def set_blocked(self, is_blocked: bool) -> None:
-        """The peer does not read what it is sent (or does again): nothing new is acted on."""
+        """Applies back-pressure: no frames are processed while the peer is not reading its responses."""
         self.is_blocked = is_blocked
         self._update_can_start()
 
     def set_held(self, is_held: bool) -> None:
-        """The queries of all connections have to wait (or no more): nothing new is acted on."""
+        """Pauses or resumes frame processing, for a server-wide hold on queries."""
         self.is_held = is_held
         self._update_can_start()
 
     def take_held(self) -> bytes:
-        """The frames that wait, and what there is of the next one: somebody else deals with them."""
+        """Removes and returns the queued frames and any partial frame, for another handler."""
         frames = [frame(token, body) for token, body in self.held]
         self.held.clear()
         frames.append(self._reader.take_part())
@@ -237,27 +242,27 @@ class Session:
         return b"".join(frames)
 
     def _update_can_start(self) -> None:
-        """Whether the next START may take the short way."""
+        """Recomputes whether the next START may take the fast path."""
         is_free = not self.is_blocked and not self.is_held and self._running < self._max_running
         self._can_start = is_free and not self.held and self._reader.is_clear
 
     def receive(self, data: bytes) -> list[Action] | None:
-        """Takes bytes; gives what `process_next` gives, which is to be called until it gives None."""
+        """Queues input and returns the result of `process_next`. Call that again until it returns None."""
         self.hold(data)
         return self.process_next()
 
     def hold(self, data: bytes) -> None:
-        """Takes bytes, whose frames wait for `process_next`."""
+        """Queues input for `process_next`."""
         self.held.extend(self._reader.feed(data))
         self._can_start = False
 
     def hold_start(self, token: int, body: bytes) -> None:
-        """What `receive_start` gave waits for `process_next`."""
+        """Queues a result of `receive_start` for `process_next`."""
         self.held.append((token, body))
         self._can_start = False
 
     def process_next(self) -> list[Action] | None:
-        """The actions (perhaps none: []) for the next frame that may be acted on now; None if there is no such."""
+        """Returns the actions (possibly []) for the next frame, or None if no frame can be processed now."""
         actions: list[Action] | None = None
         if self.is_blocked or self.is_held or self._running >= self._max_running:
             pass
@@ -273,9 +278,9 @@ class Session:
         return actions
 
     def answered(self, query: Query, answer: Answer) -> bytes | None:
-        """The short way of `finished` for an atom, if nothing else was asked of or about its query: its frame.
+        """Fast path of `finished` for an atom whose query has no pending requests. Returns the response frame.
 
-        None: nothing was done, use `finished`.
+        Returns None if nothing was done; then call `finished`.
         """
         if query.pending is not None or query.stopping or query.killed is not None or self._noreply or self.is_closed:
             return None
@@ -309,7 +314,7 @@ class Session:
         return actions
 
     def failed(self, query: Query, error: ReqlError | Interrupted) -> list[Action]:
-        """A run of `query` ended with an error; Interrupted after an Interrupt action (or the shell's own)."""
+        """A run of `query` ended with an error, or was interrupted by an Interrupt action or by the runner."""
         self._end_run(query)
         actions: list[Action] = []
         if not query.noreply and not self.is_closed:
@@ -323,20 +328,20 @@ class Session:
         return actions
 
     def postpone(self, query: Query) -> None:
-        """A feed has news for a peer that does not read: its CONTINUE waits among the frames, the news in its queue."""
+        """Requeues a feed's CONTINUE because the peer is not reading. The changes stay in the feed's queue."""
         query.is_running = False
         asked = [query.noreply, *(noreply for _, noreply in query.pending or ())]
         query.pending = None
         self._put_back(query, asked)
 
     def _put_back(self, query: Query, asked: list[bool]) -> None:
-        """CONTINUEs wait their turn again, before all frames that came after them."""
+        """Returns CONTINUEs to the front of the frame queue."""
         bodies = [_QUIET_CONTINUE if noreply else _CONTINUE for noreply in asked]
         self.held.extendleft((query.token, body) for body in reversed(bodies))
         self._update_can_start()
 
     def kill(self, query: Query, message: str = KILLED) -> list[Action]:
-        """Ends a query from outside; its driver is told `message` where it waits for an answer or asks for more."""
+        """Cancels a query. The driver receives `message` in its pending or next response."""
         query.killed = message
         if query.is_running:
             return [Interrupt(query, message)]
@@ -345,13 +350,13 @@ class Session:
         return actions
 
     def stop_accepting(self) -> None:
-        """No further frame is acted on; what runs is still answered."""
+        """Stops processing frames. Running queries are still answered."""
         self._max_running = 0
         self.held.clear()
         self._update_can_start()
 
     def closed(self) -> list[Action]:
-        """The connection is gone: everything that runs or is open ends, and nothing is sent any more."""
+        """Handles a closed connection: cancels all queries and streams, and sends nothing more."""
         self.is_closed = True
         self.stop_accepting()
         self._waits.clear()
@@ -452,7 +457,7 @@ class Session:
             self._update_can_start()
 
     def _end(self, query: Query, actions: list[Action]) -> None:
-        """The query is over: frees its token, answers what still waits for it."""
+        """Releases a finished query's token and answers its pending requests."""
         self.queries.pop(query.token, None)
         query.reader = None
         self._close_cursor(query, actions)

@@ -1,6 +1,6 @@
-"""Performs a session's actions: runs queries in fibers, and sends responses. Subclasses know the transport.
+"""Executes a session's actions: runs queries in fibers and sends responses. Subclasses provide the transport.
 
-One rule: every outcome is given to the session, which alone decides on the answer.
+Every outcome is passed to the session, which alone decides the response.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ log = logging.getLogger("rewinddb.proxy")
 
 
 def next_batch(query: Query) -> Answer:
-    """Gets the next batch of an open stream."""
     cursor = query.cursor
     assert cursor is not None
     return cursor.next_batch()
@@ -58,10 +57,10 @@ class FeedReader:
         self._feed = feed
 
     def request_batch(self, is_woken: bool = False) -> None:
-        """The driver sent a CONTINUE. is_woken: it waits, and there may be news."""
+        """Handles a CONTINUE. `is_woken` is True if one was already pending and changes may have arrived."""
         runner, query = self._runner, self._query
         session = runner.session
-        if session is not None and session.is_blocked:  # what is not sent waits in the feed, which has a limit
+        if session is not None and session.is_blocked:  # unsent changes stay in the feed's bounded queue
             self._feed.unlisten()
             session.postpone(query)
             return
@@ -72,7 +71,7 @@ class FeedReader:
             runner.send_changes(query, body)  # type: ignore[arg-type]
 
     def stop(self) -> None:
-        """The driver sent a STOP, or is gone."""
+        """Handles a STOP or a disconnect."""
         self._feed.unlisten()
 
     def _wake(self) -> IsWorking | None:
@@ -80,7 +79,7 @@ class FeedReader:
         return None if self._query.fiber is None or not self._is_working() else self._is_working
 
     def _is_working(self) -> bool:
-        """Whether changes are being evaluated, and only others' turns delay their response."""
+        """Whether the fiber that evaluates changes is runnable, so that only scheduling delays the response."""
         return self._runner.clients.fibers.is_ready(self._query)
 
     def next_changes(self, query: Query) -> Answer | None:
@@ -91,8 +90,8 @@ class FeedReader:
 class SessionRunner(Entrance):
     """A client with a session, once it has logged in."""
 
-    is_of_user_here = True  # whether its user is one of this cluster
-    tells_of_its_end = True  # whether drivers get an error for queries that the server's stop ends
+    is_of_user_here = True  # False for a user authenticated by an upstream server
+    tells_of_its_end = True  # whether queries cancelled by a shutdown get an error response
 
     def __init__(self, clients: Clients) -> None:
         super().__init__(clients.evaluator, clients.fibers)
@@ -139,7 +138,7 @@ class SessionRunner(Entrance):
         return self.session
 
     def _streams_elsewhere(self) -> Callable[[int, bytes], bool]:
-        """See `Session`. No method by default, so that a connection does not refer to itself."""
+        """Returns the `is_elsewhere` of `Session`. The default is a plain function, to avoid a reference cycle."""
         return nowhere
 
     def _takes_processors(self) -> bool:
@@ -148,14 +147,14 @@ class SessionRunner(Entrance):
             self._is_near = self._comes_from_here()
         return self._is_near
 
-    # -- for children ---------------------------------------------------------------------------------------------
+    # -- subclass hooks -------------------------------------------------------------------------------------------
 
     def _send(self, data: bytes) -> None:
         """Sends a response frame."""
         raise AssertionError("a child says where to")
 
     def _send_body(self, token: int, body: bytes) -> None:
-        """Sends a response frame whose body is sent to others, too."""
+        """Sends a response whose body is shared with other connections."""
         self._send(frame(token, body))
 
     def _send_datum(self, token: int, text: bytes) -> None:
@@ -175,10 +174,10 @@ class SessionRunner(Entrance):
         raise AssertionError("a child says how")
 
     def _resume(self) -> None:
-        """Processes waiting frames, if that is possible again."""
+        """Resumes processing held frames, if possible."""
 
     def _move(self) -> None:
-        """Goes to the process that `moves_to` says, if nothing is under way."""
+        """Hands the connection to the process in `moves_to`, if it is idle."""
 
     # -- for `Clients` --------------------------------------------------------------------------------------------
 
@@ -188,7 +187,7 @@ class SessionRunner(Entrance):
             self._perform(self.session.kill(query, message))
 
     def finish(self, message: str | None) -> None:
-        """Accepts no more queries, and closes once those that run are answered. With a message, ends them now."""
+        """Stops accepting queries and closes once running ones finish. With a message, cancels them immediately."""
         self._is_finishing = True
         session = self.session
         if session is not None:
@@ -254,7 +253,7 @@ class SessionRunner(Entrance):
             self._pool.interrupt(query, message)
 
     def send_changes(self, query: Query, body: bytes) -> None:
-        """Answers a CONTINUE with a feed's changes, which are a response's body already."""
+        """Answers a CONTINUE with a feed's prebuilt response body."""
         if query.pending is None and not query.noreply:
             query.is_running = False
             self._send_body(query.token, body)
@@ -286,7 +285,7 @@ class SessionRunner(Entrance):
         return self.clients.evaluator.start(query.body, self._quiet_context if query.noreply else self._context)
 
     def _note_time(self, query: Query) -> None:
-        """Notes how long the first answer took: for the metrics, and in the log if that was long."""
+        """Records the time to the first response in the metrics and, if slow, in the log."""
         spent_s = self._pool.seconds() - query.started_s
         self.clients.latencies.note(spent_s)
         if not query.is_feed:

@@ -1,9 +1,8 @@
-"""The TLS side of a driver's connection that another process goes on with.
+"""Terminates TLS for a driver connection that another process serves.
 
-    driver ── TLS ── this process ── a pair of sockets ── the other process
+    driver ── TLS ── this process ── socket pair ── the other process
 
-One rule: the keys stay where they were made. What is decrypted goes through in order, and only as fast as the other
-side takes it.
+The session keys never leave this process. Decrypted data is relayed in order, with back-pressure in both directions.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-HIGH_BYTES: Final = 1 << 20  # unsent to the other process: above it, nothing more is read from the driver
+HIGH_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
 
 
 class Secured(Protocol):
@@ -26,10 +25,10 @@ class Secured(Protocol):
 
 
 class Tunnel:
-    """What the driver's side calls in place of a `Connection`."""
+    """Replaces the `Connection` behind the TLS transport, and relays to the socket pair."""
 
     def __init__(self, driver: Secured, address: tuple[str, int], end: socket.socket) -> None:
-        """end: this process's one of the pair."""
+        """`end` is this process's end of the socket pair."""
         self.address = address
         self._plain: Any = None
         self._early: list[bytes] = []
@@ -58,7 +57,7 @@ class Tunnel:
             self._plain.resume_reading()
 
     def connected(self, plain: Any) -> None:
-        """The pair can be written to."""
+        """Called when the socket pair is ready for writing."""
         self._plain = plain
         plain.set_write_buffer_limits(HIGH_BYTES)
         plain.writelines(self._early)
@@ -91,7 +90,7 @@ class _Inside(asyncio.Protocol):
 
 
 def pass_on(driver: Secured, address: tuple[str, int], send: Callable[[int], bool]) -> Tunnel | None:
-    """Gives another process the plain side of a connection; None if it takes none at the moment."""
+    """Hands the decrypted side of a connection to another process. Returns None if it cannot accept one now."""
     ours, theirs = socket.socketpair()
     with theirs:
         if not send(theirs.fileno()):

@@ -1,8 +1,7 @@
-"""Shares the reactor's time between connections: after a few milliseconds of queries, timers and new clients are
-served.
+"""Shares the reactor's time between connections, so that queries do not starve timers and new clients.
 
-One rule: the reactor calls all connections that have data before it looks at timers and new connections. What is
-received after the first milliseconds of such a pass is queued, and each pass processes a few milliseconds of the queue.
+The reactor serves all readable connections before timers and accepts. Input received after the first few milliseconds
+of an iteration is therefore queued, and each iteration processes a few milliseconds of that queue.
 """
 
 from __future__ import annotations
@@ -12,33 +11,32 @@ from typing import Final
 
 from rewinddb.proxy.fibers import Timers
 
-TURN_S: Final = 0.004  # of queries in one pass of the reactor, before timers and new connections are served
-_NOTED_S: Final = 0.0005  # less is not worth a call at the end of the pass
+TURN_S: Final = 0.004  # query time per reactor iteration, before timers and new connections are served
+_NOTED_S: Final = 0.0005  # less work than this does not justify a timer to reset the count
 
 
 class Turns:
-    """The turns of all connections of a server. seconds: a monotonic clock that is cheap to read."""
+    """The run queue of a server's connections. `seconds` is a cheap monotonic clock."""
 
     def __init__(self, timers: Timers, seconds: Callable[[], float]) -> None:
         self._timers = timers
         self._seconds = seconds
-        self._queue: dict[Callable[[], None], None] = {}  # connections whose frames wait for their turn
+        self._queue: dict[Callable[[], None], None] = {}  # connections with queued frames
         self._has_next_turns = False  # `_next_turns` will be called
-        self._worked_s = 0.0  # in this pass of the reactor, and up to _NOTED_S in those before
+        self._worked_s = 0.0  # in this reactor iteration, plus up to _NOTED_S from earlier ones
         self._has_next_begin = False  # `_begin_turn` will be called
 
     @property
     def has_queue(self) -> bool:
-        """Whether connections wait for their turn."""
         return bool(self._queue)
 
     @property
     def is_busy(self) -> bool:
-        """Whether new frames have to be queued: others wait already, or this pass has lasted long enough."""
+        """Whether new frames must be queued, because others are waiting or this iteration's budget is spent."""
         return bool(self._queue) or self._worked_s > TURN_S
 
     def has_worked(self, seconds: float) -> None:
-        """Counts the time that queries took in this pass of the reactor."""
+        """Charges query time to the current reactor iteration."""
         self._worked_s += seconds
         if self._worked_s > _NOTED_S and not self._has_next_begin:
             self._has_next_begin = True
@@ -49,7 +47,7 @@ class Turns:
         self._worked_s = 0.0
 
     def enqueue(self, take_turn: Callable[[], None]) -> None:
-        """Calls `take_turn` when it is its turn. Each pass of the reactor serves as many as fit into `TURN_S`."""
+        """Queues a callback. Each reactor iteration runs as many as fit into `TURN_S`."""
         self._queue[take_turn] = None
         if not self._has_next_turns:
             self._has_next_turns = True

@@ -1,6 +1,6 @@
-"""The connections of each user: how many there may be, how long their queries may take, and how they are ended.
+"""Per-user connection limits and query time limits, and the closing of a user's connections.
 
-One rule: a connection counts for its user from the login to its end, in whichever process of the server it is.
+A connection counts toward its user's limit from login to close, whichever server process serves it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SHARE: Final = 9  # see `Places`
 ABORT_AFTER_S: Final = 1.0  # time for a last error to reach a driver
 
 LimitsOf = Callable[[str], Mapping[str, Any]]
-"""A user's name -> what limits this user, under the names above."""
+"""Returns a user's limits, under the field names above."""
 
 
 def no_limits(user: str) -> Mapping[str, Any]:
@@ -33,9 +33,12 @@ def no_limits(user: str) -> Mapping[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class OpenConnection:
-    """A row for `rethinkdb.connections`. since_s: on the clock of `Clients`, which all processes of a machine share.
+    """A row of `rethinkdb.connections`.
 
-    queries: how many so far in this process; running: how many run or are open streams.
+    Attributes:
+        since_s: Start time on the clock of `Clients`, which all processes on a machine share.
+        queries: Queries run so far in this process.
+        running: Running queries and open streams.
     """
 
     connection_id: str
@@ -47,7 +50,7 @@ class OpenConnection:
 
 
 class UserConnections:
-    """The users' part of `clients.Clients`. limits_of: see `LimitsOf`."""
+    """The per-user accounting of `clients.Clients`."""
 
     def __init__(self, clients: Any, limits_of: LimitsOf) -> None:
         most = clients.limits.max_connections
@@ -63,7 +66,7 @@ class UserConnections:
         return self._places.held
 
     def refusal(self, user: str) -> str | None:
-        """Why a user who has given the password gets no further connection, or None."""
+        """Returns the reason to refuse an authenticated user another connection, or None."""
         elsewhere = self._clients.others.users
         limit = self._limits_of(user).get(MAX_CONNECTIONS)
         if limit is not None and self.counts[user] + elsewhere.get(user, 0) >= limit:
@@ -76,20 +79,20 @@ class UserConnections:
         return None
 
     def entered(self, user: str) -> None:
-        """A connection has logged in."""
+        """Counts a connection that has logged in."""
         self._places.take(user)
         if self.on_next_login is not None:
             notify, self.on_next_login = self.on_next_login, None
             notify()
 
     def left(self, user: str) -> None:
-        """One of these is over."""
+        """Releases the slot of a closed connection."""
         self._places.leave(user)
 
     # -- for the system table
 
     def connections(self) -> list[OpenConnection]:
-        """All that have logged in."""
+        """Lists the authenticated connections."""
         return [
             OpenConnection(
                 self._clients.connection_uuid(connection),
@@ -110,12 +113,13 @@ class UserConnections:
                 return True
         return False
 
-    # -- ends
+    # -- closing connections and cancelling queries
 
     def most_received(self, receiving: Any) -> Any:
-        """The connection to be cut when too much is being received in part: the largest part of the user with the most.
+        """Picks the connection to close when partially received queries exceed their memory limit.
 
-        receiving: the one that received last, and is cut if its user has as much.
+        It is the one with the largest partial query of the user with the highest total. `receiving`, the connection
+        that received last, is picked if its user has that total.
         """
         parts = {one: one.received_part_bytes for one in self._logged_in() if hasattr(one, "received_part_bytes")}
         of_users: Counter[str] = Counter()
@@ -127,7 +131,7 @@ class UserConnections:
         return max((one for one in parts if one.user == user), key=parts.__getitem__)
 
     def end_of(self, user: str) -> None:
-        """The user was deleted. Another one of the same name has to log in."""
+        """Closes the connections of a deleted user, so that a new user of the same name does not inherit them."""
         ended = [one for one in self._logged_in() if one.user == user and one.is_of_user_here]
         for connection in ended:
             self._end(connection, f"The user `{user}` was deleted.")
@@ -135,12 +139,12 @@ class UserConnections:
             log.info("closed %d connections of the deleted user %r", len(ended), user)
 
     def keep_only(self, users: Mapping[str, Any]) -> None:
-        """These are all the users that there are now."""
+        """Closes the connections of all users that are not in `users`."""
         for user in self.counts.keys() - users.keys():
             self.end_of(user)
 
     def end_long_queries(self) -> None:
-        """To be called regularly: ends the queries that take longer than their users' may."""
+        """Cancels queries that exceed their user's time limit. Must be called periodically."""
         limits = {user: self._limits_of(user).get(MAX_QUERY_SECONDS) for user in self.counts}
         if not any(limits.values()):
             return

@@ -1,12 +1,10 @@
-"""Who may use the web port. A request needs the right host name, must not come from another site's page, and needs a
-user.
+"""Authentication for the HTTP port: host and origin checks, HTTP Basic, and browser sessions.
 
-Programs log in with HTTP Basic, browsers with the cookie of a session. A session begins with a database user's
-password. It ends with a logout, when the password changes, or when it is not used for a while.
+Programs log in with HTTP Basic, browsers with a session cookie. A session starts with a database user's password, and
+ends on logout, on a password change or after an idle timeout.
 
-One rule: what a browser sends by itself, such as a cookie, does not prove that the user's page made the request. A
-request that relies on a cookie and may change something also has to carry the session's token, which only that page
-knows.
+Against cross-site request forgery, a request that relies on the cookie and may change data must also carry the
+session's token, which only the console page knows.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from rewinddb.proxy.handshake import PATIENCE_S
 from rewinddb.proxy.reql.permissions import ADMIN
 from rewinddb.proxy.web_place import BadHost, OtherSite, Place, place_of
 
-IDLE_S: Final = 12 * 3600.0  # a session that is not used for so long ends
+IDLE_S: Final = 12 * 3600.0  # session idle timeout
 MAX_SESSIONS: Final = 1000
 _KEY_BYTES: Final = 24
 
@@ -42,8 +40,7 @@ class Refused(Exception):
 
 @dataclass(slots=True)
 class WebSession:
-    """A browser that has logged in. token: proves that a request comes from its page. credential: the user's at the
-    login."""
+    """A browser session. `token` is the CSRF token; `credential` is the user's credential at login."""
 
     user: str
     token: str
@@ -66,7 +63,7 @@ class WebSessions:
         self._by_key: dict[str, WebSession] = {}
 
     def open(self, user: str) -> str:
-        """Opens a session for a user who has given the password; gives its key."""
+        """Opens a session for an authenticated user and returns its key."""
         self._drop_old()
         key = self._secret()
         self._by_key[key] = WebSession(user, self._secret(), self._credential(user), self._seconds())
@@ -89,7 +86,7 @@ class WebSessions:
         self._by_key.pop(key or "", None)
 
     def _drop_old(self) -> None:
-        """Makes room for one more: the user with the most sessions loses the one that was not used for longest."""
+        """Drops expired sessions. At the limit, evicts the least recently used of the user with the most."""
         oldest_s = self._seconds() - IDLE_S
         for key in [key for key, session in self._by_key.items() if session.used_s < oldest_s]:
             del self._by_key[key]
@@ -104,7 +101,7 @@ class WebSessions:
 
 @dataclass(frozen=True, slots=True)
 class WebRequest:
-    """Who makes a request. session_key, token: None where there is none."""
+    """The origin and credentials of a request. Absent credentials are None."""
 
     place: Place
     authorization: str | None
@@ -114,8 +111,13 @@ class WebRequest:
 
 
 class WebLogin:
-    """Decides who may use the web port. own_names: of this machine, besides `localhost`; settings_names: those of the
-    setting `http.hosts`; both in lower case."""
+    """Authenticates HTTP requests.
+
+    Args:
+        own_names: This machine's host names besides `localhost`, in lower case.
+        is_public: Whether the port is open to other machines.
+        settings_names: The names in the `http.hosts` setting, in lower case.
+    """
 
     def __init__(
         self, clients: Clients, own_names: frozenset[str], is_public: bool, settings_names: frozenset[str] = frozenset()
@@ -128,7 +130,7 @@ class WebLogin:
         self.sessions = WebSessions(clients.login.verifier, clients.random_bytes, clients.seconds)
 
     def place(self, request: Any) -> Place:
-        """Where a request comes from. Raises Refused for one that another site's page made."""
+        """Determines a request's origin. Raises Refused for a bad host or a cross-site request."""
         try:
             return place_of(request, self._own_names, self._settings_names)
         except BadHost as error:
@@ -137,11 +139,11 @@ class WebLogin:
             raise Refused(403, str(error)) from None
 
     def needs_login(self, place: Place) -> bool:
-        """Whether a request from there has to log in. Nobody has to on this machine while `admin` has no password."""
+        """Whether a request must authenticate. Direct local requests need not while `admin` has no password."""
         return self._is_public or not place.is_direct or self._login.needs_password()
 
     def user(self, asking: WebRequest) -> Any:
-        """The user with whose rights the request runs, or a Deferred of it. Raises Refused."""
+        """Returns the user that the request runs as, or a Deferred of it. Raises Refused."""
         session = None if asking.authorization is not None else self.sessions.find(asking.session_key)
         if session is not None:
             if asking.may_change and not hmac.compare_digest(session.token.encode(), (asking.token or "").encode()):
@@ -154,8 +156,8 @@ class WebLogin:
         return self.check(asking.place, *_basic(asking.authorization))
 
     def check(self, place: Place, user: str, password: bytes) -> Any:
-        """The user if the password is right, or a Deferred of it. Raises Refused. Guessing is slowed down."""
-        if not password:  # with one, it does not matter how the client got here
+        """Verifies a password, with throttling. Returns the user or a Deferred of it. Raises Refused."""
+        if not password:  # with a password, the host name and route do not matter
             if not place.has_own_name:
                 raise _unknown_name()
             if place.is_passed_on and user == ADMIN:

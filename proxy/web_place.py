@@ -1,11 +1,10 @@
-"""Where a request to the web port comes from: by which name it addresses the server, from whose page, and whether a
-proxy stands between. Pure.
+"""Determines the origin of an HTTP request: its host name, the page that sent it, and any proxy in between. No I/O.
 
-Two kinds of strangers reach a server that only listens to its own machine. Another site's page makes the browser send
-requests, and may have its name lead to 127.0.0.1. And a proxy passes on what comes from other machines.
+Even a server that listens only on loopback can be reached from outside: by a cross-site page in a local browser,
+possibly through DNS rebinding to 127.0.0.1, and by a reverse proxy.
 
-One rule: a server whose `admin` has no password trusts what is surely from its own machine or by a name of its own, and
-nothing else. What a header does not say is not taken for a yes.
+Invariant: while `admin` has no password, only requests that certainly come from this machine or use one of its own
+names are trusted. A missing header never grants trust.
 """
 
 from __future__ import annotations
@@ -29,20 +28,23 @@ _PROXIES_SAY: Final = frozenset(
 
 
 class BadHost(ValueError):
-    """A request names no host, or none that could be one."""
+    """The Host header is missing or invalid."""
 
 
 class OtherSite(ValueError):
-    """Another site's page made the request."""
+    """The request is cross-site."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a request comes from.
+    """The origin of a request.
 
-    has_own_name: it was surely meant for this server. is_passed_on: a proxy says that it has passed it on. is_direct:
-    it was addressed to this very port. is_secure: the browser speaks TLS, to this server or to a proxy. address: the
-    client's, as far as it is known.
+    Attributes:
+        has_own_name: It was certainly addressed to this server.
+        is_passed_on: It shows signs of having been forwarded by a proxy.
+        is_direct: It was addressed directly to this port.
+        is_secure: The browser uses TLS, to this server or to a proxy.
+        address: The client's address, as far as it is known.
     """
 
     has_own_name: bool
@@ -53,14 +55,18 @@ class Place:
 
 
 def header(request: Any, name: str) -> str | None:
-    """The last header of that name as text. Any bytes can be such a text, so nothing fails."""
+    """Returns the last header of that name, decoded as Latin-1 so that decoding cannot fail."""
     found = request.requestHeaders.getRawHeaders(name.encode())
     return found[-1].decode("latin-1") if found else None
 
 
 def place_of(request: Any, own_names: Collection[str], settings_names: Collection[str]) -> Place:
-    """own_names: of this machine, in lower case; settings_names: those of the setting `http.hosts`, which may stand for
-    a proxy. Raises BadHost or OtherSite."""
+    """Classifies a request. Raises BadHost or OtherSite.
+
+    Args:
+        own_names: This machine's host names, in lower case.
+        settings_names: The names in the `http.hosts` setting, which may be those of a proxy.
+    """
     is_http_1_0 = request.clientproto == b"HTTP/1.0"
     # The header is optional in HTTP/1.0. Browsers and proxies always send it.
     hosts = request.requestHeaders.getRawHeaders(b"host") or [b"localhost" if is_http_1_0 else b""]
@@ -91,7 +97,7 @@ def place_of(request: Any, own_names: Collection[str], settings_names: Collectio
 
 
 def split_host(host: str) -> tuple[str, str]:
-    """(name in lower case, port or "") of a Host header. Raises BadHost."""
+    """Splits a Host header into (lower-case name, port or ""). Raises BadHost."""
     found = _HOST.fullmatch(host.strip())
     if found is None:
         raise BadHost("The request names no host." if not host else "The request names a host that cannot be one.")
@@ -101,7 +107,7 @@ def split_host(host: str) -> tuple[str, str]:
 def _check_origin(
     origin: str, host: tuple[str, str], forwarded: str, own_port: str, settings_names: Collection[str]
 ) -> str:
-    """The scheme of the page that made a request. Raises OtherSite unless the page is of this server."""
+    """Returns the scheme of the Origin header. Raises OtherSite unless the origin is this server."""
     found = _ORIGIN.fullmatch(origin.strip())
     try:
         if found is not None:
@@ -111,7 +117,7 @@ def _check_origin(
             if _matches(name, settings_names):
                 return scheme
             for other, other_port in (host, *map(split_host, forwarded.split(",") if forwarded else ())):
-                # A proxy may leave out the port; the browser says it, unless it is the usual one.
+                # A proxy may omit the port; the browser includes it unless it is the default.
                 is_left_out = not other_port and own_port not in _PORTS.values()
                 if name == other and (is_left_out or port == (other_port or _PORTS[scheme])):
                     return scheme
@@ -121,7 +127,7 @@ def _check_origin(
 
 
 def _matches(name: str, known: Collection[str]) -> bool:
-    """Whether a name is one of those known, of which `*.example.org` stands for all below example.org."""
+    """Whether a name is among the known ones, where `*.example.org` matches all subdomains."""
     return name in known or any(one.startswith("*.") and name.endswith(one[1:]) for one in known)
 
 
@@ -143,7 +149,7 @@ def _is_scrape(request: Any) -> bool:
 
 
 def _said(request: Any, what: str) -> str:
-    """What proxies say of the client's request: one value of each, with commas. what: "host", "proto" or "for"."""
+    """Returns a comma-separated X-Forwarded-* or Forwarded value. `what` is "host", "proto" or "for"."""
     said = header(request, f"x-forwarded-{what}")
     if said is None:  # RFC 7239
         found = re.findall(rf'(?:^|[;,\s]){what}="?([^";,\s]+)', header(request, "forwarded") or "", re.IGNORECASE)
@@ -152,6 +158,6 @@ def _said(request: Any, what: str) -> str:
 
 
 def _client(request: Any, peer: str) -> str:
-    """The address of the client: what a proxy on this machine says last, since that is what it has seen itself."""
+    """Returns the client's address. Behind a local proxy this is the last forwarded one, which the proxy saw itself."""
     said = _said(request, "for").rpartition(",")[2].strip().strip("[]")
     return said if _is_ip(peer, lambda ip: ip.is_loopback) and _is_ip(said) else peer
