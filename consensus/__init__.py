@@ -1,1 +1,1 @@
-"""Agreeing on one log: the Raft core, the log on disk below it, and the links between servers."""
+"""Raft consensus: the core state machine, its log storage, and the transport between servers."""

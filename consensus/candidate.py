@@ -1,8 +1,8 @@
-"""Elections: when a member asks for votes, who gives one, and what the votes lead to.
+"""Raft leader election: campaigning, granting votes and counting them.
 
-The rule: one vote per term, given only to a member whose log is at least as complete as one's own.
-With pre-vote a member first asks whether it would win, without opening a term, so that a member
-that was cut off disturbs nobody when it comes back.
+Invariant: a member grants one vote per term, and only to a candidate whose log is at least as up to date as its own.
+With pre-vote, a member first checks whether it would win without incrementing its term, so that a partitioned member
+does not disrupt the cluster when it rejoins.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from rewinddb.consensus.state import RaftState, Role, log
 from rewinddb.model.errors import Corrupt, NotLeader
 
 TRANSFER_CONTEXT: Final = b"transfer"
-"""Marks a vote request that the leader itself asked for: no lease holds it back."""
+"""Marks a vote request caused by a leadership transfer, which overrides the leader's lease."""
 
 
 def on_hup(raft: RaftState, _message: Message) -> None:
-    """The leader was silent for too long."""
+    """Handles an election timeout."""
     start_election(raft, pre_vote=raft.config.pre_vote)
 
 
 def on_timeout_now(raft: RaftState, _message: Message) -> None:
-    """The leader hands over to this member: no pre-vote, it was not cut off."""
+    """Handles a leadership transfer to this member. Skips pre-vote, since the member is not partitioned."""
     start_election(raft, pre_vote=False, context=TRANSFER_CONTEXT)
 
 
 def start_election(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
-    """Campaign, if this member may: a promotable voter that has applied every committed configuration."""
+    """Campaigns if this member is a promotable voter that has applied every committed configuration change."""
     if raft.role is Role.LEADER or not raft.is_promotable:
         return
     if _has_unapplied_conf_change(raft):
@@ -53,7 +53,7 @@ def _has_unapplied_conf_change(raft: RaftState) -> bool:
 
 
 def campaign(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
-    """Ask every voter, oneself included, for its vote (or, with `pre_vote`, whether it would give it)."""
+    """Requests a vote, or a pre-vote, from every voter including this member."""
     if pre_vote:
         raft.become_pre_candidate()
         kind, reply_kind, raft_term = Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, raft.raft_term + 1
@@ -62,7 +62,7 @@ def campaign(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
         kind, reply_kind, raft_term = Kind.VOTE, Kind.VOTE_REPLY, raft.raft_term
     for member in sorted(raft.tracker.membership.all_voters):
         if member == raft.id:
-            # The own vote counts once it is on disk, like everybody's.
+            # Like any other vote, a member's own vote counts only once it is on disk.
             raft.send(Message(reply_kind, member, raft_term=raft_term))
             continue
         raft.send(
@@ -78,7 +78,7 @@ def campaign(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
 
 
 def on_vote_request(raft: RaftState, message: Message) -> None:
-    """Give a vote, or refuse it. Learners vote too: they may have been promoted without knowing it yet."""
+    """Grants or rejects a vote. Learners vote too, because they may not yet know that they were promoted."""
     is_pre_vote = message.kind is Kind.PRE_VOTE
     reply_kind = Kind.PRE_VOTE_REPLY if is_pre_vote else Kind.VOTE_REPLY
     may_vote = (
@@ -89,7 +89,7 @@ def on_vote_request(raft: RaftState, message: Message) -> None:
     if not (may_vote and raft.log.is_up_to_date(message.index, message.log_term)):
         raft.send(Message(reply_kind, message.sender, raft_term=raft.raft_term, reject=True))
         return
-    # The term of the request: a pre-candidate does not know our term and would ignore an older one.
+    # Reply with the request's term: a pre-candidate would ignore a reply with our older term.
     raft.send(Message(reply_kind, message.sender, raft_term=message.raft_term))
     if not is_pre_vote:
         raft.election_elapsed = 0
@@ -97,7 +97,6 @@ def on_vote_request(raft: RaftState, message: Message) -> None:
 
 
 def on_vote_reply(raft: RaftState, message: Message) -> None:
-    """Count a vote."""
     outcome = raft.tracker.record_vote(message.sender, not message.reject)
     if outcome is Vote.WON:
         if raft.role is Role.PRE_CANDIDATE:
@@ -111,23 +110,23 @@ def on_vote_reply(raft: RaftState, message: Message) -> None:
 
 
 def on_propose(_raft: RaftState, _message: Message) -> None:
-    """Nobody leads."""
+    """Rejects the proposal: there is no leader during an election."""
     raise NotLeader("No leader is known at the moment.")
 
 
 def on_append(raft: RaftState, message: Message) -> None:
-    """Somebody else won this term."""
+    """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
     follower.take_entries(raft, message)
 
 
 def on_heartbeat(raft: RaftState, message: Message) -> None:
-    """Somebody else won this term."""
+    """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
     follower.answer_heartbeat(raft, message)
 
 
 def on_snapshot(raft: RaftState, message: Message) -> None:
-    """Somebody else won this term."""
+    """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
     follower.take_snapshot(raft, message)

@@ -1,7 +1,8 @@
-"""How a membership becomes another one: by one voter at a time, or through a joint configuration.
+"""Computes Raft membership changes, either one voter at a time or through a joint configuration.
 
-Pure: takes a tracker, gives a new membership and new progress, and touches neither. The rule: two
-memberships that follow each other share a majority, so no two leaders can be elected side by side.
+The functions are pure: they take a tracker and return a new membership and progress map.
+
+Invariant: the majorities of consecutive memberships overlap, so two leaders cannot be elected in one term.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from rewinddb.model.errors import RewindError
 
 
 class BadConfChange(RewindError):
-    """The change does not fit the configuration it is applied to."""
+    """The change is invalid for the current configuration."""
 
 
 Changed = tuple[Membership, dict[int, Progress]]
@@ -23,7 +24,7 @@ Changed = tuple[Membership, dict[int, Progress]]
 
 @dataclass(slots=True)
 class _Draft:
-    """A membership while it is changed."""
+    """A mutable copy of a membership and its progress map."""
 
     tracker: Tracker
     last_index: int
@@ -35,7 +36,7 @@ class _Draft:
 
     @classmethod
     def of(cls, tracker: Tracker, last_index: int) -> _Draft:
-        """A draft to change; raises `BadConfChange` if the tracker does not hold together."""
+        """Copies the tracker's state. Raises `BadConfChange` if it is inconsistent."""
         membership = tracker.membership
         _check(membership, tracker.progress)
         return cls(
@@ -49,7 +50,6 @@ class _Draft:
         )
 
     def apply(self, changes: Iterable[Change]) -> None:
-        """Make the changes one after the other."""
         for change in changes:
             if not change.member_id:
                 continue
@@ -99,11 +99,11 @@ class _Draft:
 
     def _track(self, member: int, is_learner: bool) -> None:
         progress = Progress(max(self.last_index, 1), self.tracker.new_inflights(), is_learner=is_learner)
-        progress.recent_active = True  # or the next check of the quorum counts a member that could not answer yet
+        progress.recent_active = True  # otherwise the next quorum check could fail before it has had time to reply
         self.progress[member] = progress
 
     def finish(self, auto_leave: bool = False) -> Changed:
-        """The changed membership, checked."""
+        """Validates and returns the changed membership."""
         membership = Membership(
             frozenset(self.voters),
             frozenset(self.outgoing),
@@ -117,7 +117,7 @@ class _Draft:
 
 
 def simple(tracker: Tracker, last_index: int, changes: Iterable[Change]) -> Changed:
-    """Change at most one voter, and learners freely. Raises `BadConfChange`."""
+    """Changes at most one voter, and any number of learners. Raises `BadConfChange`."""
     draft = _Draft.of(tracker, last_index)
     if tracker.membership.is_joint:
         raise BadConfChange("can't apply simple config change in joint config")
@@ -128,7 +128,7 @@ def simple(tracker: Tracker, last_index: int, changes: Iterable[Change]) -> Chan
 
 
 def enter_joint(tracker: Tracker, last_index: int, changes: Iterable[Change], auto_leave: bool) -> Changed:
-    """Change any number of members; until `leave_joint`, both the old and the new voters decide."""
+    """Changes any number of members. Until `leave_joint`, decisions need a majority of both old and new voters."""
     draft = _Draft.of(tracker, last_index)
     if tracker.membership.is_joint:
         raise BadConfChange("config is already joint")
@@ -140,7 +140,7 @@ def enter_joint(tracker: Tracker, last_index: int, changes: Iterable[Change], au
 
 
 def leave_joint(tracker: Tracker, last_index: int) -> Changed:
-    """Leave the old voters of a joint configuration behind. Raises `BadConfChange`."""
+    """Drops the outgoing voters of a joint configuration. Raises `BadConfChange`."""
     draft = _Draft.of(tracker, last_index)
     if not tracker.membership.is_joint:
         raise BadConfChange("can't leave a non-joint config")
@@ -155,7 +155,7 @@ def leave_joint(tracker: Tracker, last_index: int) -> Changed:
 
 
 def changed(tracker: Tracker, last_index: int, change: ConfChange) -> Changed:
-    """Make the step that a committed entry asks for. Raises `BadConfChange`."""
+    """Computes the result of a committed configuration change entry. Raises `BadConfChange`."""
     if change.leaves_joint:
         return leave_joint(tracker, last_index)
     if change.enters_joint:
@@ -164,7 +164,7 @@ def changed(tracker: Tracker, last_index: int, change: ConfChange) -> Changed:
 
 
 def state_after(state: ConfState, changes: Iterable[ConfChange]) -> ConfState:
-    """The configuration that `state` becomes by committed changes. Raises `BadConfChange`."""
+    """Returns `state` after applying `changes`. Raises `BadConfChange`."""
     tracker = Tracker(max_inflight=1)
     tracker = tracker.switched(*restore(tracker, 0, state))
     for change in changes:
@@ -173,7 +173,7 @@ def state_after(state: ConfState, changes: Iterable[ConfChange]) -> ConfState:
 
 
 def restore(tracker: Tracker, last_index: int, state: ConfState) -> Changed:
-    """The membership of a snapshot, built from an empty tracker by the changes that lead to it."""
+    """Rebuilds the membership in `state` by replaying equivalent changes on an empty tracker."""
     incoming = [Change(ChangeKind.REMOVE, member) for member in state.voters_outgoing]
     incoming += [Change(ChangeKind.ADD_VOTER, member) for member in state.voters]
     incoming += [Change(ChangeKind.ADD_LEARNER, member) for member in state.learners]
@@ -192,7 +192,7 @@ def _one_by_one(tracker: Tracker, last_index: int, changes: Iterable[Change]) ->
 
 
 def _check(membership: Membership, progress: dict[int, Progress]) -> None:
-    """Raise `BadConfChange` where a membership contradicts itself."""
+    """Raises `BadConfChange` if the membership is inconsistent."""
     for member in sorted(membership.all_voters | membership.learners | membership.learners_next):
         if member not in progress:
             raise BadConfChange(f"no progress for {member}")

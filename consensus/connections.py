@@ -1,7 +1,7 @@
-"""One connection between two servers, in one direction: the server that made it sends, the other one receives.
+"""Twisted protocols for the one-way connections between servers: the dialer sends and the listener receives.
 
-This is the only module of the folder that uses a socket. `links.Greeting` does the protocol. One rule: nothing waits.
-What the socket does not take is kept up to a limit, and dropped beyond it.
+This is the only module of the package that uses a socket; `links.Greeting` implements the handshake. Sending never
+blocks: data that the socket cannot accept is buffered up to a limit and dropped beyond it.
 """
 
 from __future__ import annotations
@@ -40,24 +40,24 @@ from rewinddb.consensus.snapshot_transfer import Receiver, Shipper, SnapshotStor
 _log = logging.getLogger("rewinddb.consensus")
 
 SLICE_BYTES: Final = 128 << 10
-"""A larger frame is proved, then written, in slices of this size: 0.05 ms each, with a turn for others between them."""
+"""Larger frames are authenticated and written in slices of this size (0.05 ms each), yielding between slices."""
 
-ENDED: Final = "the other server ended it, or is gone"  # stopped and killed processes look the same from here
+ENDED: Final = "the other server ended it, or is gone"  # a stop and a kill are indistinguishable
 
 PLAIN: Final = b"This port speaks no TLS.\n"
-"""Tells an OpenSSL that speaks TLS what is wrong, in its own words."""
+"""Sent to a TLS client, so that its OpenSSL reports a protocol mismatch."""
 SILENT: Final = "the other server ended it before it said anything: `cluster.tls` may be set on one of both only"
 NO_TLS_HERE: Final = "the other server speaks TLS and this one does not: set `cluster.tls` on all servers, or on none"
 NO_TLS_THERE: Final = "this server speaks TLS and the other one does not: set `cluster.tls` on all servers, or on none"
 _NOT_TLS: Final = frozenset({"wrong version number", "record layer failure", "packet length too long"})
-"""What OpenSSL says of bytes that are no TLS."""
+"""OpenSSL's error reasons for non-TLS input."""
 
 _PASSED_ON: Final = frozenset({Kind.PROPOSE, Kind.READ_INDEX, Kind.TRANSFER})
-"""Kinds that a follower passes on for another: their sender need not be who sends them here."""
+"""Message kinds that a follower forwards, so their sender may differ from the connected peer."""
 
 
 class NetworkReactor(Reactor, Protocol):
-    """What links need of a Twisted reactor."""
+    """The subset of the Twisted reactor used by the transport."""
 
     def connectTCP(self, host: str, port: int, factory: Any, timeout: float) -> Any: ...
     def connectSSL(self, host: str, port: int, factory: Any, contextFactory: Any, timeout: float) -> Any: ...
@@ -74,12 +74,12 @@ class MessageReceiver(Protocol):
     def report_unreachable(self, member: int) -> None: ...
     def report_snapshot(self, member: int, delivered: bool) -> None: ...
     def can_wait_for(self, member: int) -> bool:
-        """Whether a member that is behind may be brought up at a reduced pace, to leave time for others."""
+        """Whether catch-up of a lagging member may be throttled in favour of other work."""
 
 
 @dataclass(slots=True)
 class LinkStatus:
-    """The status of a link, for people."""
+    """The status of a link, for monitoring."""
 
     member_id: int
     address: str
@@ -88,11 +88,11 @@ class LinkStatus:
     dropped: int = 0
     sent_bytes: int = 0
     snapshot: tuple[int, int] | None = None
-    """(bytes that arrived, bytes in all) of a snapshot under way."""
+    """(bytes received, total bytes) of the snapshot being transferred."""
 
 
 class Links(Protocol):
-    """What a connection needs of all links (`peers.PeerLinks`)."""
+    """The interface of `peers.PeerLinks` used by connections."""
 
     identity: Identity
     limits: LinkLimits
@@ -115,7 +115,7 @@ class Links(Protocol):
 
 
 class Caller(Protocol):
-    """What an outgoing connection needs of its link (`peers.Link`)."""
+    """The interface of `peers.Link` used by an outgoing connection."""
 
     member_id: int
     status: LinkStatus
@@ -129,12 +129,12 @@ class Caller(Protocol):
 
 
 def is_tls(data: bytes) -> bool:
-    """Whether received bytes begin as TLS does. No greeting is so long that it could begin in the same way."""
+    """Whether `data` starts like a TLS record. A handshake frame is too short to have such a length prefix."""
     return len(data) >= 2 and 20 <= data[0] <= 23 and data[1] == 3
 
 
 def tls_problem(error: BaseException | None) -> str:
-    """What is wrong with TLS, if that is why a connection ended, or ""."""
+    """Describes the TLS error that ended a connection. Returns an empty string for other errors."""
     if not type(error).__module__.startswith("OpenSSL"):
         return ""
     reasons = [reason for *_, reason in error.args[0]] if error is not None and error.args else []
@@ -144,7 +144,7 @@ def tls_problem(error: BaseException | None) -> str:
 
 
 class Connection(TwistedProtocol):
-    """A connection from its greeting on. It closes itself after silence or malformed data."""
+    """Base class of both directions. Runs the handshake, and closes on a timeout or malformed data."""
 
     def __init__(self, links: Links, dials: int) -> None:
         self._links = links
@@ -160,12 +160,12 @@ class Connection(TwistedProtocol):
         )
         self._socket: Any = None
         self._last_received_s = links.reactor.seconds()
-        """When data was last received, or the socket took data."""
+        """When data was last received or the socket last became writable."""
         self._timer: Any = None
         self._waiting: deque[tuple[Channel, bytes]] = deque()
         self.waiting_bytes = 0
         self._sliced: SlicedFrame | None = None
-        """The large frame that is being sent, before all waiting ones."""
+        """The large frame being sent, ahead of all queued frames."""
         self._is_step_due = False
         self._is_paused = False
         self._has_heard = False
@@ -174,11 +174,11 @@ class Connection(TwistedProtocol):
 
     @property
     def peer(self) -> Peer | None:
-        """The server at the other end, once it has proved who it is."""
+        """The remote server, once authenticated."""
         return self._greeting.peer
 
     def connectionMade(self) -> None:
-        """Begins the greeting, and the timer that limits it."""
+        """Starts the handshake and its timeout."""
         self._socket = self.transport
         self._socket.setTcpNoDelay(True)
         self._socket.registerProducer(self, True)
@@ -189,7 +189,6 @@ class Connection(TwistedProtocol):
         self.end("it did not greet in time")
 
     def dataReceived(self, data: bytes) -> None:
-        """Bytes came."""
         self._last_received_s = self._reactor.seconds()
         was_unidentified = self.peer is None
         if not self._has_heard and is_tls(data):
@@ -227,12 +226,11 @@ class Connection(TwistedProtocol):
             self.ping()
 
     def end(self, problem: str) -> None:
-        """Closes the connection at once, because of a problem."""
+        """Aborts the connection and records the reason."""
         self.problem = self.problem or problem
         self.transport.abortConnection()  # type: ignore[union-attr]
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """The connection is gone."""
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
         self._waiting.clear()
@@ -242,10 +240,10 @@ class Connection(TwistedProtocol):
         why = reason.getErrorMessage() if getattr(reason.value, "args", ()) else ENDED if self._has_heard else SILENT
         self.gone(self.problem or why)
 
-    # -- writing: never waits
+    # -- non-blocking writes
 
     def send(self, channel: Channel, payload: bytes) -> bool:
-        """Sends a frame. False if it was dropped, since it is too large or too much waits already."""
+        """Sends a frame. Returns False if it was dropped because it is too large or the buffer is full."""
         size = len(payload)
         if size > self._limits.frame_bytes:
             _log.error("a frame of %d bytes is above the limit of %d", size, self._limits.frame_bytes)
@@ -271,7 +269,7 @@ class Connection(TwistedProtocol):
             self._links.soon(self._step)
 
     def _step(self) -> None:
-        """Sends what waits, up to the next slice of a large frame."""
+        """Sends queued frames, up to and including the next slice of a large frame."""
         self._is_step_due = False
         while self._sliced is None and self._waiting and not self._is_paused:
             channel, payload = self._waiting.popleft()
@@ -292,48 +290,45 @@ class Connection(TwistedProtocol):
             self._step_soon()
 
     def pauseProducing(self) -> None:
-        """The socket is full."""
         self._is_paused = True
 
     def resumeProducing(self) -> None:
-        """The socket takes more."""
         self._is_paused = False
         self._last_received_s = self._reactor.seconds()
         if self._sliced is not None or self._waiting:
             self._step_soon()
 
     def stopProducing(self) -> None:
-        """The connection is gone."""
         self._is_paused = True
 
-    # -- what the two sides do differently
+    # -- hooks for the two directions
 
     def greeted(self) -> None:
-        """The other side has proved who it is."""
+        """Called once the peer is authenticated."""
         raise AssertionError("each side does this in its own way")
 
     def refused(self, refusal: LinkRefused) -> None:
-        """The link was refused."""
+        """Called when either side refuses the link."""
 
     def ping(self) -> None:
-        """Sends a ping, or whatever else keeps the connection alive."""
+        """Called periodically to keep the connection alive."""
         raise AssertionError("each side does this in its own way")
 
     def _receive(self, channel: Channel, payload: bytes) -> None:
         raise AssertionError("each side does this in its own way")
 
     def gone(self, problem: str) -> None:
-        """The connection ended."""
+        """Called when the connection has closed."""
         raise AssertionError("each side does this in its own way")
 
 
 class Outgoing(Connection):
-    """A connection that this server made. It sends, and receives pongs and answers about snapshots."""
+    """A connection opened by this server. It receives only pongs and snapshot transfer replies."""
 
     def __init__(self, link: Caller) -> None:
         super().__init__(link.links, link.member_id)
         self._link = link
-        self._has_pinged = False  # and has not heard back
+        self._has_pinged = False  # a ping is outstanding
 
     def greeted(self) -> None:
         self._link.up(self)
@@ -359,7 +354,7 @@ class Outgoing(Connection):
 
 
 class Incoming(Connection):
-    """A connection that another server made. It receives."""
+    """A connection opened by another server, on which this one receives."""
 
     _receiver: Receiver | None = None
 
@@ -387,7 +382,7 @@ class Incoming(Connection):
             self._links.on_other_cluster(refusal.hello)
 
     def is_other_than(self, hello: Hello) -> bool:
-        """Whether this caller is another process than that one, and runs: it pings, whatever else it has to say."""
+        """Whether this connection is from a different process than `hello`, and that process is still pinging."""
         mine = self._greeting.hello
         is_other = mine is not None and process_of(mine) != process_of(hello)
         return is_other and self._reactor.seconds() - self._last_received_s < 2 * self._limits.ping_s
@@ -401,7 +396,7 @@ class Incoming(Connection):
             self.send(Channel.SHIPPING, data)
 
     def ping(self) -> None:
-        """The caller pings."""
+        """Does nothing: only the dialer pings."""
 
     def _receive(self, channel: Channel, payload: bytes) -> None:
         if channel is Channel.RAFT:
@@ -419,7 +414,7 @@ class Incoming(Connection):
             self._receiver.on_part(word)
 
     def _checked(self, message: Message) -> Message:
-        """A message that this peer may send to this server. Raises `LinkBroken`."""
+        """Returns `message` if this peer may send it to this server. Raises `LinkBroken` otherwise."""
         own, peer = self._links.identity.member_id, self._peer().member_id
         is_own = message.sender == peer or (message.kind in _PASSED_ON and message.sender != STORAGE)
         if message.to != own or not is_own or message.kind in LOCAL_KINDS:

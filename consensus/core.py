@@ -1,18 +1,17 @@
-"""The Raft core: messages and ticks go in, `Ready` comes out. No thread, no clock, no disk, no network.
+"""The Raft state machine: consumes messages and ticks, produces `Ready`. No threads, clock, disk or network.
 
-    core.propose(data) / core.step(message) / core.tick()      something happens
+    core.propose(data) / core.step(message) / core.tick()      input
     while core.has_ready():
         ready = core.ready()
-        send(ready.messages)                                   at once, beside the own disk
+        send(ready.messages)                                   immediately, in parallel with the local write
         write(ready.hard_state, ready.entries, ready.snapshot) in this order, then one sync
             → core.synced(ready); send(ready.messages_after_sync)
         apply(ready.committed_entries)                         configuration changes: core.apply_conf_change
             → core.applied(ready)
 
-The one ordering rule: `messages_after_sync` leave only once everything that this `Ready` and all
-earlier ones gave out to be written is synced, and `synced` is told in the order of the `Ready`s.
-With `async_storage_writes` several `Ready` may be under way; without it, `advance` ends each one
-before the next. The semantics follow etcd's raft message by message.
+Invariant: `messages_after_sync` are sent only after the writes of this `Ready` and all earlier ones are synced, and
+`synced` is called in `Ready` order. With `async_storage_writes`, several `Ready`s may be in flight; without it,
+`advance` completes each before the next. The semantics follow etcd's raft message by message.
 """
 
 from __future__ import annotations
@@ -60,10 +59,10 @@ class RaftCore(RaftState):
         self._reported_hard = HardState(self.raft_term, self.vote, self.log.committed)
         self._outstanding: Ready | None = None
 
-    # -- what happens
+    # -- inputs
 
     def tick(self) -> None:
-        """One tick of time has passed."""
+        """Advances the logical clock by one tick."""
         self.ticks += 1
         self.election_elapsed += 1
         if self.hold_votes_ticks:
@@ -88,10 +87,10 @@ class RaftCore(RaftState):
             replication.broadcast_heartbeat(self)
 
     def step(self, message: Message) -> bool:
-        """A message came in, from a peer or from this server's own disk; False if it was dropped.
+        """Processes a message from a peer or from local storage. Returns False if it was dropped.
 
-        Dropped are a peer's message that makes no sense here, and a peer's proposal that cannot be taken,
-        since its maker gave up any claim to an answer. The caller has checked who the sender is.
+        Invalid peer messages are dropped, as are forwarded proposals that cannot be accepted, whose senders expect no
+        reply. The caller must have authenticated the sender.
         """
         kind = message.kind
         if message.sender != STORAGE:
@@ -118,7 +117,7 @@ class RaftCore(RaftState):
         RULES[self.role][message.kind](self, message)
 
     def _on_higher_term(self, message: Message) -> bool:
-        """Join a newer term, unless the message only asks about it; False if the message is to be ignored."""
+        """Moves to the message's term, except for a pre-vote. Returns False if the message must be ignored."""
         kind = message.kind
         if (kind is Kind.VOTE or kind is Kind.PRE_VOTE) and message.context != candidate.TRANSFER_CONTEXT:
             follows = self.leader_id != NO_MEMBER and self.election_elapsed < self.config.election_ticks
@@ -133,19 +132,19 @@ class RaftCore(RaftState):
     def _on_lower_term(self, message: Message) -> None:
         kind = message.kind
         if (self.config.check_quorum or self.config.pre_vote) and (kind is Kind.HEARTBEAT or kind is Kind.APPEND):
-            # A leader of an older term, perhaps one that cannot be told otherwise: a vote request would not do.
+            # The sender is a stale leader. Our vote requests would not make it step down, but this reply does.
             self.send(Message(Kind.APPEND_REPLY, message.sender))
         elif kind is Kind.PRE_VOTE:
-            # Not answering could leave two members of a mixed group stuck.
+            # Without a reply, two members of a group with mixed pre-vote settings could deadlock.
             self.send(Message(Kind.PRE_VOTE_REPLY, message.sender, raft_term=self.raft_term, reject=True))
         elif kind is Kind.STORAGE_APPENDED and message.snapshot is not None:
-            # Entries may have been replaced since, in a newer term; a snapshot holds whatever the term.
+            # The entries may have been replaced in a newer term, but a snapshot is valid in any term.
             self._snapshot_applied(message.snapshot)
 
     def propose(self, data: bytes) -> int:
-        """Propose an entry; its log index, or 0 where it was passed on to the leader.
+        """Proposes an entry. Returns its log index, or 0 if it was forwarded to the leader.
 
-        Raises `NotLeader` or `Overloaded`: surely not done.
+        Raises `NotLeader` or `Overloaded`, in which case the entry was not appended.
         """
         if self.role is Role.LEADER:
             leader.propose_data(self, data)
@@ -153,10 +152,10 @@ class RaftCore(RaftState):
         return self._propose(EntryKind.NORMAL, data)
 
     def propose_conf_change(self, change: ConfChange, kind: EntryKind = EntryKind.CONF_CHANGE_V2) -> int:
-        """Propose a change of the membership; its log index. Raises `NotLeader` or `Overloaded`.
+        """Proposes a membership change and returns its log index. Raises `NotLeader` or `Overloaded`.
 
-        While another change is not applied yet, or where it does not fit, the entry becomes a no-op:
-        look at what is applied at that index.
+        The entry becomes a no-op if the change is invalid or another one is still unapplied, so the caller must check
+        what is applied at that index.
         """
         return self._propose(kind, encode_conf_change(change))
 
@@ -168,44 +167,44 @@ class RaftCore(RaftState):
         return 0
 
     def campaign(self) -> None:
-        """Start an election now: a single member need not wait for its timeout."""
+        """Starts an election now, so that a single member need not wait for its timeout."""
         candidate.on_hup(self, _HUP)
 
     def read_index(self, context: bytes) -> None:
-        """Ask for a linearizable read; a `ReadState` with `context` follows in some `Ready`.
+        """Requests a linearizable read. A `ReadState` with `context` follows in a later `Ready`.
 
-        Raises `NotLeader` when no leader is known. A read whose leader loses its office gets no answer:
-        ask again when the leader changes, or after a time.
+        Raises `NotLeader` if no leader is known. If the leader steps down, the request is never answered: retry after a
+        leader change or a timeout.
         """
         if self.leader_id == NO_MEMBER:
             raise NotLeader("No leader is known at the moment.")
         RULES[self.role][Kind.READ_INDEX](self, Message(Kind.READ_INDEX, entries=[Entry(0, 0, data=context)]))
 
     def transfer_leadership(self, to: int) -> None:
-        """Ask for `to` to lead; nothing comes of it if its log does not catch up within an election timeout."""
+        """Requests a leadership transfer to `to`. It is abandoned unless `to` catches up within an election timeout."""
         RULES[self.role][Kind.TRANSFER](self, Message(Kind.TRANSFER, sender=to))
 
     def forget_leader(self) -> None:
-        """Let another member get this one's vote before the election timeout."""
+        """Forgets the leader, so that this member can grant a vote before its election timeout."""
         RULES[self.role][Kind.FORGET_LEADER](self, Message(Kind.FORGET_LEADER))
 
     def report_unreachable(self, member: int) -> None:
-        """What was last sent to a member may be lost."""
+        """Reports that the last messages to `member` may have been lost."""
         RULES[self.role][Kind.UNREACHABLE](self, Message(Kind.UNREACHABLE, sender=member))
 
     def report_snapshot(self, member: int, delivered: bool) -> None:
-        """A snapshot has reached a member, or will not."""
+        """Reports the outcome of a snapshot transfer."""
         message = Message(Kind.SNAPSHOT_STATUS, sender=member, reject=not delivered)
         RULES[self.role][Kind.SNAPSHOT_STATUS](self, message)
 
     def apply_conf_change(self, change: ConfChange) -> ConfState:
-        """Make a change that is being applied; the new configuration, to be kept with the applied index."""
+        """Applies a committed change. Returns the new configuration, to be stored with the applied index."""
         return reconfigure.apply_conf_change(self, change)
 
-    # -- what has to be done
+    # -- outputs
 
     def has_ready(self) -> bool:
-        """Whether `ready` would give anything to do."""
+        """Whether `ready` would return any work."""
         raft_log = self.log
         return bool(
             self.messages
@@ -225,10 +224,10 @@ class RaftCore(RaftState):
         )
 
     def ready(self) -> Ready:
-        """What has to be done now. The caller does it; the core counts it as under way."""
+        """Returns the pending work and marks it as in progress. The caller must perform it."""
         is_async = self.config.async_storage_writes
         assert is_async or self._outstanding is None, "the last Ready was not advanced"
-        # Nothing is asked for that is not there: with one client, each call made here costs its commit a microsecond.
+        # Hot path: calls are skipped where possible, since each adds a microsecond to a single client's commit.
         if self.has_unsent:
             replication.broadcast_append(self)
         raft_log = self.log
@@ -284,11 +283,11 @@ class RaftCore(RaftState):
         return self._reported_hard
 
     def _append_acknowledgement(self, snapshot: Snapshot | None) -> Message:
-        """What the disk is to say when it is done with entries or a snapshot.
+        """Builds the message that storage delivers once the entries or the snapshot are synced.
 
-        It names the last entry of the log and the term of now, even when this `Ready` has no entries: an
-        acknowledgement of an older term is ignored, since newer entries may be on their way over the same
-        indexes, and then the next one has to free them.
+        It carries the log's last entry and the current term, even if this `Ready` has no entries. Acknowledgements from
+        an older term are ignored, because newer entries may be overwriting the same indexes, and the next
+        acknowledgement must then release them.
         """
         raft_log = self.log
         index = log_term = 0
@@ -297,34 +296,32 @@ class RaftCore(RaftState):
         return Message(Kind.STORAGE_APPENDED, self.id, STORAGE, self.raft_term, log_term, index, snapshot=snapshot)
 
     def synced(self, ready: Ready) -> None:
-        """All that `ready` gave to be written is on disk; now its `messages_after_sync` may leave."""
+        """Reports that the writes of `ready` are on disk. Its `messages_after_sync` may now be sent."""
         for message in ready.own_messages:
             self._step(message)
         if ready.appended is not None:
             self._step(ready.appended)
 
     def applied(self, ready: Ready) -> None:
-        """The committed entries of `ready` are applied."""
+        """Reports that the committed entries of `ready` have been applied."""
         if ready.committed_entries:
             self._entries_applied(ready.committed_entries, ready.committed_bytes)
 
     def advance(self, ready: Ready) -> None:
-        """Both: written, synced and applied."""
+        """Calls both `synced` and `applied`."""
         self._outstanding = None
         self.synced(ready)
         self.applied(ready)
 
-    # -- what the disk and the state machine say
+    # -- acknowledgements from storage and the state machine
 
     def on_storage_appended(self, message: Message) -> None:
-        """Entries or a snapshot are on disk."""
         if message.index:
             self.log.stable_to(message.index, message.log_term)
         if message.snapshot is not None:
             self._snapshot_applied(message.snapshot)
 
     def on_storage_applied(self, message: Message) -> None:
-        """Entries are applied."""
         if message.entries:
             self._entries_applied(message.entries, entries_bytes(message.entries))
 
@@ -347,19 +344,19 @@ class RaftCore(RaftState):
             try:
                 leader.propose(self, [(EntryKind.CONF_CHANGE_V2, b"")])
             except NotLeader:
-                # Leadership is being handed over: asked again with the next applied entry, here or there.
+                # A leadership transfer is in progress. The leader retries after the next applied entry.
                 log.info("member %x leaves the joint configuration later", self.id)
 
-    # -- questions
+    # -- accessors
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member believes to lead."""
+        """Whether this member believes that it is the leader."""
         return self.role is Role.LEADER
 
     @property
     def has_lease(self) -> bool:
-        """Whether no other member can have been elected by now, so that nothing was committed elsewhere."""
+        """Whether the leader lease is valid, so that no other leader can have committed anything."""
         return replication.has_lease(self)
 
     @property
@@ -368,15 +365,13 @@ class RaftCore(RaftState):
         return self.log.last_index
 
     def hard_state(self) -> HardState:
-        """Term, vote and commit index as they are now."""
         return HardState(self.raft_term, self.vote, self.log.committed)
 
     def soft_state(self) -> SoftState:
-        """Leader and role as they are now."""
         return SoftState(self.leader_id, self.role)
 
     def status(self) -> Status:
-        """How this member sees its group."""
+        """This member's view of its group."""
         return Status(
             self.id,
             self.hard_state(),
@@ -395,7 +390,7 @@ Rule = Callable[[RaftCore, Message], None]
 
 
 def _ignore(_raft: RaftCore, _message: Message) -> None:
-    """Nothing to do in this role."""
+    """Ignores a message that does not apply to the current role."""
 
 
 _EVERYBODY: Final[dict[Kind, Rule]] = {
@@ -452,4 +447,4 @@ RULES: Final[list[Sequence[Rule]]] = [
     ),
     _rules(_EVERYBODY, _CANDIDATES, {Kind.PRE_VOTE_REPLY: candidate.on_vote_reply}),  # Role.PRE_CANDIDATE
 ]
-"""What each role does with each kind of message: `RULES[role][kind]`."""
+"""The message handlers, indexed as `RULES[role][kind]`."""

@@ -1,7 +1,6 @@
-"""Writes the applied state to disk in a thread, and then releases the log that it covers.
+"""Flushes the applied state to disk in a thread, then releases the log that the flush covers.
 
-One rule: a flush that fails ends the node. Only one that lacks free space is tried again, since the log has
-everything.
+A failed flush stops the node, unless it failed for lack of space. That case is retried, since the log has the data.
 """
 
 from __future__ import annotations
@@ -19,10 +18,13 @@ _log = logging.getLogger("rewinddb.consensus")
 
 
 class Flusher:
-    """On the reactor's thread.
+    """Runs one flush at a time. Used on the reactor thread.
 
-    flush: does it, in a thread, and gives the index that is covered. release: takes the first entry to keep. slowest:
-    the last entry that every other member has, or None. on_failure: gets what cannot be tried again.
+    Args:
+        flush: Flushes in a thread, and fires with the last index covered.
+        release: Releases the log, given the first entry to keep.
+        slowest: Returns the last entry that every other member has, or None.
+        on_failure: Receives errors that cannot be retried.
     """
 
     def __init__(
@@ -44,7 +46,7 @@ class Flusher:
         self._begun_s = -SPACE_RETRY_S
 
     def flush(self) -> Deferred[None]:
-        """Fires when it has ended, one way or the other."""
+        """Starts a flush unless one is running. Fires when it ends, even if it failed."""
         if self.under_way is not None:
             return self.under_way
         done: Deferred[None] = Deferred()
@@ -55,12 +57,12 @@ class Flusher:
         return done
 
     def hurry(self, applied_index: int) -> None:
-        """The disk is short of space: flushes as soon as there is something to flush, but not all the time."""
+        """Flushes early because disk space is low, at most once every `SPACE_RETRY_S`."""
         if applied_index > self.policy.durable_index and self._seconds() - self._begun_s >= SPACE_RETRY_S:
             self.flush()
 
     def release(self) -> None:
-        """Releases the log up to what is durable, unless somebody still needs it."""
+        """Releases the log up to the durable index, except for entries that are still needed."""
         self._release(self.policy.release_point(self.policy.durable_index, self._slowest()))
 
     def _flushed(self, covered_index: int) -> None:
@@ -69,7 +71,7 @@ class Flusher:
 
     def _failed(self, failure: Failure) -> None:
         error = failure.value
-        if isinstance(error, NoSpace):  # the log has all of it
+        if isinstance(error, NoSpace):  # the data is still in the log
             _log.warning("the applied state could not be made durable, which is tried again: %s", error.message)
             self.policy.postponed(self._seconds())
         else:

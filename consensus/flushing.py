@@ -1,6 +1,6 @@
-"""When to write the applied state to disk, and how much of the log may be released then.
+"""The flush policy: when to flush the applied state, and how much log may be released afterwards.
 
-One rule: an entry is released only when the durable state covers it and nobody needs it any more.
+Invariant: an entry is released only when the durable state covers it and no consumer still needs it.
 """
 
 from __future__ import annotations
@@ -21,10 +21,13 @@ def _everything_may_go() -> int | None:
 
 @dataclass(slots=True)
 class FlushPolicy:
-    """A flush is due after `every_bytes` of applied entries, or `every_s` after the last one if any were applied.
+    """Decides when a flush is due and which entries to keep.
 
-    `keep_from()`: the first entry that an archive or anybody else still needs, or None. For members that lag,
-    the last `keep_entries` entries stay; one that lags more gets a snapshot.
+    Attributes:
+        every_bytes: Flush after this many bytes of applied entries.
+        every_s: Flush this long after the previous flush, if any entry was applied.
+        keep_entries: The most entries kept for lagging members. One that lags further gets a snapshot.
+        keep_from: Returns the first entry still needed by log archiving or another consumer, or None.
     """
 
     every_bytes: int = DEFAULT_FLUSH_BYTES
@@ -36,12 +39,12 @@ class FlushPolicy:
     _last_s: float = 0.0
 
     def begin(self, durable_index: int, now_s: float) -> None:
-        """The state is durable as of that index."""
+        """Sets the durable index at startup."""
         self.durable_index = durable_index
         self._last_s = now_s
 
     def add(self, size: int) -> None:
-        """Entries of that many bytes were applied."""
+        """Counts `size` bytes of applied entries."""
         self._bytes += size
 
     def is_due(self, applied_index: int, now_s: float) -> bool:
@@ -50,20 +53,20 @@ class FlushPolicy:
         )
 
     def started(self) -> None:
-        """A flush has begun; what is applied from now on counts for the next one."""
+        """Records the start of a flush. Entries applied from now on count towards the next one."""
         self._bytes = 0
 
     def postponed(self, now_s: float) -> None:
-        """A flush has failed for now, and is due again in a while."""
+        """Schedules a retry in `SPACE_RETRY_S` after a failed flush."""
         self._last_s = now_s - self.every_s + SPACE_RETRY_S
 
     def flushed(self, durable_index: int, now_s: float) -> None:
-        """A flush has ended."""
+        """Records a completed flush."""
         self.durable_index = durable_index
         self._last_s = now_s
 
     def release_point(self, covered_index: int, slowest_match: int | None) -> int:
-        """The first entry to keep. `slowest_match`: the last entry that every other member has, if this one leads."""
+        """The first entry to keep. On the leader, `slowest_match` is the last entry that every other member has."""
         keep = covered_index + 1
         if slowest_match is not None and slowest_match < covered_index:
             keep = max(slowest_match + 1, keep - self.keep_entries)

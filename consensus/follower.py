@@ -1,7 +1,7 @@
-"""What a follower does with its leader's messages, and what it passes on to its leader.
+"""Raft follower: handles the leader's messages and forwards requests to the leader.
 
-One rule: entries are accepted only after an entry that both logs have. The reply to anything else says where the logs
-may still agree.
+Invariant: entries are accepted only if both logs contain the preceding entry. A rejection carries a hint of where the
+logs may still match.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.model.errors import NotLeader
 
 
 def on_propose(raft: RaftState, message: Message) -> None:
-    """Pass a proposal on to the leader, or raise `NotLeader`."""
+    """Forwards a proposal to the leader, or raises `NotLeader`."""
     if raft.leader_id == NO_MEMBER:
         raise NotLeader("No leader is known at the moment.")
     if not raft.config.forward_proposals:
@@ -26,14 +26,13 @@ def on_propose(raft: RaftState, message: Message) -> None:
 
 
 def on_append(raft: RaftState, message: Message) -> None:
-    """Take entries from the leader."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
     take_entries(raft, message)
 
 
 def take_entries(raft: RaftState, message: Message) -> None:
-    """Append what fits, or say where the logs may agree."""
+    """Appends the entries if the logs match; otherwise rejects them with a hint."""
     raft_log = raft.log
     reply = Message(Kind.APPEND_REPLY, message.sender, stamp=message.stamp)
     if message.index < raft_log.committed:
@@ -51,34 +50,32 @@ def take_entries(raft: RaftState, message: Message) -> None:
 
 
 def on_heartbeat(raft: RaftState, message: Message) -> None:
-    """The leader is alive."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
     answer_heartbeat(raft, message)
 
 
 def answer_heartbeat(raft: RaftState, message: Message) -> None:
-    """Learn what is committed, and echo what the heartbeat carried."""
+    """Advances the commit index and echoes the heartbeat's context and stamp."""
     raft.log.commit_to(message.commit)
     raft.send(Message(Kind.HEARTBEAT_REPLY, message.sender, context=message.context, stamp=message.stamp))
 
 
 def on_snapshot(raft: RaftState, message: Message) -> None:
-    """The leader's log no longer has what this member lacks."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
     take_snapshot(raft, message)
 
 
 def take_snapshot(raft: RaftState, message: Message) -> None:
-    """Start over from a snapshot, unless this log already has what it covers."""
+    """Restores from a snapshot, unless the log already covers it, and replies."""
     taken = restore(raft, message.snapshot or Snapshot())
     index = raft.log.last_index if taken else raft.log.committed
     raft.send(Message(Kind.APPEND_REPLY, message.sender, index=index, stamp=message.stamp))
 
 
 def restore(raft: RaftState, snapshot: Snapshot) -> bool:
-    """Replace log and membership by a snapshot's; False if it brings nothing new or is not for this member."""
+    """Replaces the log and membership with a snapshot. Returns False if it is not needed or not for this member."""
     raft_log = raft.log
     if snapshot.index <= raft_log.committed:
         return False
@@ -101,14 +98,14 @@ def restore(raft: RaftState, snapshot: Snapshot) -> bool:
 
 
 def on_transfer(raft: RaftState, message: Message) -> None:
-    """Pass the wish for another leader on to the leader."""
+    """Forwards a leadership transfer request to the leader."""
     if raft.leader_id != NO_MEMBER:
         message.to = raft.leader_id
         raft.send(message)
 
 
 def on_forget_leader(raft: RaftState, _message: Message) -> None:
-    """Stop believing in the leader, so that another one may get this member's vote before the timeout."""
+    """Forgets the leader, so that this member can grant a vote before its election timeout."""
     if raft.config.lease_reads:
         log.error("member %x cannot forget its leader: the leader's reads rely on it", raft.id)
         return
@@ -116,13 +113,13 @@ def on_forget_leader(raft: RaftState, _message: Message) -> None:
 
 
 def on_read_index(raft: RaftState, message: Message) -> None:
-    """Pass a read on to the leader."""
+    """Forwards a read index request to the leader."""
     if raft.leader_id != NO_MEMBER:
         message.to = raft.leader_id
         raft.send(message)
 
 
 def on_read_index_reply(raft: RaftState, message: Message) -> None:
-    """The leader has confirmed a read of this member."""
+    """Records the leader's confirmation of a local read."""
     if len(message.entries) == 1:
         raft.read_states.append(ReadState(message.index, message.entries[0].data))

@@ -1,6 +1,6 @@
-"""What a leader does with proposals, replies, reads and requests to hand over the lead.
+"""Raft leader: handles proposals, follower replies, reads and leadership transfers.
 
-One rule: a leader never removes or changes an entry of its own log; it only appends.
+Invariant: a leader only appends to its log; it never removes or changes an entry.
 """
 
 from __future__ import annotations
@@ -21,12 +21,11 @@ from rewinddb.model.errors import NotLeader, Overloaded
 
 
 def on_beat(raft: RaftState, _message: Message) -> None:
-    """It is time for heartbeats."""
     broadcast_heartbeat(raft)
 
 
 def on_check_quorum(raft: RaftState, _message: Message) -> None:
-    """Step down if no quorum was heard of since the last check."""
+    """Steps down unless a quorum has been active since the last check."""
     if not raft.tracker.is_quorum_active():
         log.warning("member %x steps down: it hears of no quorum", raft.id)
         raft.become_follower(raft.raft_term, NO_MEMBER)
@@ -38,12 +37,12 @@ def on_check_quorum(raft: RaftState, _message: Message) -> None:
 
 
 def on_propose(raft: RaftState, message: Message) -> None:
-    """Append proposals to the log and send them. Raises `NotLeader` or `Overloaded`: surely not done."""
+    """Appends and replicates proposals. Raises `NotLeader` or `Overloaded` without appending."""
     propose(raft, [(entry.kind, entry.data) for entry in message.entries])
 
 
 def propose(raft: RaftState, items: list[tuple[EntryKind, bytes]]) -> None:
-    """Append to the log; raises `NotLeader` or `Overloaded`."""
+    """Appends to the log. Raises `NotLeader` or `Overloaded`."""
     _require_lead(raft)
     for position, (kind, data) in enumerate(items):
         if kind is EntryKind.NORMAL:
@@ -63,7 +62,7 @@ def propose(raft: RaftState, items: list[tuple[EntryKind, bytes]]) -> None:
 
 
 def propose_data(raft: RaftState, data: bytes) -> None:
-    """`propose` for one normal entry, which nearly all are."""
+    """Fast path of `propose` for a single normal entry."""
     if raft.transferee != NO_MEMBER or raft.id not in raft.tracker.progress:
         _require_lead(raft)
     if not raft.append_data(data):
@@ -88,7 +87,7 @@ def _overloaded(raft: RaftState) -> Overloaded:
 
 
 def _conf_change_problem(raft: RaftState, change: ConfChange) -> str:
-    """Why a configuration change cannot be proposed now, or ""."""
+    """The reason why a configuration change cannot be proposed now, or an empty string."""
     if raft.pending_conf_index > raft.log.applied:
         return f"the one at index {raft.pending_conf_index} may not be applied yet (applied: {raft.log.applied})"
     if raft.tracker.membership.is_joint and change.changes:
@@ -102,7 +101,7 @@ def _conf_change_problem(raft: RaftState, change: ConfChange) -> str:
 
 
 def on_append_reply(raft: RaftState, message: Message) -> None:
-    """A member (or the own disk) acknowledges entries, or says where its log may agree."""
+    """Handles an acknowledgement or rejection of entries, from a member or from local storage."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
@@ -119,7 +118,7 @@ def on_append_reply(raft: RaftState, message: Message) -> None:
     elif progress.flow is Flow.PROBE:
         progress.become_replicate()
     elif progress.match + 1 >= raft.log.first_index():
-        # Whatever snapshot the member took, the log can serve it from here.
+        # Whichever snapshot the member installed, the log can serve it from here.
         progress.become_probe()
         progress.become_replicate()
     if try_commit(raft):
@@ -136,10 +135,10 @@ def on_append_reply(raft: RaftState, message: Message) -> None:
 
 
 def _on_rejection(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Probe where the member's log may agree.
+    """Moves the probe back to where the member's log may match.
 
-    The member names the last place where its term is not above ours at the probe. Places where our own
-    term is above its term there cannot agree either, so each term of a log costs at most one probe.
+    The member's hint is its last index whose term is at most our term at the probed index. Indexes where our term is
+    above the hint's term cannot match either, so each term in the log costs at most one probe.
     """
     hint = message.hint
     if message.log_term:
@@ -151,7 +150,7 @@ def _on_rejection(raft: RaftState, message: Message, progress: Progress) -> None
 
 
 def on_heartbeat_reply(raft: RaftState, message: Message) -> None:
-    """A member follows: send it what it lacks, and count the reply for reads."""
+    """Sends the member any missing entries, and counts the reply towards pending reads."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
@@ -165,29 +164,29 @@ def on_heartbeat_reply(raft: RaftState, message: Message) -> None:
 
 
 def on_snapshot_status(raft: RaftState, message: Message) -> None:
-    """A snapshot was delivered to a member, or was not."""
+    """Handles the outcome of a snapshot transfer."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None or progress.flow is not Flow.SNAPSHOT:
         return
     if message.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    # Delivered: its reply comes first. Not delivered: try again after a heartbeat.
+    # On success, wait for the member's reply. On failure, retry after the next heartbeat.
     progress.flow_paused = True
 
 
 def on_unreachable(raft: RaftState, message: Message) -> None:
-    """Entries to a member were probably lost."""
+    """Returns to probing, because entries sent to the member were probably lost."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is not None and progress.flow is Flow.REPLICATE:
         progress.become_probe()
 
 
-# -- handing over
+# -- leadership transfer
 
 
 def on_transfer(raft: RaftState, message: Message) -> None:
-    """Let a member lead once its log is complete; given up after an election timeout."""
+    """Transfers leadership once the target's log has caught up. Abandoned after an election timeout."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None or progress.is_learner:
         return
@@ -205,7 +204,7 @@ def on_transfer(raft: RaftState, message: Message) -> None:
 
 
 def send_timeout_now(raft: RaftState, to: int) -> None:
-    """Tell a member to start its election now. Nobody's lease holds it back, so ours ends here."""
+    """Makes a member start an election now. That election overrides leases, so ours is given up."""
     raft.gave_up_lease = True
     raft.lease_until = -1
     raft.send(Message(Kind.TIMEOUT_NOW, to))
@@ -215,10 +214,10 @@ def send_timeout_now(raft: RaftState, to: int) -> None:
 
 
 def on_read_index(raft: RaftState, message: Message) -> None:
-    """Find out what a read has to see.
+    """Determines the commit index that a linearizable read must wait for.
 
-    Before an entry of its term is committed not even the only member of a group knows what is: the commit
-    index that it found on disk at its start may be older than what it acknowledged.
+    Until it has committed an entry of its term, even a sole member does not know the commit index: the one stored on
+    disk may be older than writes that it acknowledged.
     """
     if raft.has_committed_in_term:
         _confirm_read(raft, message)
@@ -236,7 +235,7 @@ def _confirm_read(raft: RaftState, message: Message) -> None:
 
 
 def release_early_reads(raft: RaftState) -> None:
-    """Reads that came too early can be confirmed once an entry of this term is committed."""
+    """Processes deferred reads once an entry of the current term is committed."""
     if raft.has_committed_in_term:
         early, raft.early_reads = raft.early_reads, []
         for message in early:
@@ -244,13 +243,13 @@ def release_early_reads(raft: RaftState) -> None:
 
 
 def advance_reads(raft: RaftState) -> None:
-    """Answer the reads that a quorum has confirmed."""
+    """Answers the reads that a quorum has confirmed."""
     for read in raft.reads.confirmed(raft.tracker.membership):
         answer_read(raft, read.request, read.index)
 
 
 def answer_read(raft: RaftState, request: Message, index: int) -> None:
-    """Tell whoever asked that it may read once `index` is applied."""
+    """Notifies the requester that it may read once `index` is applied."""
     if request.sender in (NO_MEMBER, raft.id):
         raft.read_states.append(ReadState(index, request.entries[0].data))
     else:

@@ -1,21 +1,20 @@
-"""What goes over a link between two servers: the greeting in which each proves who it is, then frames.
+"""The wire protocol between servers: a mutual authentication handshake (`Greeting`), then authenticated frames.
 
-Pure: bytes in, events and bytes out. The rule: until the other side has proved that it knows the
-cluster's secret, nothing it sends is larger than `GREETING_BYTES` and nothing of it reaches the core.
+Performs no I/O. Invariant: until the peer has proved that it knows the cluster secret, its frames are limited to
+`GREETING_BYTES` and none of them reaches the Raft core.
 
-A link is one TCP (or TLS) connection, made by the server that has something to send. Each frame:
+A link is one TCP or TLS connection, opened by the sending server. Each frame is:
 
     offset  size  field
     0       4     length of the payload, little-endian
     4       1     channel (`Channel`)
-    5       16    code of the frame's number, channel and payload (`Frames`)
+    5       16    MAC of the frame's sequence number, channel and payload (`Frames`)
     21      …     payload
 
-The greeting: dialer `Hello` → listener `Hello` → dialer `Proof` → listener `Proof`, or at any point a
-`Refusal` with its reason. A proof is an HMAC of both hellos, which hold fresh random numbers, under the
-secret; both then derive from the same a key for each direction, so that a frame that was changed, repeated,
-left out or put in by somebody else ends the link. With mutual TLS the secret may be empty: the
-certificates prove who is there, and the keys only find damage.
+The handshake is dialer `Hello` → listener `Hello` → dialer `Proof` → listener `Proof`. Either side may instead send a
+`Refusal` at any point. A proof is an HMAC, under the secret, of both hellos, which contain fresh nonces. A key for each
+direction is derived from the same input, so a modified, replayed, omitted or injected frame closes the link. With
+mutual TLS the secret may be empty: the certificates authenticate the peers, and the MACs only detect corruption.
 """
 
 from __future__ import annotations
@@ -44,8 +43,7 @@ MAC_BYTES: Final = 16
 DEFAULT_FRAME_BYTES: Final = 256 << 20
 POLY1305_KEY_BYTES: Final = 32
 LARGE_BYTES: Final = 16 << 10
-"""Payloads from this size on are proved with Poly1305. It takes 0.25 ms a MiB, where blake2b takes 2.4, but at least 6
-µs."""
+"""Payloads of this size or more use Poly1305. It takes 0.25 ms per MiB (blake2b: 2.4 ms), but at least 6 µs."""
 _HEAD: Final = Struct(f"<IB{MAC_BYTES}s")
 _COUNT: Final = Struct("<QB")
 
@@ -59,9 +57,9 @@ class Channel(IntEnum):
     PING = 2
     PONG = 3
     SHIPPING = 4
-    """Parts of a snapshot, and messages about them."""
+    """Snapshot transfer messages."""
     QUERIES = 5
-    """Queries of clients, between servers; opaque here."""
+    """Client queries forwarded between servers; opaque to this module."""
 
 
 class LinkRefused(RewindError):
@@ -69,15 +67,15 @@ class LinkRefused(RewindError):
 
 
 class NotAdmitted(LinkRefused):
-    """The other server is not a member, or no longer."""
+    """The peer is not a member of the cluster."""
 
 
 class Dismissed(LinkRefused):
-    """The other server says that this one is no longer a member, and has proved that it knows the cluster's secret."""
+    """A peer that has proved knowledge of the cluster secret reports that this server is no longer a member."""
 
 
 class OtherCluster(LinkRefused):
-    """The other server says that it belongs to another cluster. That is not proved."""
+    """The peer claims to belong to another cluster. The claim is not authenticated."""
 
     def __init__(self, hello: Hello) -> None:
         super().__init__(f"Member {hello.member_id} belongs to another cluster ({hello.cluster_id[:64]}).")
@@ -89,7 +87,7 @@ class LinkBroken(RewindError):
 
 
 class Hello(msgspec.Struct, array_like=True, tag="hello"):
-    """How a server introduces itself. `to` is the member it means to talk to."""
+    """The first handshake message. `to` is the member that the sender expects to reach."""
 
     magic: bytes
     oldest: Natural
@@ -102,26 +100,26 @@ class Hello(msgspec.Struct, array_like=True, tag="hello"):
     features: list[str] = []
 
 
-PROCESS: Final = "process "  # the feature that begins with it names the process that says hello
+PROCESS: Final = "process "  # prefix of the feature that identifies the sending process
 
 
 def process_of(hello: Hello) -> str:
-    """Which process says hello."""
+    """The process identifier in `hello`, or an empty string."""
     return next((feature for feature in hello.features if feature.startswith(PROCESS)), "")
 
 
 class Proof(msgspec.Struct, array_like=True, tag="proof"):
-    """The proof that the sender knows the secret, for this greeting only."""
+    """Proves knowledge of the secret, for this handshake only."""
 
     mac: bytes
 
 
 class Refusal(msgspec.Struct, array_like=True, tag="refusal"):
-    """The reason why there will be no link."""
+    """Rejects the link, with a reason."""
 
     reason: str
     mac: bytes = b""
-    """As `Proof`, from a server that is not a member."""
+    """Authenticates a refusal sent to a non-member, like `Proof`."""
 
 
 _Greeting = Hello | Proof | Refusal
@@ -131,8 +129,11 @@ _greeting_decoder: Final[msgspec.msgpack.Decoder[_Greeting]] = msgspec.msgpack.D
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who this server is. `server_id` is new with every data folder, so that a member that lost its disk is known
-    as another server; `secret` is empty only under mutual TLS."""
+    """The identity of this server.
+
+    `server_id` is unique to a data directory, so a member that lost its disk is recognized as a different server.
+    `secret` may be empty only with mutual TLS.
+    """
 
     cluster_id: str
     member_id: int
@@ -147,15 +148,15 @@ class LinkLimits:
 
     frame_bytes: int = DEFAULT_FRAME_BYTES
     buffer_bytes: int = 64 << 20
-    """Bytes that wait to be sent to one member; more are dropped."""
+    """Size of the send buffer per member. Frames beyond it are dropped."""
     greeting_s: float = 5.0
     ping_s: float = 1.0
     silence_s: float = 5.0
-    """A member that answers no ping for so long is connected anew."""
+    """Reconnect to a member that has not answered a ping for this long."""
     retry_first_s: float = 0.05
     retry_most_s: float = 3.0
     unidentified: int = 64
-    """Open connections that have not proved who they are."""
+    """Maximum number of unauthenticated connections."""
     piece_bytes: int = 64 << 10
     ship_give_up_s: float = 60.0
     snapshot_bytes: int = 1 << 44
@@ -171,11 +172,11 @@ class Peer:
 
 
 Admit = Callable[[int, str], str]
-"""`admit(member_id, server_id)`: why that server is not let in, or ""."""
+"""`admit(member_id, server_id)` returns the reason for refusing a server, or an empty string to admit it."""
 
 
 class SlicedFrame:
-    """A large frame. Its code is computed in slices, and then it is sent in slices."""
+    """A large frame whose MAC is computed incrementally, and which is then sent in slices."""
 
     __slots__ = ("_at", "_channel", "_finish", "_head", "_update", "_view", "size")
 
@@ -191,8 +192,7 @@ class SlicedFrame:
         self._at = 0
 
     def step(self, size: int) -> bytes:
-        """Processes at most `size` bytes of the payload. Gives the next bytes to send; none while the code is
-        computed."""
+        """Processes up to `size` payload bytes. Returns the next bytes to send: none until the MAC is complete."""
         part = self._view[self._at : self._at + size]
         self._at += len(part)
         if self._head:
@@ -205,15 +205,15 @@ class SlicedFrame:
 
     @property
     def is_given_out(self) -> bool:
-        """Whether all of it was given out."""
+        """Whether `step` has returned the whole frame."""
         return bool(self._head) and self._at == len(self._view)
 
 
 class Frames:
-    """One direction of a link: makes frames, or takes them apart. Until it has a key, their codes are zeros.
+    """Encodes or decodes the frames of one direction of a link. MACs are zeros until a key is set.
 
-    A frame's code is a keyed blake2b of its number, channel and payload. That of a large frame is Poly1305 (RFC 8439)
-    under a key for this frame only: a keyed blake2b of its number and channel.
+    A frame's MAC is a keyed blake2b of its sequence number, channel and payload. Large frames use Poly1305 (RFC 8439)
+    with a one-time key: a keyed blake2b of the sequence number and channel.
     """
 
     def __init__(self, max_bytes: int = GREETING_BYTES) -> None:
@@ -223,7 +223,7 @@ class Frames:
         self._buffer = bytearray()
 
     def use_key(self, key: bytes, max_bytes: int) -> None:
-        """Proves all further frames with this key."""
+        """Authenticates all further frames with `key`."""
         self._key = key
         self._count = 0
         self.max_bytes = max_bytes
@@ -247,12 +247,12 @@ class Frames:
         return blake2b(place, key=self._key, digest_size=POLY1305_KEY_BYTES, person=b"large frame").digest()
 
     def pack(self, channel: Channel, payload: bytes) -> bytes:
-        """A frame. Raises `LinkBroken` if it is too large for the other side."""
+        """Encodes a frame. Raises `LinkBroken` if it exceeds the size limit."""
         self._check(len(payload))
         return _HEAD.pack(len(payload), channel, self._mac(channel, payload)) + payload
 
     def begin(self, channel: Channel, payload: bytes) -> SlicedFrame:
-        """Prepares a large frame that is made in slices and sent before all others. Raises `LinkBroken`, as `pack`."""
+        """Starts a sliced frame, which must be sent before any later frame. Raises `LinkBroken` like `pack`."""
         size = len(payload)
         self._check(size)
         if size >= LARGE_BYTES:
@@ -266,7 +266,7 @@ class Frames:
             raise LinkBroken(f"A frame of {size} bytes is above the limit of {self.max_bytes}.")
 
     def feed(self, data: bytes) -> Iterator[tuple[Channel, bytes]]:
-        """The frames that are complete. Raises `LinkBroken`; then nothing more of the link may be used."""
+        """Yields the frames completed by `data`. Raises `LinkBroken`, after which the link must not be used."""
         buffer = self._buffer
         buffer += data
         while len(buffer) >= _HEAD.size:
@@ -287,12 +287,12 @@ class Frames:
 
 
 def refused_greeting(reason: str) -> bytes:
-    """What a server says to whoever greets it while it takes no links."""
+    """The handshake reply of a server that is not accepting links."""
     return Frames().pack(Channel.GREETING, _encoder.encode(Refusal(reason)))
 
 
 class Greeting:
-    """One side of the greeting. `receive` takes bytes and gives the frames after it; `peer` is set once it is over."""
+    """One side of the handshake. `peer` is set when it completes, and `receive` then yields the frames that follow."""
 
     def __init__(
         self,
@@ -304,9 +304,12 @@ class Greeting:
         is_there: Callable[[Hello], bool] = lambda _hello: False,
         max_bytes: int = DEFAULT_FRAME_BYTES,
     ) -> None:
-        """`dials` is the member that is called, 0 where this side is called. `nonce`: fresh random bytes.
+        """Prepares a handshake.
 
-        `is_there(hello)`: whether another server is linked as the member that calls.
+        Args:
+            nonce: Fresh random bytes.
+            dials: The member being dialed, or 0 on the listening side.
+            is_there: Returns whether another server is already connected as the member in a given `Hello`.
         """
         self.peer: Peer | None = None
         self.outgoing = Frames()
@@ -333,20 +336,20 @@ class Greeting:
 
     @property
     def hello(self) -> Hello | None:
-        """How the other side introduced itself, if it did."""
+        """The peer's `Hello`, if received."""
         return self._other
 
     def begin(self) -> bytes:
-        """What this side sends first; nothing on the side that is called."""
+        """The bytes to send first; empty on the listening side."""
         return self._pack(self._own) if self._dials else b""
 
     def _pack(self, greeting: _Greeting) -> bytes:
         return self.outgoing.pack(Channel.GREETING, _encoder.encode(greeting))
 
     def receive(self, data: bytes, answer: Callable[[bytes], object]) -> Iterator[tuple[Channel, bytes]]:
-        """Take bytes; answer with bytes; give what comes after the greeting.
+        """Consumes bytes, sends handshake replies through `answer`, and yields the frames after the handshake.
 
-        Raises `LinkRefused` when there is no link to be (the other side was told why), or `LinkBroken`.
+        Raises `LinkRefused` if either side refuses the link (the peer has the reason by then), or `LinkBroken`.
         """
         for channel, payload in self._incoming.feed(data):
             if self.peer is not None:
@@ -419,7 +422,7 @@ class Greeting:
         return hmac.digest(self._identity.secret, text, "sha256")
 
     def _transcript(self) -> bytes:
-        """Both hellos as they went over the link, the dialer's first."""
+        """The hash of both hellos as transmitted, the dialer's first."""
         hellos = (self._own_bytes, self._other_bytes) if self._dials else (self._other_bytes, self._own_bytes)
         return sha256(len(hellos[0]).to_bytes(4, "little") + b"".join(hellos)).digest()
 

@@ -1,4 +1,4 @@
-"""Who hears of what happens to a node."""
+"""Callbacks for the events of a Raft node."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from rewinddb.model.errors import RewindError
 
 
 class Listeners(NamedTuple):
-    """Each is called on the reactor's thread."""
+    """All callbacks run on the reactor thread."""
 
-    on_applied: Callable[[int], None] | None = None  # (applied_index), before the waiters of the entries
-    on_leadership: Callable[[SoftState], None] | None = None  # whenever the leader or this member's role has changed
+    on_applied: Callable[[int], None] | None = None  # gets the applied index, before the entries' waiters run
+    on_leadership: Callable[[SoftState], None] | None = None  # the leader or this member's role changed
     on_conf_change: Callable[[ConfChange, ConfState], None] | None = None
-    on_fatal: Callable[[RewindError], None] | None = None  # once, when it has ended by itself
+    on_fatal: Callable[[RewindError], None] | None = None  # called once, when the node has failed

@@ -1,9 +1,8 @@
-"""The log on disk, as the Raft core reads it and the node writes it.
+"""Raft log storage on top of the WAL: the core reads it and the node writes it.
 
-One rule: reads see all entries that were handed over, synced or not. Recent ones are in memory, older ones are read
-from the files.
+Invariant: reads see every appended entry, synced or not. Recent entries come from a cache, older ones from disk.
 
-All methods are called on the reactor's thread. Syncs are reported on any thread.
+Methods are called on the reactor thread. Sync callbacks may run on any thread.
 """
 
 from __future__ import annotations
@@ -40,28 +39,33 @@ from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, Segment
 from rewinddb.wal.syncs import Syncs
 from rewinddb.wal.writer import LogWriter
 
-DEFAULT_CACHE_BYTES: Final = 16 << 20  # of entries for members that lag; older ones are read from the files
-LET_GO_BYTES: Final = 256 << 10  # without followers: as much as fits into the processor's cache
+DEFAULT_CACHE_BYTES: Final = 16 << 20  # entry cache for lagging members; older entries are read from disk
+LET_GO_BYTES: Final = 256 << 10  # cache size without followers; fits in the CPU cache
 _VOTE: Final = struct.Struct("<Q")
 _KINDS: Final = {FIRST_ENTRY_KIND + kind: kind for kind in EntryKind}
-_record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # half of the time
+_record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # twice as fast
 
 
 class OlderLog(Protocol):
-    """Takes over what the log releases, for those who read the past."""
+    """Retains released segments for readers of past states."""
 
     def note_terms(self, terms: list[tuple[int, int]]) -> None:
-        """(first entry, raft_term) of the entries that are released next."""
+        """Receives the (first index, raft_term) runs of the entries about to be released."""
 
     def take(self, segment: Segment) -> bool:
-        """Moves the file of a released segment elsewhere; False if it is not wanted. On the log writer's thread."""
+        """Moves a released segment's file elsewhere, or returns False to decline. Called on the writer thread."""
 
 
 class LogStore:
-    """`applied_index` is what the state machine holds durably: where the core starts from.
+    """Implements `raftlog.Storage` and the node's log writes.
 
-    `installed`: the snapshot that the state machine took in last; if the server ended before the log went on
-    from there, it does now. Raises Corrupt when the log is damaged or does not reach that index.
+    Args:
+        applied_index: The state machine's durable index, from which the core starts.
+        installed: The last snapshot installed in the state machine. If the server stopped before the log was restarted
+            after it, that is done now.
+
+    Raises:
+        Corrupt: The log is damaged or does not cover `applied_index`.
     """
 
     def __init__(
@@ -99,7 +103,7 @@ class LogStore:
         self._cache_first = self._last_index + 1
         self._cache_bytes = 0
         self._cache_limit = cache_bytes
-        self._pending: deque[int] = deque()  # the last index after each append that is not synced yet
+        self._pending: deque[int] = deque()  # the last index of each unsynced append
         self._writer = LogWriter(
             opened,
             files=files,
@@ -122,15 +126,15 @@ class LogStore:
         return self._hard_state, self._conf_state
 
     def first_index(self) -> int:
-        """The first entry that is still there; one after the last if there is none."""
+        """The oldest retained index, or the last index plus one if the log is empty."""
         return self._first_index
 
     def last_index(self) -> int:
-        """The last entry that was handed over, synced or not."""
+        """The last appended index, synced or not."""
         return self._last_index
 
     def term(self, index: int) -> int:
-        """The raft_term of an entry from the one before the first to the last. Raises Compacted, Unavailable."""
+        """The raft_term of an index in [first_index - 1, last_index]. Raises Compacted or Unavailable."""
         if index > self._last_index:
             raise Unavailable(f"The log ends at entry {self._last_index}, before {index}.")
         if index < self._first_index - 1:
@@ -153,7 +157,7 @@ class LogStore:
         return self.read_synced(low, min(high, first), max_bytes)
 
     def read_synced(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Entries read from the files; all of them have to be synced. For any thread. Raises Corrupt."""
+        """Reads entries from disk; all must be synced. May be called from any thread. Raises Corrupt."""
         records = self._reader.read(low, high, max_bytes)
         found = [Entry(index, raft_term, _KINDS[kind], data) for kind, raft_term, index, data in records]
         return limit_entries(found, max_bytes)
@@ -168,12 +172,11 @@ class LogStore:
 
     @property
     def failed(self) -> RewindError | None:
-        """Why nothing can be written any more, or None."""
+        """The error that stopped the writer, or None."""
         return self._writer.failed
 
     def wait_for_space(self, gives_way: Callable[[], bool]) -> None:
-        """Lets writes wait while the disk is full (`is_out_of_space`), instead of ending the log, and while
-        `gives_way()`."""
+        """Makes writes wait instead of failing while the disk is full, and while `gives_way()` returns true."""
         self._writer.space.begin(gives_way)
 
     @property
@@ -187,7 +190,7 @@ class LogStore:
 
     @property
     def queued_bytes(self) -> int:
-        """Bytes handed over and not yet synced."""
+        """Bytes appended and not yet synced."""
         return self._writer.queued_bytes
 
     @property
@@ -201,7 +204,7 @@ class LogStore:
         return self._reader
 
     def bootstrap(self, conf_state: ConfState) -> None:
-        """Gives a new log its first configuration; the log of a member that has one is left alone."""
+        """Writes the initial configuration of a new log. Raises RewindError if the log is already in use."""
         if self._last_index or self._conf_state.voters or self._hard_state != EMPTY_HARD_STATE:
             raise RewindError(f"The log in {self.folder} already belongs to a group.")
         self._conf_state = conf_state
@@ -210,14 +213,16 @@ class LogStore:
     def append(
         self, entries: Sequence[Entry], hard_state: HardState | None, on_synced: Callable[[], None] | None
     ) -> bool:
-        """Appends entries, over the end of the log where they conflict with it, and the hard state.
+        """Appends entries, replacing any conflicting suffix of the log, and the hard state.
 
-        A hard state of which only the commit index is new waits for the next entries, and goes with them. A member
-        that starts again takes the configuration as of what is durably applied, and it is the commit index that
-        makes it apply the changes after that before it may campaign. While it goes with the next entries, no more
-        than the last change can be unknown, and majorities before and after one change overlap; if two were, such a
-        member could elect itself. `on_synced` is called once all is on disk, on any thread; then `mark_synced` has
-        to be called on this one. False if there is nothing to write, so no call comes. Raises what made the log fail.
+        A hard state that changes only the commit index is deferred and written with the next entries. It must not be
+        deferred longer. A restarted member starts from the durably applied configuration, and the commit index makes it
+        apply later changes before it may campaign. This way at most one change can be unknown to it, and the majorities
+        before and after one change overlap. If two were unknown, the member could elect itself.
+
+        `on_synced` is called on any thread once everything is on disk; the caller must then call `mark_synced` on the
+        reactor thread. Returns False, and never calls `on_synced`, if there is nothing to write. Raises the writer's
+        error if the log has failed.
         """
         records: list[Record] = []
         if entries:
@@ -235,17 +240,17 @@ class LogStore:
         return True
 
     def keep_commit(self, hard_state: HardState) -> None:
-        """Takes a hard state of which only the commit index is new; it is written with the next entries, as above."""
+        """Stores a hard state that changes only the commit index. It is written with the next entries."""
         self._hard_state = hard_state
 
     def mark_synced(self) -> None:
         """Marks the oldest unmarked append as synced."""
         self.synced_index = max(self.synced_index, self._pending.popleft())
         if self._cache_bytes > self._cache_limit:
-            self._shrink_cache(self._cache_limit * 3 // 4, self.synced_index)  # by so much, to do it seldom
+            self._shrink_cache(self._cache_limit * 3 // 4, self.synced_index)  # extra 25% to do this rarely
 
     def release_cache(self, index: int) -> None:
-        """Frees the cached entries up to here. They are applied, and there are no followers that need them."""
+        """Evicts cached entries up to `index`. They must be applied, and no follower may need them."""
         if self._cache_bytes > LET_GO_BYTES:
             self._shrink_cache(0, index)
 
@@ -255,9 +260,9 @@ class LogStore:
         self._writer.append([Record(Kind.CONF_STATE, 0, index, encode_conf_state(conf_state))])
 
     def restart_after(self, snapshot: Snapshot) -> None:
-        """Drops all entries: the log goes on after a snapshot that the state machine holds durably.
+        """Discards all entries and restarts the log after a snapshot that the state machine holds durably.
 
-        The next `append` writes the hard state in any case: once that is synced, this is.
+        The next `append` always writes the hard state, and the restart is durable once that is synced.
         """
         self.save_conf_state(snapshot.index, snapshot.conf)
         self._writer.append([Record(Kind.RESTART, snapshot.raft_term, snapshot.index)])
@@ -288,19 +293,19 @@ class LogStore:
         self._writer.roll()
 
     def close(self) -> None:
-        """Writes what was handed over, and ends the writer. Blocks until then."""
+        """Writes all appended data and stops the writer. Blocks until done."""
         if self._writer.failed is None and self._hard_state is not self._written_state:
             state = self._hard_state
             self._writer.append([Record(Kind.HARD_STATE, state.raft_term, state.commit, _VOTE.pack(state.vote))])
         self._writer.close()
 
-    # -- inside
+    # -- internals
 
     def _conf_state_at(self, chart: Chart, applied_index: int) -> ConfState:
-        """The configuration as of what was applied: later changes are applied again.
+        """The configuration as of the applied index. Later changes will be applied again.
 
-        A change is written down once it is applied, and what is applied can be on disk first: after a power cut, the
-        changes in between are taken from the log.
+        A configuration record is written after its change is applied, so the applied state can reach the disk first.
+        After a power loss, the missing changes are replayed from the log entries.
         """
         known = [record for record in chart.conf_states if record.log_index <= applied_index]
         state, first = (decode_conf_state(known[-1].payload), known[-1].log_index + 1) if known else (ConfState(), 1)
@@ -348,7 +353,7 @@ class LogStore:
         self._cache_first = min(self._cache_first, index + 1)
 
     def _shrink_cache(self, enough_bytes: int, last_index: int) -> None:
-        """Frees the oldest cached entries up to `last_index`, which are synced, until the cache is within its limit."""
+        """Evicts the oldest cached entries, up to the synced `last_index`, until at most `enough_bytes` remain."""
         last, size, keep = last_index - self._cache_first, self._cache_bytes, 0
         while size > enough_bytes and keep <= last:
             size -= ENTRY_OVERHEAD_BYTES + len(self._cache[keep].data)
@@ -366,12 +371,12 @@ def _has_to_restart(chart: Chart, snapshot: Snapshot) -> bool:
 
 
 def _same_promise(one: HardState, other: HardState) -> bool:
-    """Whether they differ at most in the commit index, which is found again after a restart."""
+    """Whether they differ at most in the commit index, which can be recovered after a restart."""
     return one.raft_term == other.raft_term and one.vote == other.vote
 
 
 def _hard_state_of(record: Record | None, applied_index: int) -> HardState:
-    """The hard state as written; its commit index may be behind what was applied."""
+    """The stored hard state, with its commit index raised to at least the applied index."""
     if record is None:
         return HardState(commit=applied_index) if applied_index else EMPTY_HARD_STATE
     return HardState(record.raft_term, _VOTE.unpack(record.payload)[0], max(record.log_index, applied_index))

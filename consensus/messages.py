@@ -1,8 +1,8 @@
-"""The messages between members of a Raft group, and the values that they store: entries, states, changes.
+"""Raft message, entry, state and configuration types, and their encoding.
 
-They are plain values without behaviour, so that every module of this folder can share them. One rule: whatever a peer
-sends becomes one of these types, with types and ranges checked, before any other code sees it. On the wire a value is
-a MessagePack array of its fields in the order written here. New fields are only added at the end, with a default.
+They are plain values shared by the whole package. Input from a peer is decoded into these types, with types and ranges
+checked, before any other code sees it. On the wire a value is a MessagePack array of its fields in declaration order.
+New fields may be added only at the end, with a default.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 
 NO_MEMBER: Final = 0
-"""A member id that no member has: no leader, no vote."""
+"""The member ID meaning "none": no leader, no vote."""
 
 STORAGE: Final = (1 << 63) - 1
-"""The sender of what the local disk and the local state machine acknowledge."""
+"""The sender ID of acknowledgements from local storage and the local state machine."""
 
 UNLIMITED: Final = 1 << 62
-"""Any size or count above what a log can reach."""
+"""A size or count that no log can reach."""
 
 Natural = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class BadMessage(RewindError):
-    """Bytes from a peer or from the log are no message, entry or configuration change."""
+    """Bytes from a peer or from the log are not a valid message, entry or configuration change."""
 
 
 class Kind(IntEnum):
@@ -70,7 +70,7 @@ LOCAL_KINDS: Final = frozenset(
         Kind.FORGET_LEADER,
     }
 )
-"""Kinds a server only tells itself; from a peer they are refused."""
+"""Message kinds internal to a server. They are rejected if a peer sends them."""
 
 REPLY_KINDS: Final = frozenset(
     {
@@ -81,11 +81,11 @@ REPLY_KINDS: Final = frozenset(
         Kind.PRE_VOTE_REPLY,
     }
 )
-"""Kinds that only make sense from a member this server knows."""
+"""Message kinds accepted only from known members."""
 
 
 class EntryKind(IntEnum):
-    """What the data of an entry is."""
+    """The type of an entry's data."""
 
     NORMAL = 0
     CONF_CHANGE = 1
@@ -93,7 +93,7 @@ class EntryKind(IntEnum):
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One position of the log. `data` is opaque here; b"" in a normal entry is a leader's no-op."""
+    """A log entry. `data` is opaque to Raft; a normal entry with empty data is a leader's no-op."""
 
     index: Natural
     raft_term: Natural
@@ -102,11 +102,11 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 ENTRY_OVERHEAD_BYTES: Final = 12
-"""What an entry's index, term and kind count for in size limits, beside its data."""
+"""The size counted for an entry's index, term and kind in size limits."""
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a member must find again after a crash, beside its log."""
+    """The state that a member persists in addition to its log."""
 
     raft_term: Natural = 0
     vote: Natural = NO_MEMBER
@@ -117,7 +117,7 @@ EMPTY_HARD_STATE: Final = HardState()
 
 
 class ConfState(msgspec.Struct, frozen=True, array_like=True):
-    """A configuration, as kept with snapshots: ids in ascending order.
+    """A configuration as stored with snapshots, with member IDs in ascending order.
 
     `voters_outgoing` is not empty only between the two halves of a joint change.
     """
@@ -130,7 +130,7 @@ class ConfState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """The state that replaces the log up to `index`; `data` says where its rows are, not the rows."""
+    """Metadata of a state that replaces the log up to `index`. `data` locates the rows and does not contain them."""
 
     index: Natural = 0
     raft_term: Natural = 0
@@ -139,13 +139,15 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Message(msgspec.Struct, array_like=True):
-    """One message. Which fields count depends on `kind`; the others stay at their defaults.
+    """A Raft message. `kind` determines which fields are used; the others keep their defaults.
 
-    `sender` and `to` are member ids. `raft_term` 0 marks a message outside any term (proposals, reads,
-    a server's own). `log_term` and `index` name the entry before `entries`, the last entry of a
-    candidate's log, the acknowledged or refused index. `hint` is where a refusing follower's log may
-    agree. `context` carries the round of pending reads, or that a vote is a leadership transfer.
-    `stamp` is the leader's clock when it sent a heartbeat, echoed by the reply.
+    Attributes:
+        to, sender: Member IDs.
+        raft_term: 0 for messages that belong to no term (proposals, reads, local messages).
+        log_term, index: The entry before `entries`, a candidate's last entry, or the acknowledged or rejected index.
+        hint: In a rejection, the index at which the follower's log may match.
+        context: The sequence number of pending reads, or the marker of a leadership transfer vote.
+        stamp: The leader's clock at send time, echoed in the reply.
     """
 
     kind: Kind
@@ -181,16 +183,16 @@ class Transition(IntEnum):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One change to one member; member id 0 stands for a change that was called off."""
+    """One change to one member. Member ID 0 marks a cancelled change."""
 
     kind: ChangeKind
     member_id: Natural
 
 
 class ConfChange(msgspec.Struct, frozen=True, array_like=True):
-    """A change of the configuration. Without changes and with `AUTO` it leaves a joint configuration.
+    """A configuration change. With no changes and `AUTO`, it leaves a joint configuration.
 
-    `context` is for the members, not for Raft: the address of a new server, for example.
+    `context` is application data that Raft ignores, such as the address of a new server.
     """
 
     changes: tuple[Change, ...] = ()
@@ -209,7 +211,7 @@ class ConfChange(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def auto_leave(self) -> bool:
-        """Whether the joint configuration that this change enters is left without being asked."""
+        """Whether the joint configuration that this change enters is left automatically."""
         return self.transition is not Transition.JOINT_EXPLICIT
 
 
@@ -220,14 +222,13 @@ _conf_state_decoder = msgspec.msgpack.Decoder(ConfState)
 
 
 def encode_message(message: Message) -> bytes:
-    """The bytes of a message, for a link between members."""
     return _encoder.encode(message)
 
 
 def decode_message(data: bytes | memoryview) -> Message:
-    """The message in `data`, its types and ranges checked. Raises `BadMessage`.
+    """Decodes a message and checks its types and ranges. Raises `BadMessage`.
 
-    The caller bounds the length before; nesting is bounded by the types.
+    The caller limits the length; the types limit the nesting depth.
     """
     try:
         return _message_decoder.decode(data)
@@ -236,7 +237,7 @@ def decode_message(data: bytes | memoryview) -> Message:
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """The data of an entry that changes the configuration; b"" for the change that leaves a joint one."""
+    """Encodes the data of a configuration change entry: empty for leaving a joint configuration."""
     if change == ConfChange():
         return b""
     return _encoder.encode(change)
@@ -253,7 +254,6 @@ def decode_conf_change(data: bytes) -> ConfChange:
 
 
 def encode_conf_state(state: ConfState) -> bytes:
-    """The bytes of a configuration, as the log keeps it."""
     return _encoder.encode(state)
 
 
@@ -266,7 +266,7 @@ def decode_conf_state(data: bytes) -> ConfState:
 
 
 def entries_bytes(entries: list[Entry]) -> int:
-    """The size of entries as limits count it."""
+    """The size of `entries` as counted in limits, including overhead."""
     total = ENTRY_OVERHEAD_BYTES * len(entries)
     for entry in entries:
         total += len(entry.data)
@@ -274,12 +274,12 @@ def entries_bytes(entries: list[Entry]) -> int:
 
 
 def payload_bytes(entries: list[Entry]) -> int:
-    """The size of the entries' data alone; a leader's no-op counts nothing."""
+    """The size of the entries' data, without overhead."""
     return sum([len(entry.data) for entry in entries])
 
 
 def limit_entries(entries: list[Entry], max_bytes: int) -> list[Entry]:
-    """The longest start of `entries` within `max_bytes`, but at least one entry if there is any."""
+    """The longest prefix of `entries` within `max_bytes`, but at least one entry if there is any."""
     size = 0
     for count, entry in enumerate(entries):
         size += ENTRY_OVERHEAD_BYTES + len(entry.data)

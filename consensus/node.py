@@ -1,14 +1,14 @@
-"""The loop around the Raft core, on the reactor's thread: persist, send, apply.
+"""The Raft node: drives the core on the reactor thread by persisting, sending and applying each `Ready`.
 
-One rule: a failure that is final (the disk, an entry that cannot be applied, the core itself) ends the node through
-`fail`, once. After that nothing is promised to anybody.
+A fatal error (from the disk, the state machine or the core) stops the node through `fail`, exactly once. Nothing is
+acknowledged afterwards.
 
-    propose / receive / tick ──► core ──► Ready ──► messages        at once
-                                            │──► log store ──► writer thread ──► synced ──► core, messages that promise
+    propose / receive / tick ──► core ──► Ready ──► messages        immediately
+                                            │──► log store ──► writer thread ──► synced ──► core, messages_after_sync
                                             └──► committed entries ──► state machine ──► waiters
 
-Several `Ready` may be on their way to the disk; the core hears of their ends in their order. The proposals of one
-turn of the reactor make one `Ready`. Those that come while the disk works make the next write.
+Several `Ready`s may be in flight to the disk; the core is notified of them in order. The proposals of one reactor
+iteration form one `Ready`. Those that arrive during a write are batched into the next write.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ DEFAULT_TICK_S: Final = 0.1
 DEFAULT_QUEUE_BYTES: Final = 64 << 20
 DEFAULT_DRAIN_S: Final = 5.0
 DRAIN_STEP_S: Final = 0.01
-APPLY_BYTES: Final = 1 << 20  # entries applied in one call; a backlog takes several, with turns for others in between
-TURN_S: Final = 0.005  # after this time the loop lets the reactor serve others
+APPLY_BYTES: Final = 1 << 20  # entries applied per call; a backlog takes several calls and yields between them
+TURN_S: Final = 0.005  # time slice after which the node yields to the reactor
 STALL_RETRY_S: Final = 0.005
 LOST_LEAD: Final = "Leadership was lost before this was known to be committed."
 _NORMAL: Final = EntryKind.NORMAL
@@ -51,11 +51,11 @@ _LEADER: Final = Role.LEADER
 
 
 class Node:
-    """One member of the group. All methods on the reactor's thread.
+    """One member of the Raft group. All methods run on the reactor thread.
 
-    `soon(call)` runs a call later in this or in the next turn of the reactor, `soon_from_thread(call)` does for any
-    thread; `loop.call_soon` and `loop.call_soon_threadsafe` are the fastest, by 50 µs for a commit that is alone.
-    held: see `Held`.
+    `soon(call)` schedules a call in this or the next reactor iteration; `soon_from_thread` does so from any thread.
+    `loop.call_soon` and `loop.call_soon_threadsafe` are the fastest choices, saving 50 µs on an isolated commit. For
+    `held`, see `waiters.Held`.
     """
 
     def __init__(
@@ -103,15 +103,15 @@ class Node:
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
         self._turn_begins: Callable[[], object] | None = None  # see before_turn
         self._is_turn_due = False
-        self._is_running = self._is_open = False  # whether proposals are taken
-        self._pending: deque[tuple[Ready, bool]] = deque()  # unacknowledged; whether it was written
+        self._is_running = self._is_open = False  # _is_open: proposals are accepted
+        self._pending: deque[tuple[Ready, bool]] = deque()  # not yet reported to the core; whether it was written
         self._thread = get_ident()
-        self._syncs_done = 0  # syncs that the log's writer has counted
+        self._syncs_done = 0  # completed syncs, counted by the log writer
         self._syncs_seen = 0
         self._is_wake_posted = False
         self._unapplied: deque[Ready] = deque()  # committed entries that wait for a stalled state machine
         self._is_retry_due = False
-        self.is_installing = False  # a snapshot in the place of the data
+        self.is_installing = False  # a snapshot is replacing the data
         self._led_s = reactor.seconds()  # when a leader was last heard from
         self._ticker: Any = None
         self._stopping: Deferred[None] | None = None
@@ -119,7 +119,7 @@ class Node:
         if snapshots is not None:
             store.snapshot_source = snapshots.newest
 
-    # -- questions
+    # -- accessors
 
     @property
     def last_index(self) -> int:
@@ -128,29 +128,29 @@ class Node:
 
     @property
     def leader_id(self) -> int | None:
-        """The member that leads, as far as is known."""
+        """The ID of the leader, if known."""
         return self.core.leader_id or None
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member believes to lead."""
+        """Whether this member believes that it is the leader."""
         return self.core.is_leader
 
     @property
     def can_serve(self) -> bool:
-        """Whether this member leads and has applied all that earlier leaders committed."""
+        """Whether this member is the leader and has applied everything that earlier leaders committed."""
         core = self.core
         return self.failed is None and core.role is _LEADER and self.applied_index >= core.term_start
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether it can serve, and would refuse a proposal only because its queue is full."""
+        """Whether this member can serve, and would reject a proposal only for a full queue."""
         return self.can_serve and not self.core.transferee and self.core.id in self.core.tracker.progress
 
     def can_read(self, log_index: int = 0) -> bool:
-        """Whether the applied state has all that was acknowledged as hard, and the log up to `log_index`.
-
-        It is `can_serve` and `core.has_lease` in one call, as every read asks."""
+        """Whether the applied state includes all writes acknowledged with hard durability, and entry `log_index`.
+        Inlines `can_serve` and `core.has_lease`, because every read calls it.
+        """
         core = self.core
         return (
             self.failed is None
@@ -169,11 +169,12 @@ class Node:
         """This member's view of the group."""
         return self.core.status()
 
-    # -- what others ask for
+    # -- requests
 
     def propose(self, payload: bytes) -> tuple[int, int]:
-        """Appends an entry to the leader's log. Gives (log_index, raft_term) at once. Raises NotLeader, Overloaded, or
-        the error that ended the node: then the entry is surely not in the log."""
+        """Appends an entry to the leader's log and returns (log_index, raft_term) immediately. Raises NotLeader,
+        Overloaded or the node's fatal error, in which case the entry was not appended.
+        """
         if not self._is_open:
             raise self._refusal()
         if self._store.queued_bytes > self._queue_bytes:
@@ -185,7 +186,7 @@ class Node:
         return log_index, core.raft_term
 
     def before_turn(self, call: Callable[[], object]) -> None:
-        """Calls it once: when the next turn begins, when the lead is handed over, or when the node ends."""
+        """Runs `call` once: before the next iteration, before a leadership transfer, or when the node stops."""
         self._turn_begins = call
         self._turn_soon()
 
@@ -210,14 +211,14 @@ class Node:
             self._soon(lambda: done(answer))
 
     def give_up_waiting(self, raft_term: int, why: str = LOST_LEAD) -> None:
-        """Fails callbacks that wait for an entry of that term or an earlier one: whether it will be applied is unknown.
+        """Fails the waiters for entries of `raft_term` or earlier, whose outcome is then indeterminate.
 
-        For a member that lost the lead and knows no other leader, or whose disk is full.
+        Used when this member has lost leadership and knows no other leader, or when its disk is full.
         """
         self._waiters.give_up(raft_term, LeadershipLost(why))
 
     def read_index(self, done: Done) -> None:
-        """Calls `done(None)` once what is applied here holds all that was committed before this call."""
+        """Calls `done(None)` once the applied state includes everything committed before this call."""
         if not self._is_running:
             error = self._refusal()
             self._soon(lambda: done(error))
@@ -226,7 +227,6 @@ class Node:
         self._turn_soon()
 
     def on_message(self, message: Message) -> None:
-        """Takes in a message of another member."""
         self._guard(self.core.step, message)
         if message.sender == self.core.leader_id:
             self._led_s = self._reactor.seconds()
@@ -240,14 +240,14 @@ class Node:
         self._guard(self.core.report_snapshot, member, delivered)
 
     def transfer_leadership(self, member: int) -> None:
-        """Asks `member` to lead. Without effect if its log does not catch up in time."""
-        self._begin_turn()  # it takes no more proposals
+        """Transfers leadership to `member`. Has no effect if its log does not catch up in time."""
+        self._begin_turn()  # no proposals are accepted during a transfer
         self._guard(self.core.transfer_leadership, member)
 
-    # -- life
+    # -- lifecycle
 
     def start(self) -> None:
-        """Starts to take part. A group of one gets its leader at once."""
+        """Starts the node. A single-member group elects itself immediately."""
         self._is_running = self._is_open = True
         membership = self.core.tracker.membership
         if self.core.is_promotable and set(membership.voters) == {self.core.id} and not membership.is_joint:
@@ -257,9 +257,9 @@ class Node:
         self._turn_soon()
 
     def stop(self, drain_s: float = DEFAULT_DRAIN_S) -> Deferred[None]:
-        """Stops taking proposals, and fires when all is on disk and the log is closed.
+        """Stops accepting proposals. Fires when everything is on disk and the log is closed.
 
-        What was proposed has `drain_s` to be applied. What is applied is made durable.
+        Pending proposals get up to `drain_s` to be applied, and the applied state is then flushed.
         """
         if self._stopping is None:
             self._stopping = Deferred()
@@ -282,7 +282,7 @@ class Node:
         return self.applied_index
 
     def fail(self, error: Exception) -> None:
-        """Ends the node because of `error`. Acknowledged writes stay; whether others are in the log is unknown."""
+        """Stops the node after a fatal error. Acknowledged writes are durable; the others are indeterminate."""
         if self.failed is not None:
             return
         fatal = error if isinstance(error, RewindError) else RewindError(f"The log could not go on: {error!r}.")
@@ -337,11 +337,11 @@ class Node:
             begin()
 
     def _turn(self) -> None:
-        """Performs everything that the core asks for now."""
+        """Runs one iteration: handles all pending work of the core."""
         try:
             self._begin_turn()
-            self._is_turn_due = False  # at the end, so that what begins meanwhile is handled in this turn
-            if self._turn_begins is not None:  # callbacks may have something for the next turn
+            self._is_turn_due = False  # cleared only now, so that work added above joins this iteration
+            if self._turn_begins is not None:  # a callback registered work for the next iteration
                 self._turn_soon()
             if self._is_running:
                 self._work()
@@ -392,7 +392,7 @@ class Node:
             soon(self._wake)
 
     def _wake(self) -> None:
-        self._is_wake_posted = False  # before the count is read: a later sync posts again
+        self._is_wake_posted = False  # clear before reading the count, so that a later sync posts again
         if not self._is_running:
             return
         try:
@@ -402,7 +402,7 @@ class Node:
             self.fail(error)
 
     def _acknowledge(self) -> None:
-        """Tells the core, in order, what is on disk. Then sends the messages that had to wait for that."""
+        """Reports synced `Ready`s to the core in order, then sends their `messages_after_sync`."""
         pending, core = self._pending, self.core
         messages: list[Message] = []
         while pending:
@@ -421,7 +421,7 @@ class Node:
     # -- applying
 
     def _apply_waiting(self) -> None:
-        """Applies committed entries. A stalled state machine gets them again a little later."""
+        """Applies committed entries. If the state machine is stalled, retries after a delay."""
         unapplied = self._unapplied
         while unapplied and self._is_running:
             ready = unapplied[0]
@@ -438,7 +438,7 @@ class Node:
 
     def _applied(self, ready: Ready, entries: list[Entry]) -> None:
         if entries[-1].index <= self.applied_index or self.core.log.snapshot is not None:
-            self.core.applied(ready)  # a snapshot came while they waited: its index and its members count
+            self.core.applied(ready)  # a snapshot arrived meanwhile: its index and membership take precedence
             return
         last = self.applied_index = entries[-1].index
         for entry in entries:
@@ -465,7 +465,7 @@ class Node:
             self.on_conf_change(change, conf_state)
 
     def _install(self, ready: Ready, snapshot: Snapshot) -> None:
-        """Replaces the state and the log by a snapshot. Until that is done, nothing else is handled."""
+        """Replaces the state and the log with a snapshot. No other `Ready` is handled until this completes."""
         if self._snapshots is None:
             raise RewindError(f"A leader sent a snapshot (of index {snapshot.index}), but this member takes none.")
         self.is_installing = True
@@ -485,7 +485,7 @@ class Node:
         self._waiters.replaced_to(snapshot.index)
         self._reads.applied(snapshot.index)
 
-    # -- making the applied state durable, letting go of the log
+    # -- flushing and log release
 
     def flush(self) -> Deferred[None]:
         """Makes the applied state durable now, and releases the log that it covers."""
@@ -493,7 +493,7 @@ class Node:
 
     @property
     def slowest_match(self) -> int | None:
-        """The last entry that every member has. None if this member does not lead, or is alone."""
+        """The last entry that every member has. None unless this member is a leader with followers."""
         core = self.core
         if not core.is_leader:
             return None

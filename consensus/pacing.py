@@ -1,10 +1,10 @@
-"""How fast a member that is behind gets the log while others are served: in bursts, with pauses between them.
+"""Rate-limits log catch-up of a lagging member, sending in bursts with pauses between them.
 
-One rule: pacing never decides whether a member catches up, only when. If its distance to the end of the log does not
-shrink, because the log grows, the bursts grow until it does.
+Pacing may delay catch-up but never prevents it: if the log grows so fast that the lag does not shrink, the bursts grow
+until it does.
 
-Bursts disturb fewer queries than an even stream. Sending costs this server turns, and the other one's work takes
-processor time where servers share a machine (docs/decisions/043).
+Catch-up costs event loop time on the sender, and CPU time on the receiver, which matters if both share a machine.
+Bursts disturb fewer queries than a steady stream (docs/decisions/043).
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from typing import Final
 
 BURST_BYTES: Final = 8 << 20
 PERIOD_S: Final = 0.64
-"""With BURST_BYTES it makes 12.5 MiB/s; docs/decisions/043-pace-of-catching-up.md says why."""
+"""Gives 12.5 MiB/s with BURST_BYTES; see docs/decisions/043-pace-of-catching-up.md."""
 LOOK_S: Final = 1.0
 MOST: Final = 128
-"""Times BURST_BYTES: more than any link carries in a period."""
+"""The largest burst, as a multiple of BURST_BYTES: more than any link carries in a period."""
 
 
 class Pace:
-    """The bursts to one member. Times in seconds, of any clock that goes on."""
+    """The rate limiter for one member. Times are in seconds of any advancing clock."""
 
     __slots__ = ("_first", "_first_commit", "_left", "_looked_s", "_next_s", "times")
 
     def __init__(self) -> None:
         self.times = 1
-        """How many times BURST_BYTES a burst may have."""
+        """The current burst size, as a multiple of BURST_BYTES."""
         self._left = 0
         self._next_s = 0.0
         self._looked_s = float("-inf")
@@ -37,16 +37,16 @@ class Pace:
         return 0.0 if self._left > 0 else max(0.0, self._next_s - now_s)
 
     def sent(self, size: int, now_s: float) -> None:
-        """So many bytes are sent now. The last ones of a burst may go beyond it."""
+        """Counts `size` bytes as sent. The last message of a burst may exceed the budget."""
         if now_s >= self._next_s:
             self._left = BURST_BYTES * self.times
             self._next_s = now_s + PERIOD_S
         self._left -= size
 
     def reached(self, index: int, commit: int, now_s: float) -> None:
-        """Entries up to `index` go to the member, while those up to `commit` are committed.
+        """Adjusts the burst size, given that entries up to `index` are being sent and the commit index is `commit`.
 
-        The member must come on twice as fast as the log: half of the time that it was behind brings it up.
+        The target is for the member to advance at least twice as fast as the log grows.
         """
         elapsed_s = now_s - self._looked_s
         if elapsed_s < LOOK_S:

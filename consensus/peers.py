@@ -1,9 +1,10 @@
-"""The links to the other servers: Twisted connections around `links` and `snapshot_transfer`.
+"""The Raft transport: maintains the connections to the other servers, using `links` and `snapshot_transfer`.
 
-Every server connects to every other one and speaks on the connection that it made. Only answers about snapshots and
-pings come back on it. So servers need not agree on who connects to whom. One rule: Raft tolerates lost messages, so a
-link never waits. What does not fit into its buffer is dropped and the core is told; a link that stays full or silent
-is closed and made again.
+Every server connects to every other one and sends on the connection that it opened, so servers need not agree on who
+dials. Only pongs and snapshot transfer replies flow in the other direction.
+
+Raft tolerates message loss, so sending never blocks. Messages that do not fit in the buffer are dropped and reported to
+the core. A link that stays full or silent is closed and reconnected.
 """
 
 from __future__ import annotations
@@ -31,23 +32,21 @@ from rewinddb.model.errors import BadSetting
 _log = logging.getLogger("rewinddb.consensus")
 
 MAX_REFUSALS: Final = 1000
-"""Reasons for refused connections that are counted."""
+"""Maximum number of distinct (address, reason) pairs counted for refused connections."""
 
 
 class NoSnapshotStore:
     """A snapshot store for servers that neither send nor receive snapshots."""
 
     def open(self, snapshot: object) -> SnapshotSource:
-        """There is none."""
         raise SnapshotUnavailable("This server makes no snapshots.")
 
     def create_sink(self, snapshot: object, size: int) -> SnapshotSink:
-        """There is no place for one."""
         raise SnapshotUnavailable("This server takes no snapshots.")
 
 
 class Link:
-    """The link to one member, over one connection after another."""
+    """The outgoing link to one member, which reconnects as needed."""
 
     def __init__(self, links: PeerLinks, member_id: int, host: str, port: int) -> None:
         self.links = links
@@ -67,7 +66,7 @@ class Link:
         )
         self._pace = Pace()
         self._held: deque[Message] = deque()
-        """Holds entries for a member that is behind, and the messages that have to stay behind them."""
+        """Throttled catch-up messages, and later appends that must stay behind them."""
         self._release_call: Any = None
         self._retry_s = links.limits.retry_first_s
         self._connector: Any = None
@@ -75,12 +74,12 @@ class Link:
         self._is_open = True
 
     def call(self) -> None:
-        """Connect."""
+        """Starts a connection attempt."""
         self._retry = None
         self._connector = self.links.connect(self)
 
     def up(self, connection: Outgoing) -> None:
-        """The member has answered."""
+        """Called when the handshake has completed."""
         peer = connection.peer
         assert peer is not None
         self.connection = connection
@@ -90,7 +89,7 @@ class Link:
         self.shipper.link_up()
 
     def down(self, problem: str) -> None:
-        """The connection ended or failed: tries again, with growing pauses."""
+        """Called when the connection closes or fails. Reconnects with exponential backoff."""
         if self.connection is not None:
             self.status.sent_bytes += self.connection.sent_bytes
             self.connection = None
@@ -107,13 +106,13 @@ class Link:
             self._retry = self.links.reactor.callLater(delay, self.call)
 
     def call_now(self) -> None:
-        """The member has connected to this server, so it is reachable: tries again at once."""
+        """Skips the backoff, because the member has just connected to this server and so is reachable."""
         if self._retry is not None and self._retry.active():
             self._retry.cancel()
             self.call()
 
     def close(self) -> None:
-        """Ends the link for good."""
+        """Closes the link permanently."""
         self._is_open = False
         self._forget_held()
         self.shipper.close()
@@ -125,7 +124,7 @@ class Link:
             self._connector.disconnect()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Sends what can be sent now."""
+        """Sends messages, routing snapshots to the shipper and throttling catch-up."""
         connection = self.connection
         for message in messages:
             if message.kind is Kind.SNAPSHOT:
@@ -144,7 +143,7 @@ class Link:
                 self.links.unreachable(self.member_id)
 
     def _release(self) -> None:
-        """Sends held messages as far as the pace allows, and the rest later."""
+        """Sends as many held messages as the rate limit allows, and schedules the rest."""
         if self._release_call is not None:
             return
         held, pace, seconds = self._held, self._pace, self.links.reactor.seconds
@@ -178,7 +177,7 @@ class Link:
         self._pace.sent(size, self.links.reactor.seconds())
 
     def tick(self) -> None:
-        """Called from time to time."""
+        """Checks the snapshot transfer timeout. Called periodically."""
         self.shipper.tick(self.links.reactor.seconds())
 
     def _write_word(self, data: bytes) -> None:
@@ -186,18 +185,17 @@ class Link:
             self.connection.send(Channel.SHIPPING, data)
 
     def _report_snapshot(self, delivered: bool) -> None:
-        # Not from inside `send`, which the core's own work calls.
+        # Deferred to avoid re-entering the core, which calls `send`.
         self.links.reactor.callLater(0, self.links.member.report_snapshot, self.member_id, delivered)
 
 
 def is_catching_up(message: Message) -> bool:
-    """Whether a leader's message brings up a member that is behind. Its entries are committed, so other members have
-    them."""
+    """Whether an append is catch-up traffic: its entries are already committed, so other members have them."""
     return bool(message.entries) and message.entries[-1].index <= message.commit
 
 
 class _Caller(Factory):
-    """Makes the connections of one link, and reports those that failed."""
+    """Client factory for one link, which reports failed connection attempts."""
 
     noisy = False
 
@@ -205,18 +203,16 @@ class _Caller(Factory):
         self._link = link
 
     def buildProtocol(self, addr: object) -> Outgoing:
-        """The connection stands."""
         return Outgoing(self._link)
 
     def startedConnecting(self, connector: object) -> None:
         """Part of Twisted's interface."""
 
     def clientConnectionFailed(self, connector: object, reason: Failure) -> None:
-        """The connection failed."""
         self._link.down(reason.getErrorMessage())
 
     def clientConnectionLost(self, connector: object, reason: Failure) -> None:
-        """Nothing to do: the protocol was told."""
+        """Does nothing: the protocol handles the loss."""
 
 
 class _Called(Factory):
@@ -228,20 +224,22 @@ class _Called(Factory):
         self._links = links
 
     def buildProtocol(self, addr: object) -> Incoming:
-        """Somebody calls."""
         return Incoming(self._links, 0)
 
 
 class PeerLinks:
-    """All links of one server; the node's `Transport`. member: gives the node, which may be made after its links.
+    """The links of one server; implements the node's `Transport`.
 
-    `tls`: a `CertificateOptions` with the server's certificate and the cluster's CA as `trustRoot`, for both
-    sides of every link; without it the identity must have a secret. `admit(member_id, server_id)` says why a
-    server is not let in, or "". `on_query(member_id, payload)` gets what `send_query` of another server sent,
-    `on_incoming_lost(member_id)` hears that the connection that a member made is gone, and so may be what it sent last.
-    `on_other_cluster(hello)` hears of members of another cluster that connect to this server. `on_dismissed(reason)`
-    hears that another member has proved that this server is no longer a member.
-    `soon(call)` runs a call in the next turn of the reactor; `loop.call_soon` costs the least.
+    Args:
+        member: Returns the node, which may be created after its links.
+        tls: `CertificateOptions` with the server's certificate and the cluster CA as `trustRoot`, used on both sides of
+            every link. Without it, the identity must have a secret.
+        admit: See `links.Admit`.
+        on_query: Receives (member_id, payload) from another server's `send_query`.
+        on_incoming_lost: Called when a member's connection to this server closes. Its last messages may be lost.
+        on_other_cluster: Called with the `Hello` of a connecting member of another cluster.
+        on_dismissed: Called with the reason when a member proves that this server was removed from the cluster.
+        soon: Schedules a call in the next reactor iteration. `loop.call_soon` is the cheapest.
     """
 
     def __init__(
@@ -291,17 +289,17 @@ class PeerLinks:
         return "" if member_id in self._links else f"This server knows no member {member_id}."
 
     def note_refusal(self, address: str, problem: str) -> None:
-        """Logs a refused connection: the first time for each reason, then less and less often."""
+        """Logs a refused connection, with exponentially decreasing frequency for each address and reason."""
         if len(self._refused) >= MAX_REFUSALS:
             self._refused.clear()
         count = self._refused[address, problem] = self._refused.get((address, problem), 0) + 1
         if not count & (count - 1):
             _log.warning("a connection from %s was refused (%d times): %s", address, count, problem)
 
-    # -- life
+    # -- lifecycle
 
     def listen(self, address: str, port: int) -> int:
-        """Accepts connections. Gives the port, in case 0 was asked for. Raises `CannotListenError`."""
+        """Starts listening and returns the bound port, useful if `port` is 0. Raises `CannotListenError`."""
         factory = _Called(self)
         if self._tls is None:
             self._port = self.reactor.listenTCP(port, factory, interface=address)
@@ -317,7 +315,7 @@ class PeerLinks:
                 link.call()
 
     def stop(self) -> Any:
-        """Closes all connections. Gives a Deferred if a port has to be closed, else None."""
+        """Closes all connections. Returns a Deferred if a listening port is being closed, else None."""
         self._is_running = False
         for link in list(self._links.values()):
             link.close()
@@ -327,7 +325,7 @@ class PeerLinks:
         return self._port.stopListening() if self._port is not None else None
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """Sets the members to connect to: member id → (host, port). Links to and from others end."""
+        """Sets the members to connect to, as member ID → (host, port). Closes links to and from all others."""
         wanted = {member: place for member, place in addresses.items() if member != self.identity.member_id}
         for member, link in list(self._links.items()):
             if wanted.get(member) != (link.host, link.port):
@@ -343,7 +341,7 @@ class PeerLinks:
                     self._links[member].call()
 
     def connect(self, link: Link) -> Any:
-        """Begins a connection for a link."""
+        """Starts a connection attempt for `link`."""
         caller, timeout = _Caller(link), self.limits.greeting_s
         if self._tls is None:
             return self.reactor.connectTCP(link.host, link.port, caller, timeout)
@@ -368,12 +366,12 @@ class PeerLinks:
             link.call_now()
 
     def send_query(self, member_id: int, payload: bytes) -> bool:
-        """Sends something for clients' queries. False if the member cannot be reached now."""
+        """Sends a forwarded-query payload. Returns False if the member is currently unreachable."""
         link = self._links.get(member_id)
         return link is not None and link.connection is not None and link.connection.send(Channel.QUERIES, payload)
 
     def is_connected_from(self, hello: Hello) -> bool:
-        """Whether another process is connected as the same member: one of the two has a copied data folder."""
+        """Whether another process is connected as the same member, which implies a copied data directory."""
         caller = self.incoming.get(hello.member_id)
         return caller is not None and caller.is_other_than(hello)
 
@@ -382,8 +380,7 @@ class PeerLinks:
         return member_id in self.incoming
 
     def unreachable(self, member_id: int) -> None:
-        """Tells the node once in a turn that entries for a member were dropped. Not called from inside the node's own
-        work."""
+        """Reports dropped entries to the node, at most once per iteration and without re-entering it."""
         if member_id not in self._unreachable:
             self._unreachable.add(member_id)
             self.reactor.callLater(0, self._tell_unreachable, member_id)

@@ -1,6 +1,6 @@
-"""The interfaces that the node needs: the state machine, the links, the reactor, snapshots.
+"""The interfaces that the Raft node depends on: state machine, transport, snapshots and reactor.
 
-One rule: only Protocols. `server/process/assemble` provides the objects.
+`server.process.assemble` provides the implementations.
 """
 
 from __future__ import annotations
@@ -11,49 +11,48 @@ from typing import Any, Protocol
 from rewinddb.consensus.messages import Message, Snapshot
 
 Done = Callable[[Exception | None], None]
-"""Called with None when it worked, else with the error."""
+"""A completion callback, called with None on success or with the error."""
 
 
 class StateMachine(Protocol):
-    """What the log is applied to."""
+    """The state machine to which committed entries are applied."""
 
     @property
     def applied_index(self) -> int: ...
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
-        """Applies (log_index, payload) in order; payload b"" only moves `applied_index`.
+        """Applies (log_index, payload) pairs in order. An empty payload only advances `applied_index`.
 
-        Raises Overloaded when it can take no more at the moment, Unfinished when others shall have a turn first: it is
-        called again with the same entries, and skips those that it has by then, also from a snapshot.
-        Any other error is final.
+        Raises Overloaded when stalled, or Unfinished to yield to the event loop. It is then called again with the same
+        entries and must skip those already applied, including through a snapshot. Any other error is fatal.
         """
 
     def flush(self) -> int:
-        """Makes what is applied durable, in any thread; the index that is covered."""
+        """Makes the applied state durable and returns the last index covered. May run on any thread."""
 
 
 class Transport(Protocol):
     """The links to the other members."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Sends what it can, at once, without blocking; a message may be lost, but not changed."""
+        """Sends without blocking. Messages may be lost but never altered."""
 
 
 class NoPeers:
     """The transport of a group of one."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """There is nobody to send to."""
+        """Does nothing."""
 
 
 class Snapshots(Protocol):
-    """Makes and takes in snapshots: states that replace the log up to an index."""
+    """Creates and installs snapshots: states that replace the log up to an index."""
 
     def newest(self) -> Snapshot:
         """A snapshot to ship to a member that is far behind. Raises SnapshotUnavailable while there is none."""
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
-        """Replaces the applied state, durably, by a snapshot whose rows are already here; then calls `done`."""
+        """Durably replaces the applied state with a snapshot that has been received, then calls `done`."""
 
 
 class Reactor(Protocol):

@@ -1,7 +1,6 @@
-"""When enough members agree: a majority, or both majorities of a joint configuration.
+"""Quorum arithmetic for majority and joint configurations.
 
-Pure arithmetic over ids. One rule: an empty half agrees to everything, so a joint configuration with one empty half
-behaves like the other half.
+An empty set of voters agrees to everything, so a joint configuration with one empty half behaves like the other half.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ INFINITE: Final = (1 << 64) - 1
 
 
 class Vote(Enum):
-    """How far an election is."""
+    """The state of an election."""
 
     PENDING = "VotePending"
     LOST = "VoteLost"
@@ -47,7 +46,7 @@ def joint_committed_index(incoming: Iterable[int], outgoing: Iterable[int], acke
 
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> Vote:
-    """What `votes` (member id → yes or no) decide among `voters`."""
+    """The outcome of `votes` (member ID → granted) among `voters`."""
     if not voters:
         return Vote.WON
     needed = len(voters) // 2 + 1
@@ -59,7 +58,7 @@ def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> Vote:
 
 
 def joint_vote_result(incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]) -> Vote:
-    """What `votes` decide when both halves have to agree: one lost half loses the election."""
+    """The outcome of `votes` in a joint configuration, where losing either half loses the election."""
     first, second = vote_result(incoming, votes), vote_result(outgoing, votes)
     if first is second:
         return first

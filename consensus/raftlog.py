@@ -1,8 +1,9 @@
-"""The log as the Raft core sees it: what storage holds, and the newest part that is on its way there.
+"""The Raft core's view of the log: the entries in storage plus the unstable (not yet synced) suffix.
 
-Entries stay in memory here until storage has them synced; only then are they read from storage. The
-rule: an entry is never dropped from memory while an older write of the same index may still reach
-the disk after it.
+Entries stay in memory until storage has synced them, and only then are they read from storage.
+
+Invariant: an entry is never dropped from memory while an older write of the same index may still reach the disk after
+it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from rewinddb.model.errors import Corrupt, RewindError
 
 
 class Compacted(RewindError):
-    """The log no longer goes back to this index; only a snapshot does."""
+    """The index precedes the start of the log and is covered only by a snapshot."""
 
 
 class Unavailable(RewindError):
@@ -32,13 +33,13 @@ class Unavailable(RewindError):
 
 
 class SnapshotUnavailable(RewindError):
-    """Storage has no snapshot ready now; the core asks again later."""
+    """No snapshot is ready yet; the core retries later."""
 
 
 class Storage(Protocol):
-    """What the core reads of the log on disk. Written only by whoever handles a `Ready`.
+    """The core's read-only interface to the stored log, which is written by the code that handles each `Ready`.
 
-    Reads answer at once and see everything handed over so far, synced or not.
+    Reads are synchronous and see everything appended so far, synced or not.
     """
 
     def initial_state(self) -> tuple[HardState, ConfState]:
@@ -51,7 +52,7 @@ class Storage(Protocol):
         """The term of an entry in [first_index - 1, last_index]. Raises `Compacted` or `Unavailable`."""
 
     def first_index(self) -> int:
-        """The first index that `entries` can give; the one after the snapshot when the log is empty."""
+        """The first available index; the one after the snapshot if the log is empty."""
 
     def last_index(self) -> int:
         """The last index of the log, or the snapshot's when the log is empty."""
@@ -61,7 +62,7 @@ class Storage(Protocol):
 
 
 class RaftLog:
-    """Entries of storage and memory as one log, with its commit, applying and applied indexes."""
+    """Combines stored and unstable entries into one log, and tracks the committed, applying and applied indexes."""
 
     __slots__ = (
         "applied",
@@ -100,7 +101,6 @@ class RaftLog:
     # -- reading
 
     def first_index(self) -> int:
-        """The first index this log can give."""
         return self.snapshot.index + 1 if self.snapshot is not None else self.storage.first_index()
 
     def term(self, index: int) -> int:
@@ -134,7 +134,7 @@ class RaftLog:
             return False
 
     def is_up_to_date(self, index: int, raft_term: int) -> bool:
-        """Whether a log that ends with that entry is at least as complete as this one."""
+        """Whether a log ending with the given entry is at least as up to date as this one."""
         return raft_term > self.last_term or (raft_term == self.last_term and index >= self.last_index)
 
     def read_from(self, low: int, max_bytes: int) -> list[Entry]:
@@ -165,9 +165,9 @@ class RaftLog:
         return stored + fresh
 
     def conflict_by_term(self, index: int, raft_term: int) -> tuple[int, int]:
-        """The last place at or before `index` where a log whose entry there has `raft_term` may agree with this one.
+        """Finds the last entry at or before `index` whose term is at most `raft_term`, where the logs may match.
 
-        Gives (index, term), with term 0 where this log cannot tell.
+        Returns (index, term), with term 0 if the term is unknown.
         """
         while index > 0:
             try:
@@ -182,7 +182,7 @@ class RaftLog:
     # -- appending
 
     def append(self, entries: list[Entry]) -> None:
-        """Put entries behind the log, or over its uncommitted end."""
+        """Appends entries, replacing any uncommitted suffix that they overlap."""
         first = entries[0].index
         if first <= self.committed:
             raise Corrupt(f"Entries from index {first} would replace committed ones (up to {self.committed}).")
@@ -199,7 +199,7 @@ class RaftLog:
         self.last_term = entries[-1].raft_term
 
     def append_next(self, raft_term: int, data: bytes) -> int:
-        """Put one normal entry of this member's own term behind the log; its index."""
+        """Appends one normal entry of the leader's current term and returns its index."""
         index = self.last_index + 1
         self.entries.append(Entry(index, raft_term, EntryKind.NORMAL, data))
         self.last_index = index
@@ -207,7 +207,7 @@ class RaftLog:
         return index
 
     def try_append(self, previous: int, previous_term: int, entries: list[Entry], committed: int) -> int | None:
-        """Take a leader's entries after `previous`, if the logs agree there; the index now known to agree, or None."""
+        """Appends a leader's entries if the logs match at `previous`. Returns the last matching index, or None."""
         if not self.matches(previous, previous_term):
             return None
         agreed = previous + len(entries)
@@ -219,7 +219,7 @@ class RaftLog:
         return agreed
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Start over from a snapshot."""
+        """Resets the log to start after a snapshot."""
         self.committed = snapshot.index
         self.entries = []
         self.offset = self.offset_in_progress = snapshot.index + 1
@@ -228,7 +228,7 @@ class RaftLog:
         self.last_index = snapshot.index
         self.last_term = snapshot.raft_term
 
-    # -- on the way to storage
+    # -- unstable entries
 
     def next_unstable(self) -> list[Entry]:
         """Entries that were not handed out to be written yet."""
@@ -239,14 +239,14 @@ class RaftLog:
         return None if self.snapshot_in_progress else self.snapshot
 
     def accept_unstable(self) -> None:
-        """Everything to write was handed out."""
+        """Marks the unstable entries and snapshot as handed out for writing."""
         if self.entries:
             self.offset_in_progress = self.last_index + 1
         if self.snapshot is not None:
             self.snapshot_in_progress = True
 
     def stable_to(self, index: int, raft_term: int) -> None:
-        """Entries up to that one are synced, and no older write of them is under way."""
+        """Drops entries up to `index` from memory. They are synced, and no older write of them is in flight."""
         position = index - self.offset
         if position < 0 or position >= len(self.entries) or self.entries[position].raft_term != raft_term:
             return
@@ -255,7 +255,7 @@ class RaftLog:
         self.offset_in_progress = max(self.offset_in_progress, self.offset)
 
     def stable_snapshot_to(self, index: int) -> None:
-        """That snapshot is in storage."""
+        """Records that the snapshot at `index` is in storage."""
         if self.snapshot is not None and self.snapshot.index == index:
             self.snapshot = None
             self.snapshot_in_progress = False
@@ -263,7 +263,7 @@ class RaftLog:
     # -- committing and applying
 
     def commit_to(self, index: int) -> None:
-        """Everything up to `index` is committed; never goes back."""
+        """Advances the commit index to `index`. It never decreases."""
         if index <= self.committed:
             return
         if index > self.last_index:
@@ -287,14 +287,14 @@ class RaftLog:
         )
 
     def next_committed(self, allow_unstable: bool) -> list[Entry]:
-        """The next entries to apply, within what `max_applying_bytes` leaves."""
+        """The next entries to apply, within the remaining `max_applying_bytes` budget."""
         if not self.has_next_committed(allow_unstable):
             return []
         room = self.max_applying_bytes - self.applying_bytes
         return self.slice(self.applying + 1, self.appliable_index(allow_unstable) + 1, room)
 
     def accept_applying(self, index: int, size: int, allow_unstable: bool) -> None:
-        """Entries up to `index` were handed out to be applied."""
+        """Marks entries up to `index` as handed out to be applied."""
         self.applying = index
         self.applying_bytes += size
         self.applying_paused = self.applying_bytes >= self.max_applying_bytes or index < self.appliable_index(
@@ -302,7 +302,7 @@ class RaftLog:
         )
 
     def applied_to(self, index: int, size: int) -> None:
-        """Entries up to `index` are applied."""
+        """Marks entries up to `index` as applied."""
         if index > self.committed or index < self.applied:
             raise Corrupt(
                 f"Index {index} was applied, which is outside what is applied and committed"

@@ -1,8 +1,10 @@
-"""Reads that wait until a quorum confirms that their leader still leads.
+"""Raft ReadIndex: linearizable reads waiting for a quorum to confirm the leader.
 
-Every read gets a position in one count; a heartbeat carries the newest position, and a member's
-reply to it confirms all reads up to there. The rule: a read is answered with the commit index of the
-moment it came in, and only after a quorum answered a heartbeat that was sent later.
+Reads are numbered consecutively. A heartbeat carries the latest number, and a member's reply confirms all reads up to
+it.
+
+Invariant: a read is answered with the commit index at its arrival, and only after a quorum has replied to a heartbeat
+sent later.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from rewinddb.consensus.tracker import Membership
 
 @dataclass(frozen=True, slots=True)
 class ReadState:
-    """A read that may be served once everything up to `index` is applied; `context` names the read."""
+    """A read that may be served once `index` is applied. `context` identifies the request."""
 
     index: int
     context: bytes
@@ -25,7 +27,7 @@ class ReadState:
 
 @dataclass(frozen=True, slots=True)
 class WaitingRead:
-    """A read that waits: who asked, and the commit index when the leader took it in."""
+    """A pending read request and the commit index when the leader received it."""
 
     request: Message
     index: int
@@ -42,26 +44,26 @@ class PendingReads:
         self._acked: dict[int, int] = {}
 
     def add(self, request: Message, commit: int) -> None:
-        """Take in a read; `commit` is the commit index now."""
+        """Queues a read. `commit` is the current commit index."""
         self._waiting.append(WaitingRead(request, commit))
 
     @property
     def newest(self) -> int:
-        """The position of the newest read."""
+        """The sequence number of the latest read."""
         return self._confirmed + len(self._waiting)
 
     def context(self) -> bytes:
-        """What a heartbeat carries to have all waiting reads confirmed; b"" when none waits."""
+        """The heartbeat context that confirms all pending reads; empty if there are none."""
         return self.newest.to_bytes(8, "little") if self._waiting else b""
 
     def acknowledge(self, member: int, context: bytes) -> None:
-        """A member answered a heartbeat with that context; positions never given out count as the newest."""
+        """Records a member's heartbeat reply. A sequence number beyond the latest is capped to it."""
         if context:
             position = min(int.from_bytes(context[:8], "little"), self.newest)
             self._acked[member] = max(self._acked.get(member, 0), position)
 
     def confirmed(self, membership: Membership) -> list[WaitingRead]:
-        """Take out the reads that a quorum has confirmed by now, oldest first."""
+        """Removes and returns the reads that a quorum has confirmed, oldest first."""
         if not self._waiting:
             return []
         position = joint_committed_index(membership.voters, membership.outgoing, self._acked)

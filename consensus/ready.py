@@ -1,4 +1,4 @@
-"""What the core gives out: the work of one turn, and its state for people to look at."""
+"""The outputs of the Raft core: `Ready` (a batch of work) and `Status` (for monitoring)."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from rewinddb.consensus.tracker import Membership, Progress
 
 
 class SoftState(msgspec.Struct, frozen=True, gc=False):
-    """What a member would not need after a crash: whom it follows, and its role."""
+    """Volatile state that is not persisted: the current leader and this member's role."""
 
     leader_id: int
     role: Role
 
 
 class Ready(msgspec.Struct):
-    """What has to be done now; see the module for the order."""
+    """A batch of work for the caller. See `consensus.core` for the required order."""
 
     soft_state: SoftState | None
     """Set when leader or role changed."""
     hard_state: HardState | None
-    """Set when it changed; must be written, but only `must_sync` says whether it must be synced."""
+    """Set if it changed. It must be written; `must_sync` says whether it must also be synced."""
     must_sync: bool
     entries: list[Entry]
     snapshot: Snapshot | None
@@ -34,14 +34,14 @@ class Ready(msgspec.Struct):
     messages_after_sync: list[Message]
     read_states: list[ReadState]
     own_messages: list[Message]
-    """Promises of this member to itself, its own vote for one: `synced` delivers them."""
+    """Messages from this member to itself, such as its own vote. `synced` delivers them."""
     appended: Message | None
-    """What `synced` tells the core about entries and snapshot."""
+    """The storage acknowledgement for the entries and snapshot. `synced` delivers it."""
     committed_bytes: int
 
     @property
     def is_only_commit(self) -> bool:
-        """Whether a hard state, if there is one, is only a new commit index, for which nobody waits."""
+        """Whether the hard state, if any, changes only the commit index and nothing waits for the write."""
         return self.appended is None and not (self.must_sync or self.messages_after_sync or self.own_messages)
 
     @property
@@ -52,7 +52,7 @@ class Ready(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """A member's view of its group, for people."""
+    """A member's view of its group, for monitoring."""
 
     member_id: int
     hard_state: HardState

@@ -1,4 +1,4 @@
-"""What happens when a member switches to another configuration: applied from the log, or from a snapshot."""
+"""Switches a member to a new Raft configuration, taken from an applied entry or from a snapshot."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from rewinddb.consensus.tracker import Membership, Progress
 
 
 def apply_conf_change(raft: RaftState, change: ConfChange) -> ConfState:
-    """Make a committed change. Raises `BadConfChange`, which validation before proposing prevents."""
+    """Applies a committed change. Raises `BadConfChange`, which validation before proposing prevents."""
     return switch_to(raft, *confchange.changed(raft.tracker, raft.log.last_index, change))
 
 
 def switch_to(raft: RaftState, membership: Membership, progress: dict[int, Progress]) -> ConfState:
-    """Use another configuration from now on; a leader brings new members up to date at once."""
+    """Activates a configuration. A leader starts replicating to new members immediately."""
     raft.tracker.membership = membership
     raft.tracker.progress = progress
     raft.others = tuple(member for member in progress if member != raft.id)

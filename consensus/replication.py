@@ -1,7 +1,7 @@
-"""How a leader sends entries, snapshots and heartbeats to the others, and counts what they have.
+"""Raft log replication on the leader: sends entries, snapshots and heartbeats, and advances the commit index and lease.
 
-One rule: an index is committed when a quorum has it synced and its entry is of the leader's own term. Older entries
-are committed only together with such a one.
+Invariant: an index is committed when a quorum has synced it and its entry is from the leader's current term. Older
+entries are committed only indirectly, through such an entry.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from rewinddb.model.errors import Corrupt
 
 
 def broadcast_append(raft: RaftState) -> None:
-    """Send every other member what it lacks, or at least the commit index."""
+    """Sends every other member its missing entries, or at least the commit index."""
     raft.has_unsent = False
     for member in raft.others:
         send_append(raft, member)
 
 
 def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
-    """Send entries to a member, if it takes any now; whether a message was sent."""
+    """Sends entries to a member unless its flow is paused. Returns whether a message was sent."""
     progress = raft.tracker.progress[to]
     if progress.is_paused:
         return False
@@ -29,7 +29,7 @@ def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
     previous = progress.next - 1
     try:
         previous_term = raft_log.term(previous)
-        # A full window lets only empty messages through: their replies clear it when what filled it was lost.
+        # With a full window, send only empty messages: their replies clear it if the in-flight ones were lost.
         if progress.flow is Flow.REPLICATE and progress.inflights.is_full:
             entries = []
         else:
@@ -57,7 +57,7 @@ def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
 
 
 def send_snapshot(raft: RaftState, to: int, progress: Progress) -> bool:
-    """Send a member the newest snapshot, if it is reachable and storage has one ready."""
+    """Sends a member the latest snapshot, if the member is active and a snapshot is ready."""
     if not progress.recent_active:
         return False
     try:
@@ -73,18 +73,18 @@ def send_snapshot(raft: RaftState, to: int, progress: Progress) -> bool:
 
 
 def broadcast_heartbeat(raft: RaftState) -> None:
-    """Remind every other member who leads; the replies confirm reads and renew the lease."""
+    """Sends heartbeats to all other members. The replies confirm pending reads and renew the lease."""
     context = raft.reads.context()
     progress, committed, stamp = raft.tracker.progress, raft.log.committed, raft.clock()
     for member in raft.others:
-        # Never more than the member is known to have: its log may differ behind that.
+        # Cap at the member's match index, since its log may diverge beyond it.
         commit = min(progress[member].match, committed)
         raft.send(Message(Kind.HEARTBEAT, member, commit=commit, context=context, stamp=stamp))
         progress[member].sent_commit = commit
 
 
 def try_commit(raft: RaftState) -> bool:
-    """Move the commit index as far as a quorum allows; whether it moved."""
+    """Advances the commit index as far as a quorum allows. Returns whether it changed."""
     index = raft.tracker.committed()
     if index <= raft.log.committed or index < raft.term_start:
         return False
@@ -93,7 +93,7 @@ def try_commit(raft: RaftState) -> bool:
 
 
 def renew(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Something came from a member: it is alive, and followed when the message it answers was sent."""
+    """Marks the member as active, and renews the lease from the send time echoed in its reply."""
     progress.recent_active = True
     if message.stamp > progress.acked_stamp:
         progress.acked_stamp = min(message.stamp, raft.clock())
@@ -101,9 +101,9 @@ def renew(raft: RaftState, message: Message, progress: Progress) -> None:
 
 
 def renew_lease(raft: RaftState) -> None:
-    """Work out until when no other member can be elected, from what the members have answered.
+    """Recomputes the lease expiry, before which no other member can be elected, from the members' replies.
 
-    The own answer is always the newest. A group of one needs no other's, so its lease does not end.
+    The leader's own stamp always counts as the latest, so the lease of a single-member group never expires.
     """
     own = raft.tracker.progress.get(raft.id)
     if own is None or raft.gave_up_lease or not raft.config.check_quorum:
@@ -115,5 +115,5 @@ def renew_lease(raft: RaftState) -> None:
 
 
 def has_lease(raft: RaftState) -> bool:
-    """Whether no other member can have been elected yet, by the clocks of this member and its followers."""
+    """Whether the lease is valid: assuming bounded clock drift, no other member can have been elected."""
     return raft.role is Role.LEADER and raft.clock() < raft.lease_until

@@ -1,13 +1,13 @@
-"""Sends a snapshot to another member: offered, requested in parts, continued after a broken link.
+"""The resumable, chunked protocol that transfers a Raft snapshot to another member.
 
-State machines without I/O on both sides; the caller reads and writes the parts. One rule: the core of the receiving
-member hears of a snapshot only when all of it is there and was checked.
+Both sides are state machines without I/O of their own. Invariant: the receiver's Raft core sees a snapshot only after
+it has been completely received and verified.
 
     sender                      receiver
     Offer(ship, message, size) ─►
-                             ◄─ Want(ship, offset)      where to begin: what came before stays
-    Piece(ship, offset, data) ─► …                      a window of pieces is under way at a time
-                             ◄─ Want(ship, offset)      everything before is stored
+                             ◄─ Want(ship, offset)      where to start; data from earlier attempts is kept
+    Piece(ship, offset, data) ─► …                      a window of chunks is in flight
+                             ◄─ Want(ship, offset)      everything before the offset is stored
                              ◄─ Done(ship) or Failed(ship, reason)
 """
 
@@ -29,7 +29,7 @@ from rewinddb.model.undecodable import UNDECODABLE
 _log = logging.getLogger("rewinddb.consensus")
 
 PIECE_BYTES: Final = 64 << 10
-"""Reading, proving and sending one holds up everything else for about 0.2 ms."""
+"""Chunk size. Reading, authenticating and sending one blocks the event loop for about 0.2 ms."""
 WINDOW_PIECES: Final = 16
 SHIP_BYTES: Final = 16
 
@@ -43,37 +43,37 @@ class SnapshotSource(Protocol):
         """At most `size` bytes from `offset`."""
 
     def close(self) -> None:
-        """No more is needed."""
+        """Releases the source."""
 
 
 class SnapshotSink(Protocol):
-    """Where the bytes of one snapshot go."""
+    """The destination of a snapshot being received."""
 
     offset: int
-    """How many bytes are there; more than 0 where an earlier attempt was broken off."""
+    """The number of bytes stored; initially above 0 when resuming an interrupted transfer."""
 
     def write(self, data: bytes) -> None:
-        """Add bytes."""
+        """Appends bytes."""
 
     def finish(self, done: Callable[[Exception | None], None]) -> None:
-        """All is there: check it and keep it; then call `done`."""
+        """Verifies and keeps the complete snapshot, then calls `done`."""
 
     def close(self) -> None:
-        """The attempt is broken off; what is there may stay for the next one."""
+        """Abandons the attempt. The data received so far may be kept for resuming."""
 
 
 class SnapshotStore(Protocol):
     """Where a server keeps the bytes of snapshots."""
 
     def open(self, snapshot: Snapshot) -> SnapshotSource:
-        """The bytes of a snapshot of this server. Raises `SnapshotUnavailable`."""
+        """Opens a local snapshot for reading. Raises `SnapshotUnavailable`."""
 
     def create_sink(self, snapshot: Snapshot, size: int) -> SnapshotSink:
-        """A place for a snapshot of another server."""
+        """Creates the destination for a snapshot from another server."""
 
 
 class Offer(msgspec.Struct, array_like=True, tag="offer"):
-    """That a snapshot is to be sent, with the core's message about it."""
+    """Announces a snapshot, with the core's SNAPSHOT message."""
 
     ship: bytes
     message: Message
@@ -81,14 +81,14 @@ class Offer(msgspec.Struct, array_like=True, tag="offer"):
 
 
 class Want(msgspec.Struct, array_like=True, tag="want"):
-    """That everything before `offset` is there and more is wanted."""
+    """Acknowledges the bytes before `offset` and requests more."""
 
     ship: bytes
     offset: Natural
 
 
 class SnapshotPiece(msgspec.Struct, array_like=True, tag="piece"):
-    """Some bytes."""
+    """A chunk of the snapshot."""
 
     ship: bytes
     offset: Natural
@@ -96,13 +96,13 @@ class SnapshotPiece(msgspec.Struct, array_like=True, tag="piece"):
 
 
 class Done(msgspec.Struct, array_like=True, tag="done"):
-    """That all is there and whole."""
+    """Reports that the snapshot was received and verified."""
 
     ship: bytes
 
 
 class Failed(msgspec.Struct, array_like=True, tag="failed"):
-    """That this snapshot cannot be taken."""
+    """Reports that the receiver cannot accept the snapshot."""
 
     ship: bytes
     reason: str
@@ -114,7 +114,6 @@ _decoder: Final[msgspec.msgpack.Decoder[TransferMessage]] = msgspec.msgpack.Deco
 
 
 def encode_transfer_message(word: TransferMessage) -> bytes:
-    """The bytes of one word about a snapshot."""
     return _encoder.encode(word)
 
 
@@ -127,7 +126,7 @@ def decode_transfer_message(data: bytes) -> TransferMessage:
 
 
 def ship_of(snapshot: Snapshot) -> bytes:
-    """The name of a snapshot's shipment: the same for each attempt to send the same snapshot."""
+    """The transfer ID of a snapshot, which is the same for every attempt to send it."""
     about = _encoder.encode((snapshot.index, snapshot.raft_term, snapshot.conf, snapshot.data))
     return blake2b(about, digest_size=SHIP_BYTES).digest()
 
@@ -143,10 +142,14 @@ class _Shipment:
 
 
 class Shipper:
-    """The sending side towards one member: one snapshot at a time, the newest one asked for.
+    """Sends snapshots to one member, one at a time. A newer request replaces the current one.
 
-    `write` puts a word on the link; `report(delivered)` is called exactly once for each `ship`. `wait_s()` tells how
-    long to wait before more is sent, `sent(size)` hears of what is; `later(delay, call)` calls after a wait.
+    Args:
+        write: Sends an encoded transfer message on the link.
+        report: Called exactly once for each call of `ship`, with whether the snapshot was delivered.
+        wait_s: Returns how long to wait before sending more (rate limit).
+        sent: Called with the size of each chunk sent.
+        later: Schedules a call after a delay.
     """
 
     def __init__(
@@ -176,11 +179,11 @@ class Shipper:
 
     @property
     def progress(self) -> tuple[int, int] | None:
-        """(bytes that arrived, bytes in all) of the snapshot under way."""
+        """(bytes acknowledged, total bytes) of the transfer in progress."""
         return (self._now.acked, self._now.source.size) if self._now else None
 
     def ship(self, message: Message, now_s: float) -> None:
-        """Send the snapshot of a message, instead of one that is under way."""
+        """Starts sending the snapshot of `message`, replacing any transfer in progress."""
         self._end(False)
         assert message.snapshot is not None
         try:
@@ -200,26 +203,26 @@ class Shipper:
         self._write(encode_transfer_message(Offer(self._now.ship, self._now.message, self._now.source.size)))
 
     def link_up(self) -> None:
-        """There is a link (again): go on where the last one broke."""
+        """Starts or resumes the transfer once the link is connected."""
         self._is_linked = True
         if self._now is not None:
             self._offer()
 
     def link_down(self) -> None:
-        """The link broke: wait for the next one."""
+        """Pauses the transfer until the link is reconnected."""
         self._is_linked = False
 
     def close(self) -> None:
-        """There will be no link any more: give up."""
+        """Abandons the transfer because the link is permanently closed."""
         self._end(False)
 
     def tick(self, now_s: float) -> None:
-        """Give up when nothing was heard for too long."""
+        """Abandons the transfer if the receiver has been silent for too long."""
         if self._now is not None and now_s - self._last_received_s > self._give_up_s:
             self._end(False)
 
     def on_reply(self, word: TransferMessage, now_s: float) -> None:
-        """What the receiver says."""
+        """Handles a message from the receiver."""
         shipment = self._now
         if shipment is None or isinstance(word, Offer | SnapshotPiece) or word.ship != shipment.ship:
             return
@@ -271,7 +274,7 @@ class Shipper:
 
 
 class Receiver:
-    """The receiving side from one member. `deliver` hands the core's message on once the snapshot is whole."""
+    """Receives snapshots from one member. `deliver` passes the SNAPSHOT message to the core once it is complete."""
 
     def __init__(
         self,
@@ -288,7 +291,7 @@ class Receiver:
         self._sink: SnapshotSink | None = None
 
     def on_part(self, word: TransferMessage) -> None:
-        """What the sender says. Raises `LinkBroken` where it makes no sense."""
+        """Handles a message from the sender. Raises `LinkBroken` on a protocol violation."""
         if isinstance(word, Offer):
             self._begin(word)
         elif isinstance(word, SnapshotPiece):
@@ -314,7 +317,7 @@ class Receiver:
     def _add(self, piece: SnapshotPiece) -> None:
         offer, sink = self._offer, self._sink
         if offer is None or sink is None or piece.ship != offer.ship:
-            return  # of an attempt that was given up
+            return  # left over from an abandoned attempt
         if piece.offset != sink.offset or sink.offset + len(piece.data) > offer.size or not piece.data:
             raise LinkBroken("A peer sends a piece of a snapshot that does not follow the one before.")
         try:
@@ -341,7 +344,7 @@ class Receiver:
         sink.finish(done)
 
     def close(self) -> None:
-        """The link broke, or something else is offered."""
+        """Abandons the current transfer, after a link failure or a new offer."""
         sink, self._sink, self._offer = self._sink, None, None
         if sink is not None:
             sink.close()

@@ -1,8 +1,10 @@
-"""The state of one member, and what every role does with it: send, append, change the role.
+"""The configuration and state of a Raft member, and the operations common to all roles: send, append, change role.
 
-The modules of the roles (`follower`, `candidate`, `leader`, `replication`, `reconfigure`) are functions over this
-state; `core` calls them. One rule: a message that promises something (a vote, an acknowledged entry) waits in
-`messages_after_sync` until that is on disk. Everything else may leave at once.
+The role modules (`follower`, `candidate`, `leader`, `replication`, `reconfigure`) are functions over this state, called
+by `core`.
+
+Invariant: a message that grants a vote or acknowledges entries waits in `messages_after_sync` until that state is on
+disk. All other messages may be sent immediately.
 """
 
 from __future__ import annotations
@@ -31,8 +33,6 @@ log = logging.getLogger("rewinddb.consensus")
 
 
 class Role(IntEnum):
-    """The role of a member."""
-
     FOLLOWER = 0
     CANDIDATE = 1
     LEADER = 2
@@ -41,9 +41,9 @@ class Role(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """How one member takes part. Times are in ticks, sizes in bytes.
+    """The Raft settings of one member. Times are in ticks, sizes in bytes.
 
-    The defaults are RewindDB's; every protection of Raft is on.
+    The defaults are RewindDB's, with all Raft safety features enabled.
     """
 
     member_id: int
@@ -53,38 +53,39 @@ class Config:
     applied: int = 0
     """The last index that the state machine has applied, at a restart."""
     async_storage_writes: bool = True
-    """Several `Ready` may be on their way to the disk; entries are applied only once they are synced here."""
+    """Allows several `Ready`s in flight to the disk. Entries are applied only once they are synced locally."""
     group_sends: bool = True
-    """Proposals made between two `ready()` calls leave in one message per member."""
+    """Batches the proposals made between two `ready()` calls into one message per member."""
     max_message_bytes: int = 1 << 20
     max_committed_bytes: int = 64 << 20
-    """Entries handed out and not yet applied."""
+    """Limit on entries handed out and not yet applied."""
     max_uncommitted_bytes: int = 256 << 20
     """Proposals above this are refused with `Overloaded`; 0 for no limit."""
     max_inflight_messages: int = 256
     max_inflight_bytes: int = 0
-    """Payload under way to one member; 0 for no limit."""
+    """Limit on the payload in flight to one member; 0 for no limit."""
     check_quorum: bool = True
     pre_vote: bool = True
     lease_reads: bool = False
     """`read_index` trusts the leader's lease instead of asking a quorum. Needs `check_quorum`."""
     forward_proposals: bool = False
-    """A follower passes proposals on to its leader instead of refusing them."""
+    """A follower forwards proposals to its leader instead of rejecting them."""
     validate_conf_changes: bool = True
     step_down_on_removal: bool = True
     hold_votes_at_start: bool = True
-    """For one election timeout after a restart no vote is given: before it, this member may have promised
-    a leader not to, and has forgotten it."""
+    """Grants no vote for one election timeout after a restart, since a lease acknowledged earlier may still be valid.
+    """
     dice: Callable[[int], int] | None = None
-    """`dice(n)` gives a number in [0, n); without one, a fixed sequence per member."""
+    """The RNG: `dice(n)` returns a number in [0, n). Defaults to a fixed sequence per member."""
     clock: Callable[[], int] | None = None
     """A monotonic clock for the lease, in any unit, never negative; without one, ticks are counted."""
     lease: int = 0
-    """How long a heartbeat that a quorum answered lets the leader serve reads alone, in the unit of `clock`.
-    Must stay below the election timeout by more than clocks may drift. 0: the election timeout less two ticks."""
+    """How long the leader may serve reads locally after sending a heartbeat that a quorum answered, in `clock` units.
+    Must be shorter than the election timeout by more than the clock drift. 0: the election timeout minus two ticks.
+    """
 
     def check(self) -> None:
-        """Raise `BadSetting` where settings contradict each other."""
+        """Raises `BadSetting` if the settings are inconsistent."""
         if not NO_MEMBER < self.member_id < STORAGE:
             raise BadSetting(f"The member id {self.member_id} is outside 1 to {STORAGE - 1}.")
         if self.heartbeat_ticks <= 0:
@@ -102,7 +103,7 @@ class Config:
 
 
 def fixed_dice(seed: int) -> Callable[[int], int]:
-    """Numbers that look random and are the same for each seed."""
+    """Returns a deterministic pseudo-random generator for `seed`."""
     state = seed * 2654435761 + 1
 
     def throw(sides: int) -> int:
@@ -130,9 +131,9 @@ class RaftState:
         self.role = Role.FOLLOWER
         self.leader_id = NO_MEMBER
         self.transferee = NO_MEMBER
-        """The member that is to lead next, while leadership is handed over."""
+        """The target of the leadership transfer in progress."""
         self.gave_up_lease = False
-        """This leader has told a member to start an election, which no lease holds back."""
+        """This leader has sent TIMEOUT_NOW, whose election overrides the lease."""
         self.lease_until = -1
         """No other member can be elected while the clock is below this."""
         self.pending_conf_index = 0
@@ -143,12 +144,12 @@ class RaftState:
         """The index of the no-op with which this leader opened its term."""
         self.reads = PendingReads()
         self.early_reads: list[Message] = []
-        """Reads that came before the leader committed an entry of its term."""
+        """Reads that arrived before the leader committed an entry of its term."""
         self.read_states: list[ReadState] = []
         self.messages: list[Message] = []
         self.messages_after_sync: list[Message] = []
         self.has_unsent = False
-        """Entries were appended in a group that was not sent to the others yet."""
+        """Entries have been appended but not yet sent to the other members."""
         self.ticks = 0
         self.clock = config.clock or self._count_ticks
         self.lease = config.lease or max(1, config.election_ticks - 2)
@@ -179,7 +180,7 @@ class RaftState:
     # -- sending
 
     def send(self, message: Message) -> None:
-        """Queue a message, with this member as sender and the term its kind asks for."""
+        """Queues a message, filling in the sender and, where its kind requires one, the term."""
         kind = message.kind
         if not message.sender:
             message.sender = self.id
@@ -193,7 +194,7 @@ class RaftState:
     # -- roles
 
     def reset(self, raft_term: int) -> None:
-        """Begin afresh in a role: no leader, no votes, no progress; a new term also clears the vote."""
+        """Resets leader, votes and progress for a new role. A new term also clears this member's vote."""
         if self.raft_term != raft_term:
             self.raft_term = raft_term
             self.vote = NO_MEMBER
@@ -218,18 +219,18 @@ class RaftState:
             tracker.progress[member] = progress
 
     def draw_election_timeout(self) -> None:
-        """Draw a new timeout, from one to two times the configured one."""
+        """Picks a random election timeout between one and two times the configured one."""
         self.election_timeout = self.config.election_ticks + self.dice(self.config.election_ticks)
 
     def become_follower(self, raft_term: int, leader_id: int) -> None:
-        """Follow `leader_id`, or nobody yet."""
+        """Becomes a follower of `leader_id`, which may be NO_MEMBER."""
         self.reset(raft_term)
         self.leader_id = leader_id
         self.role = Role.FOLLOWER
         log.debug("member %x follows %x in term %d", self.id, leader_id, raft_term)
 
     def become_pre_candidate(self) -> None:
-        """Ask for votes without touching term and vote."""
+        """Enters the pre-vote phase without changing term or vote."""
         if self.role is Role.LEADER:
             raise Corrupt("A leader cannot ask whether it might lead.")
         self.tracker.votes = {}
@@ -238,7 +239,7 @@ class RaftState:
         log.debug("member %x asks for votes before term %d", self.id, self.raft_term + 1)
 
     def become_candidate(self) -> None:
-        """Open a new term with a vote for oneself."""
+        """Starts a new term and votes for this member."""
         if self.role is Role.LEADER:
             raise Corrupt("A leader cannot become a candidate.")
         self.reset(self.raft_term + 1)
@@ -247,7 +248,7 @@ class RaftState:
         log.debug("member %x is a candidate in term %d", self.id, self.raft_term)
 
     def become_leader(self) -> None:
-        """Lead: open the term with a no-op, which commits what earlier leaders left."""
+        """Becomes the leader and appends a no-op, whose commit also commits the entries of earlier terms."""
         if self.role is Role.FOLLOWER:
             raise Corrupt("A follower cannot lead without an election.")
         self.reset(self.raft_term)
@@ -256,7 +257,7 @@ class RaftState:
         own = self.tracker.progress[self.id]
         own.become_replicate()
         own.recent_active = True
-        # An earlier leader's change may still be in the log: none is proposed before all of it is applied.
+        # The log may hold an earlier leader's configuration change, so allow no new one until all is applied.
         self.pending_conf_index = self.log.last_index
         self.term_start = self.log.last_index + 1
         self.append_new([(EntryKind.NORMAL, b"")])
@@ -265,9 +266,9 @@ class RaftState:
     # -- the leader's own log
 
     def append_new(self, items: list[tuple[EntryKind, bytes]]) -> bool:
-        """Append entries of this leader's term; False if the uncommitted end of the log is full.
+        """Appends entries in the current term. Returns False if the limit on uncommitted bytes would be exceeded.
 
-        An empty payload always fits, and so does any payload when nothing waits.
+        An empty payload is always accepted, and so is any payload when nothing is uncommitted.
         """
         size = sum([len(data) for _, data in items])
         if size and self.uncommitted_bytes and self.uncommitted_bytes + size > self.max_uncommitted_bytes:
@@ -289,7 +290,7 @@ class RaftState:
         return True
 
     def _reply_after_sync(self, index: int) -> None:
-        """Promise to count the own log up to `index` once it is synced: once for all entries of a group."""
+        """Queues the leader's acknowledgement of its own log up to `index`, coalesced into one per batch."""
         waiting, own = self.messages_after_sync, self.id
         if waiting and self.config.group_sends:
             last = waiting[-1]
@@ -299,14 +300,14 @@ class RaftState:
         waiting.append(Message(Kind.APPEND_REPLY, own, own, self.raft_term, 0, index))
 
     def reduce_uncommitted(self, size: int) -> None:
-        """Entries with that many payload bytes were applied."""
+        """Subtracts the payload size of applied entries from the uncommitted total."""
         self.uncommitted_bytes = max(0, self.uncommitted_bytes - size)
 
-    # -- questions
+    # -- accessors
 
     @property
     def is_promotable(self) -> bool:
-        """Whether this member may campaign: a voter that is not taking a snapshot."""
+        """Whether this member may campaign: it is a voter and is not installing a snapshot."""
         own = self.tracker.progress.get(self.id)
         return own is not None and not own.is_learner and self.log.snapshot is None
 

@@ -1,8 +1,8 @@
-"""What a leader knows of each member: how far its log is, what is under way to it, how it voted.
+"""Tracks the Raft membership, each member's replication progress and in-flight messages, and election votes.
 
-One rule of `Progress`: `match < next`, and what lies between is under way. A member gets one message at a time until
-it has acknowledged one; then entries are streamed to it. A member that needs more than the log still holds waits for
-a snapshot.
+Invariant of `Progress`: `match < next`, and the entries in between are in flight. A member is probed with one message
+at a time until it acknowledges one, and entries are then streamed to it. A member that needs entries no longer in the
+log waits for a snapshot.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.consensus.quorum import Vote, joint_vote_result, majority_of
 
 
 class Flow(Enum):
-    """How entries go to a member."""
+    """The replication mode of a member."""
 
     PROBE = "StateProbe"
     REPLICATE = "StateReplicate"
@@ -25,7 +25,7 @@ class Flow(Enum):
 
 
 class Inflights:
-    """A window over the append messages under way to one member: last index and payload bytes of each."""
+    """A sliding window of the append messages in flight to one member, with each one's last index and payload size."""
 
     __slots__ = ("_sent", "bytes", "max_bytes", "max_messages")
 
@@ -37,20 +37,19 @@ class Inflights:
         self._sent: deque[tuple[int, int]] = deque()
 
     def add(self, index: int, size: int) -> None:
-        """A message whose last entry is `index` was sent. The window must not be full."""
+        """Records a sent message whose last entry is `index`. The window must not be full."""
         if self.is_full:
             raise OverflowError("The window of append messages is full.")
         self._sent.append((index, size))
         self.bytes += size
 
     def free_to(self, index: int) -> None:
-        """Everything up to `index` has arrived."""
+        """Removes the messages acknowledged up to `index`."""
         sent = self._sent
         while sent and sent[0][0] <= index:
             self.bytes -= sent.popleft()[1]
 
     def clear(self) -> None:
-        """Nothing is under way any more."""
         self._sent.clear()
         self.bytes = 0
 
@@ -64,7 +63,7 @@ class Inflights:
 
 
 class Progress:
-    """One member as its leader sees it."""
+    """The leader's view of one member's replication progress."""
 
     __slots__ = (
         "acked_stamp",
@@ -81,24 +80,24 @@ class Progress:
 
     def __init__(self, next_index: int, inflights: Inflights, match: int = 0, is_learner: bool = False) -> None:
         self.match = match
-        """The member's log is known to agree up to here."""
+        """The last index at which the member's log is known to match."""
         self.next = next_index
         """The next entry to send."""
         self.inflights = inflights
         self.is_learner = is_learner
         self.flow = Flow.PROBE
         self.flow_paused = False
-        """A probe is out, or the window is full: wait for a reply or the next heartbeat's."""
+        """A probe is outstanding or the window is full: wait for an append or heartbeat reply."""
         self.pending_snapshot = 0
         self.recent_active = False
-        """Something came from the member since the last check of the quorum."""
+        """The member has replied since the last quorum check."""
         self.sent_commit = 0
-        """The highest commit index under way to the member."""
+        """The highest commit index sent to the member."""
         self.acked_stamp = -1
         """The leader's clock when it sent the newest heartbeat that the member answered."""
 
     def copy(self) -> Progress:
-        """The same, sharing the window."""
+        """A shallow copy that shares the in-flight window."""
         other = Progress(self.next, self.inflights, self.match, self.is_learner)
         other.flow, other.flow_paused = self.flow, self.flow_paused
         other.pending_snapshot, other.recent_active = self.pending_snapshot, self.recent_active
@@ -112,26 +111,26 @@ class Progress:
         self.inflights.clear()
 
     def become_probe(self) -> None:
-        """Ask again where the member's log ends; after a snapshot, right behind that snapshot."""
+        """Starts probing for the end of the member's log; after a snapshot, from the snapshot's index."""
         reached = max(self.match, self.pending_snapshot if self.flow is Flow.SNAPSHOT else 0)
         self._enter(Flow.PROBE)
         self.next = reached + 1
         self.sent_commit = min(self.sent_commit, reached)
 
     def become_replicate(self) -> None:
-        """Stream entries from the first unacknowledged one."""
+        """Starts streaming from the first unacknowledged entry."""
         self._enter(Flow.REPLICATE)
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
-        """Wait until the member has taken the snapshot up to `index`."""
+        """Pauses replication until the member has installed the snapshot at `index`."""
         self._enter(Flow.SNAPSHOT)
         self.pending_snapshot = index
         self.next = index + 1
         self.sent_commit = index
 
     def sent_entries(self, count: int, size: int) -> None:
-        """An append message with `count` entries of `size` payload bytes was sent."""
+        """Records a sent append message with `count` entries and `size` payload bytes."""
         if self.flow is Flow.REPLICATE:
             inflights = self.inflights
             if count:
@@ -142,11 +141,11 @@ class Progress:
             self.flow_paused = True
 
     def can_bump_commit(self, index: int) -> bool:
-        """Whether telling the member that `index` is committed can tell it something new."""
+        """Whether sending commit index `index` could advance the member's commit index."""
         return index > self.sent_commit and self.sent_commit < self.next - 1
 
     def try_update(self, index: int) -> bool:
-        """The member acknowledged `index`; False if that is old news."""
+        """Records an acknowledgement of `index`. Returns False if it is stale."""
         if index <= self.match:
             return False
         self.match = index
@@ -156,7 +155,7 @@ class Progress:
         return True
 
     def try_decrease(self, rejected: int, hint: int) -> bool:
-        """The member refused entries after `rejected` and may agree at `hint`; False if that is old news."""
+        """Records a rejection of the entries after `rejected`, with match hint `hint`. Returns False if stale."""
         if self.flow is Flow.REPLICATE:
             if rejected <= self.match:
                 return False
@@ -171,16 +170,16 @@ class Progress:
 
     @property
     def is_paused(self) -> bool:
-        """Whether no entries go to the member for now."""
+        """Whether sending entries to the member is suspended."""
         return self.flow_paused or self.flow is Flow.SNAPSHOT
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """Who votes and who only listens. `outgoing` is not empty during a joint change.
+    """The voters and learners. `outgoing` is non-empty in a joint configuration.
 
-    A voter on its way to become a learner stays a voter of the outgoing half and waits in
-    `learners_next`, so that nobody is voter and learner at once.
+    A voter being demoted stays a voter of the outgoing half and is listed in `learners_next`, so that no member is both
+    voter and learner.
     """
 
     voters: frozenset[int] = frozenset()
@@ -200,7 +199,7 @@ class Membership:
         return self.voters | self.outgoing
 
     def conf_state(self) -> ConfState:
-        """The form that snapshots keep."""
+        """The membership in the form stored with snapshots."""
         return ConfState(
             tuple(sorted(self.voters)),
             tuple(sorted(self.learners)),
@@ -245,7 +244,7 @@ class Tracker:
 
     @property
     def is_singleton(self) -> bool:
-        """Whether one voter alone decides."""
+        """Whether there is exactly one voter."""
         return len(self.membership.voters) == 1 and not self.membership.outgoing
 
     def committed(self) -> int:
@@ -257,7 +256,7 @@ class Tracker:
         return index
 
     def quorum_stamp(self) -> int:
-        """The clock reading at which a quorum is known to have still followed; the own stamp must be set before."""
+        """The latest send time acknowledged by a quorum. The leader's own stamp must be set first."""
         membership, progress = self.membership, self.progress
         stamp = majority_of([progress[voter].acked_stamp for voter in membership.voters])
         if membership.outgoing:
@@ -265,11 +264,11 @@ class Tracker:
         return stamp
 
     def is_quorum_active(self) -> bool:
-        """Whether a quorum was heard of since the last check."""
+        """Whether a quorum has been active since the last check."""
         heard = {member: progress.recent_active for member, progress in self.progress.items()}
         return joint_vote_result(self.membership.voters, self.membership.outgoing, heard) is Vote.WON
 
     def record_vote(self, member: int, granted: bool) -> Vote:
-        """Count a vote, the first one of each member, and say how the election stands."""
+        """Records a member's first vote and returns the state of the election."""
         self.votes.setdefault(member, granted)
         return joint_vote_result(self.membership.voters, self.membership.outgoing, self.votes)

@@ -1,6 +1,6 @@
-"""Callbacks that wait for an entry to be applied, or for a read to be allowed.
+"""Callbacks waiting for a log entry to be applied or for a linearizable read to be confirmed.
 
-One rule: each is called exactly once, and never with success if another entry took the place of its own.
+Invariant: each callback is called exactly once, and never with success if its entry was replaced.
 """
 
 from __future__ import annotations
@@ -18,24 +18,25 @@ from rewinddb.model.errors import LeadershipLost, NotLeader, RewindError
 
 _log = logging.getLogger("rewinddb.consensus")
 
-GIVE_UP_TIMEOUTS: Final = 5  # after so many election timeouts nobody confirms a read any more
+GIVE_UP_TIMEOUTS: Final = 5  # unconfirmed reads fail after this many election timeouts
 
 _LOST: Final = "Another leader's entries took the place of this one."
 _TOLD_IN_VAIN: Final = "what waited for the log failed when it was told"
 
 
 Held = Callable[[int], list[Callable[[], None]] | None]
-"""Whether callbacks for an applied entry are to be called a little later: the list that takes the call for that,
-and whose owner makes it; or None, and they are called at once."""
+"""Lets the callbacks of an applied entry be delayed. Given the log index, returns a list to which the call is added for
+the list's owner to run later, or None to run the callbacks immediately.
+"""
 
 
 def unknown_fate(error: RewindError) -> LeadershipLost:
-    """The error of those whose entry may or may not be in the log, because of `error`."""
+    """Converts `error` to LeadershipLost, which means that an entry may or may not be in the log."""
     return error if isinstance(error, LeadershipLost) else LeadershipLost(error.message, error.hint)
 
 
 class EntryWaiters:
-    """Waiters by log index, each with the raft_term that its entry has."""
+    """Waiters by log index, each with the raft_term of its entry."""
 
     def __init__(self, held: Held | None = None) -> None:
         self._waiters: dict[int, list[tuple[int, Done]]] = {}
@@ -43,16 +44,15 @@ class EntryWaiters:
         self._held = held
 
     def add(self, log_index: int, raft_term: int, done: Done) -> None:
-        """`done` is called once the entry is applied or cannot be any more."""
+        """Registers `done`, to be called when the entry is applied or is known to be lost."""
         self._waiters.setdefault(log_index, []).append((raft_term, done))
 
     @property
     def is_waiting(self) -> bool:
-        """Whether anybody waits."""
         return bool(self._waiters)
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """These entries were applied."""
+        """Resolves the waiters of applied entries, and fails those left from earlier terms."""
         if not self._waiters:
             self._applied_term = entries[-1].raft_term
             return
@@ -70,16 +70,16 @@ class EntryWaiters:
             self._fail_where(lambda _, raft_term: raft_term < self._applied_term, LeadershipLost(_LOST))
 
     def replaced_to(self, log_index: int) -> None:
-        """A snapshot stands for all entries up to there: which ones those were is not known here."""
+        """Fails the waiters up to a snapshot's index, since it is unknown whether it contains their entries."""
         error = LeadershipLost("A snapshot of another leader took the place of this entry, or holds it.")
         self._fail_where(lambda index, _: index <= log_index, error)
 
     def give_up(self, raft_term: int, error: Exception) -> None:
-        """Nobody is to wait any longer for entries of that term or earlier ones."""
+        """Fails the waiters for entries of `raft_term` or earlier."""
         self._fail_where(lambda _, entry_term: entry_term <= raft_term, error)
 
     def fail(self, error: Exception) -> None:
-        """Nothing more will be applied."""
+        """Fails all waiters."""
         self._fail_where(lambda *_: True, error)
 
     def _fail_where(self, is_lost: Callable[[int, int], bool], error: Exception) -> None:
@@ -97,10 +97,10 @@ class EntryWaiters:
 
 
 def _report_fate(waiting: list[tuple[int, Done]], applied_term: int) -> None:
-    """Fails callbacks that wait for an entry in whose place one of `applied_term` was applied."""
+    """Resolves the waiters of one index: success if their term is `applied_term`, else LeadershipLost."""
     for raft_term, done in waiting:
         error = None if raft_term == applied_term else LeadershipLost(_LOST)
-        try:  # as `_report`, without a call for each
+        try:  # `_report`, inlined for speed
             done(error)
         except Exception:
             _log.exception(_TOLD_IN_VAIN)
@@ -117,8 +117,8 @@ class _Read:
 class ReadWaiters:
     """Reads that wait for a read index, and then for the applied index to reach it.
 
-    `ask` puts a question to the core; it raises NotLeader while no leader is known. Reads that come while
-    one turn of the reactor lasts share one question.
+    `ask` submits a ReadIndex request to the core and raises NotLeader if no leader is known. Reads that arrive in the
+    same reactor iteration share one request.
     """
 
     ask: Callable[[bytes], None]
@@ -126,7 +126,7 @@ class ReadWaiters:
     _asked: dict[bytes, _Read] = field(default_factory=dict)
     _to_apply: list[tuple[int, list[Done]]] = field(default_factory=list)
     new: list[Done] = field(default_factory=list)
-    """Those that came since the last `flush`."""
+    """Reads added since the last `flush`."""
     _count: int = 0
     _tick: int = 0
 
@@ -134,12 +134,12 @@ class ReadWaiters:
         self.new.append(done)
 
     def flush(self) -> None:
-        """Asks for the reads that came since the last call; there have to be some."""
+        """Submits one request for the reads in `new`, which must not be empty."""
         dones, self.new = self.new, []
         self._request(_Read(dones, self._tick, self._tick))
 
     def tick(self) -> None:
-        """Asks again for what got no answer, and gives up what got none for long."""
+        """Retries unanswered requests, and fails those that have timed out."""
         self._tick += 1
         if not self._asked:
             return
@@ -152,7 +152,7 @@ class ReadWaiters:
                 self._request(read)
 
     def confirmed(self, states: Sequence[ReadState], applied_index: int) -> None:
-        """A quorum confirmed these reads."""
+        """Handles reads that a quorum has confirmed."""
         for state in states:
             read = self._asked.pop(state.context, None)
             if read is None:
@@ -163,7 +163,7 @@ class ReadWaiters:
                 self._to_apply.append((state.index, read.dones))
 
     def applied(self, applied_index: int) -> None:
-        """The state is as of `applied_index` now."""
+        """Resolves the reads whose index has now been applied."""
         if not self._to_apply:
             return
         ready = [dones for index, dones in self._to_apply if index <= applied_index]
@@ -172,7 +172,7 @@ class ReadWaiters:
             _report_all(dones, None)
 
     def fail(self, error: Exception) -> None:
-        """No read will be answered any more."""
+        """Fails all pending reads."""
         lost = [self.new, *(read.dones for read in self._asked.values()), *(dones for _, dones in self._to_apply)]
         self.new, self._asked, self._to_apply = [], {}, []
         for dones in lost:
@@ -186,7 +186,7 @@ class ReadWaiters:
         try:
             self.ask(context)
         except NotLeader:
-            if read.begun_tick == self._tick:  # new: its caller may look for the leader itself
+            if read.begun_tick == self._tick:  # first attempt: fail now, so that the caller can find the leader
                 del self._asked[context]
                 _report_all(read.dones, NotLeader("No leader is known at the moment."))
 
@@ -197,7 +197,7 @@ def _report_all(dones: list[Done], error: Exception | None) -> None:
 
 
 def _report(done: Done, error: Exception | None) -> None:
-    """A waiter's own mistake must not keep the others waiting, nor end the node."""
+    """Calls a waiter and logs any exception, so that it cannot block other waiters or stop the node."""
     try:
         done(error)
     except Exception:
