@@ -1,1 +1,1 @@
-"""ReQL: compiles a query's term tree and runs it against the ports in `env`. One rule: pure, no I/O of its own."""
+"""The ReQL engine: compiles a query's term tree and runs it. All I/O goes through the interfaces in `env`."""

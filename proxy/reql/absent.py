@@ -1,7 +1,7 @@
-"""The error for a field that a row does not have.
+"""The error for a missing field, with a lazily formatted message.
 
-One rule: its text shows the whole row, so it is only written when somebody reads it; a filter over a million rows
-without the field raises it a million times and reads it never.
+The message prints the whole row. A filter over a million rows without the field raises the error a million times and
+never reads it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from rewinddb.model.errors import Frame, Path, ReqlNonExistenceError
 
 
 class NoAttribute(ReqlNonExistenceError):
-    """`No attribute ... in object`, with the object."""
+    """The `No attribute ... in object` error."""
 
     def __init__(self, key: str, row: dict[str, Any]) -> None:
         super().__init__("")
@@ -27,16 +27,16 @@ class NoAttribute(ReqlNonExistenceError):
 
     @message.setter
     def message(self, text: str) -> None:
-        """ReqlError sets it; there is nothing to keep."""
+        """Ignores the assignment made by ReqlError."""
 
     def show_whole(self, rows: Sequence[Any], texts: Sequence[bytes]) -> None:
-        """For rows of which not all fields were decoded, and their texts: the object is shown with all of them."""
+        """Replaces a partially decoded row with the complete one, given the rows and their JSON texts."""
         for row, text in zip(rows, texts, strict=True):
             if row is self._row:
                 self._row = loads(text)
 
     def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlNonExistenceError:
-        """Which shows no row of its own any more."""
+        """Returns a plain error, which no longer refers to the row."""
         return ReqlNonExistenceError(message, path, at)
 
     def __str__(self) -> str:

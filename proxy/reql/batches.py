@@ -1,6 +1,6 @@
-"""How much goes into one response of a stream.
+"""Splits a stream into response batches by row count, size and time.
 
-One rule: the options of a query decide, by RethinkDB's names and defaults (rdb_protocol/batching.cc).
+The limits are query options with RethinkDB's names and defaults (rdb_protocol/batching.cc).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from rewinddb.proxy.reql.values import as_integer, as_number
 DEFAULT_BATCH_BYTES: Final = 1 << 20
 DEFAULT_BATCH_SECONDS: Final = 0.5
 UNBOUNDED: Final = 1 << 62
-SPARSE_SHARE: Final = 16  # at most one part in so many of a response is filled when others begin to help with it
-MOST_ROWS: Final = 200_000  # of a table: the rows of a larger one would be answered late if all were read first
+SPARSE_SHARE: Final = 16  # a scan is parallelized only while at most 1/N of the batch is filled
+MOST_ROWS: Final = 200_000  # largest table to scan in parallel; reading all of a larger one would delay the response
 
 
 class BatchLimits:
-    """How much goes into one response."""
+    """The size and time limits of a response batch."""
 
     __slots__ = ("max_bytes", "max_rows", "max_seconds", "min_rows", "scaledown")
 
@@ -45,7 +45,7 @@ class BatchLimits:
             self.max_seconds = seconds
 
     def first(self) -> tuple[int, int, float]:
-        """(rows, bytes, seconds) of the first response, which is smaller so that it comes soon."""
+        """Returns (rows, bytes, seconds) for the first batch, which is smaller to reduce latency."""
         rows = self.max_rows if self.max_rows == UNBOUNDED else max(1, self.max_rows // self.scaledown)
         return rows, max(1, self.max_bytes // self.scaledown), self.max_seconds / self.scaledown
 
@@ -66,12 +66,12 @@ _DEFAULTS: Final = BatchLimits(NO_ENV, {})
 
 
 def batch_limits(env: Env) -> BatchLimits:
-    """What the query's options say."""
+    """Returns the limits set by the query's options."""
     return BatchLimits(env, env.options) if env.options else _DEFAULTS
 
 
 class Batch:
-    """The rows of one response, as JSON texts (see `parts.Reading`). items: those that were left of the last one."""
+    """The rows of one response, as JSON texts; a `parts.Reading`. `items` are left over from the previous batch."""
 
     __slots__ = (
         "_began_s", "_is_cut", "_is_divisible", "_is_read", "_limits", "_min_rows", "_now_s", "_size", "_stream",
@@ -91,22 +91,20 @@ class Batch:
         self._began_s = now_s()
         self._is_read = False
         self._stream: Stream | None = None
-        self._is_divisible: bool | None = None  # it is not known yet
+        self._is_divisible: bool | None = None  # None until determined
 
     @property
     def is_full(self) -> bool:
-        """See `parts.Reading`."""
         count = len(self.items)
         max_rows, max_bytes, _ = self._limits
         self._is_cut |= count > 0 and self._is_late(self._now_s())
         return self._is_cut or count >= max_rows or (self._size >= max_bytes and count >= self._min_rows)
 
     def _is_late(self, now_s: float) -> bool:
-        """Whether the time for this response is over."""
+        """Whether the batch's time limit has expired."""
         return now_s - self._began_s >= self._limits[2]
 
     def read(self, env: Env, stream: Stream) -> None:
-        """See `parts.Reading`."""
         self._stream = stream
         items, min_rows, now_s = self.items, self._min_rows, self._now_s
         max_rows, max_bytes, max_seconds = self._limits
@@ -133,23 +131,20 @@ class Batch:
             step_s = after_s if stream.portion is ALL else now_s()
 
     def is_last(self, stream: Stream) -> bool:
-        """Whether nothing comes after these rows, as far as that is known. A scan may have ended early."""
+        """Whether this is known to be the last batch. A scan may have stopped early."""
         if stream.is_over() or not self.is_full:
             return True
         return self._is_read and (stream.scan is None or stream.scan.rest is None)
 
     def part(self, env: Env) -> Batch | None:
-        """See `parts.Reading`."""
         if self._is_divisible is None:
             rows = 0 if self._stream is None else env.data.count(self._stream.scan.scan_id[0])
             self._is_divisible = rows <= MOST_ROWS and self._size * SPARSE_SHARE <= self._limits[1]
         return Batch([], 1, (UNBOUNDED, DEFAULT_BATCH_BYTES, inf), self._now_s) if self._is_divisible else None
 
     def kept(self, env: Env) -> list[bytes]:
-        """See `parts.Reading`."""
         return self.items
 
     def add(self, env: Env, kept: list[bytes]) -> None:
-        """See `parts.Reading`."""
         self.items += kept
         self._size += sum(map(len, kept))

@@ -1,6 +1,6 @@
-"""How a term's body is called: arguments evaluated and converted, groups mapped over, errors given their place.
+"""Builds the closure that calls a term's body: evaluates and converts arguments, maps over groups, sets error paths.
 
-One rule: the common arities have closures of their own; nothing is decided at run time that is known before.
+The common arities have specialized closures, so that nothing known at compile time is decided at run time.
 """
 
 from __future__ import annotations
@@ -47,9 +47,9 @@ def _blamer(path: Path, arguments: list[Node], optargs: dict[str, Node]) -> Call
     nodes: dict[Any, Node] = {**dict(enumerate(arguments)), **optargs}
 
     def blame(env: Env, error: ReqlError, at: Any, first: int = 0) -> None:
-        """Sets the path of an error that has none: of argument `at` if given, else of what the error names.
+        """Sets the path of an error that has none, to argument `at` or else to the argument that the error names.
 
-        first: THE_TERM if the first argument's value is that of a group, which is blamed on the term itself.
+        `first` is THE_TERM if the first argument is a group's value, whose errors belong to the term itself.
         """
         if error.path is None:
             place = error.at if at is None or error.at == THE_TERM else at
@@ -105,7 +105,7 @@ def _one_argument(spec: TermSpec, run0: Run, kind0: Any, blame: Any) -> Run:
 
 
 def _for_groups(spec: TermSpec, run_first: Run, call: Callable[..., Any], blame: Any) -> Run:
-    """Evaluates the first argument, and makes the call with it, or with the value of each of its groups."""
+    """Evaluates the first argument and makes the call with it, or with the value of each of its groups."""
 
     def run(env: Env) -> Any:
         first = run_first(env)
@@ -121,7 +121,7 @@ def _for_groups(spec: TermSpec, run_first: Run, call: Callable[..., Any], blame:
 
 
 def _no_argument(env: Env) -> None:
-    """What stands for the first argument of a term that was given none."""
+    """Placeholder for the first argument of a term without arguments."""
 
 
 def _two_arguments(
@@ -185,12 +185,14 @@ def _many_arguments(spec: TermSpec, runs: list[Run], kinds: list[Any], evaluate_
 
 
 _BOUNDS: Final = {"left_bound": 1, "right_bound": 2}
-"""The optargs that say whether an end is open, and the argument that the end is."""
+"""The optargs that make a bound open or closed, and the position of that bound among the arguments."""
 
 
 def _order_of(spec: TermSpec, arguments: list[Node], optargs: dict[str, Node]) -> list[tuple[int | str, Node]]:
-    """The order in which arguments and optargs are looked at. A bound comes before its end, or not at all if the end
-    was not given."""
+    """Returns the evaluation order of arguments and optargs.
+
+    A bound option precedes its bound, and is skipped if that bound is absent.
+    """
     order: list[tuple[int | str, Node]] = []
     after = len(arguments) if spec.optargs_after is None else spec.optargs_after
     others: list[tuple[int | str, Node]] = [
@@ -205,7 +207,7 @@ def _order_of(spec: TermSpec, arguments: list[Node], optargs: dict[str, Node]) -
 
 
 def _ordered_runner(spec: TermSpec, order: list[tuple[int | str, Node]], blame: Any) -> Run:
-    """For terms whose optargs are not looked at last."""
+    """For terms whose optargs are not evaluated last."""
     body: Any = spec.body
 
     def call(env: Env, first: Any, place: int = 0) -> Any:

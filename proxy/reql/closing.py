@@ -1,6 +1,6 @@
-"""Functions that outlive their query: variables from outside are replaced by what they were (func.cc's captures).
+"""Closes a function over its captured variables by substituting their values (func.cc's captures).
 
-One rule: the result is a raw FUNC term without free variables, so that it can be stored and compiled anywhere.
+The result is a raw FUNC term without free variables, so it can be stored and compiled outside its query.
 """
 
 from __future__ import annotations

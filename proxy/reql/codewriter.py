@@ -1,8 +1,8 @@
-"""Writes the code of one function of rows: names, lines in blocks, and what is left to closures (see `rowcode`).
+"""Generates Python source for a row function: names, nested blocks and fallbacks to closures (see `rowcode`).
 
-One rule: a term without a writer of its own is called with its arguments, or its closure is: so any function has code,
-and what is special about a term only makes it faster. The order in which things are computed means nothing, as a row
-for which anything fails is given up.
+A term without its own emitter is compiled to a call of its body or its closure, so any function can be generated and
+emitters are only optimizations. Evaluation order does not matter, since a row that fails is reevaluated by the
+closures.
 """
 
 from __future__ import annotations
@@ -29,26 +29,31 @@ from rewinddb.proxy.reql.traits import (
     WRITES_ROWS,
 )
 
-MAX_NODES: Final = 300  # of a function; what is beyond is left to closures
-MAX_DEPTH: Final = 24  # of terms in terms
-MAX_BLOCKS: Final = 9  # in blocks
+MAX_NODES: Final = 300  # per function; further nodes fall back to closures
+MAX_DEPTH: Final = 24  # maximum term nesting
+MAX_BLOCKS: Final = 9  # maximum block nesting
 
 
 class Unlikely(Exception):
-    """A case that generated code leaves to the closures."""
+    """Raised by generated code to make a row fall back to the closures."""
 
 
 class Absent(LookupError):
-    """Something is not there: what `default` has a value for."""
+    """A non-existence error in generated code, which `default` handles."""
 
 
 class NoCode(Exception):
-    """There is no code for this, but perhaps for what it is in."""
+    """No code can be generated for this term. An enclosing term may still fall back to its closure."""
 
 
 class Value(NamedTuple):
-    """An expression that can be evaluated once, or often if it `is_name`. kind: what its value is for sure: "bool",
-    "number", "string", "array", "object" (no pseudo-type), "time"; "" for any datum."""
+    """A generated Python expression.
+
+    Attributes:
+        kind: Its static type: "bool", "number", "string", "array", "object" (not a pseudo-type), "time", or "" if
+            unknown.
+        is_name: It may be evaluated repeatedly; otherwise only once.
+    """
 
     code: str
     kind: str = ""
@@ -57,19 +62,19 @@ class Value(NamedTuple):
 
 Write = Callable[["Writer", Node], Value]
 WRITERS: Final[dict[int, Write]] = {}
-"""How the terms are written that have a writer of their own."""
+"""Emitters by term."""
 
 
 STREAMS: Final[dict[int, Write]] = {}
-"""How those are written whose value may be a stream: as a list, where the function itself does something with it."""
+"""Emitters for stream-valued terms. They produce a list, for streams that the function itself consumes."""
 
 
 CONDITIONS: Final[dict[int, Callable[[Writer, Node], str]]] = {}
-"""How those are written that are conditions, and nobody looks at their values."""
+"""Emitters for terms used as conditions, where only the truth value matters."""
 
 
 def writes(*terms: Term, streams: bool = False) -> Callable[[Write], Write]:
-    """streams: the terms are written alike where their value is a stream."""
+    """Registers an emitter for the terms; with `streams`, also for where their value is a stream."""
 
     def declare(write: Write) -> Write:
         for term in terms:
@@ -86,7 +91,7 @@ def unlikely() -> Any:
 
 
 FAILED: Final = object()
-"""Instead of a value that could not be computed before the loop: it matters only to the rows that need it."""
+"""Marks a hoisted expression that failed. It affects only the rows that use it."""
 
 
 def _beforehand(env: Env, run: Callable[[Any], Any]) -> Any:
@@ -136,7 +141,7 @@ _KINDS: Final[dict[type, str]] = {str: "string", int: "number", float: "number",
 
 
 def _is_short(node: Node) -> bool:
-    """Whether that is so for the whole term."""
+    """Whether the term and all its subterms are cheap to evaluate."""
     is_short = (
         has(node.term, CHEAP) or node.constant is not MISSING or node.raw.__class__ is Parameter or node.slot >= 0
     )
@@ -149,7 +154,7 @@ def _uses(node: Node, slots: Set[int]) -> bool:
 
 
 def gives_rows(node: Node) -> bool:
-    """Whether the value is a table or a stream, as far as the terms tell."""
+    """Whether the value is statically known to be a table or a stream."""
     if has(node.term, GIVES_ROWS) or node.term == Term.ARGS:
         return True
     if node.term == Term.BRACKET:
@@ -164,12 +169,12 @@ def gives_rows(node: Node) -> bool:
 
 
 def is_literal(node: Node) -> bool:
-    """Whether it says that a value replaces another as a whole."""
+    """Whether the node is `r.literal(value)`, which replaces a field instead of merging into it."""
     return node.term == Term.LITERAL and len(node.arguments) == 1 and node.arguments[0].term != Term.ARGS
 
 
 def _runs_once(node: Node) -> bool:
-    """Whether there is a term that must not be asked again if something else fails, or a literal in a wrong place."""
+    """Whether the tree has a term that must not be reevaluated on fallback, or a misplaced `r.literal`."""
     if has(node.term, RUNS_ONCE | WRITES_ROWS | ADMINISTERS):
         return True
     parts: list[Node] = [*node.arguments, *node.optargs.values()]
@@ -187,17 +192,21 @@ def is_function(node: Node, arity: int = 1) -> bool:
 
 
 class Writer:
-    """takes_turns: the code has loops, or calls what may take any time for a row. columns: names of variables that have
-    another value for each row, and the expressions of all values, which are computed before the loop."""
+    """Accumulates the generated code of one function.
+
+    Attributes:
+        takes_turns: The code has loops or calls of unbounded cost, so the caller must yield between rows.
+        columns: Maps per-row variables to expressions that compute their values for all rows before the loop.
+    """
 
     def __init__(self, level: int, row_slot: int = -1) -> None:
         self.columns: dict[str, str] = {}
-        self.row_slot = row_slot  # where the row is, if there is one variable
+        self.row_slot = row_slot  # the row's slot, for a function of one argument
         self.lines: list[str] = []
         self.prologue: list[str] = []
         self.names: dict[str, Any] = {}
         self.takes_turns = False
-        self.loops = 0  # around the present place
+        self.loops = 0  # current loop nesting depth
         self._level = level
         self._blocks = 0
         self._depth = 0
@@ -213,7 +222,7 @@ class Writer:
 
     @contextmanager
     def block(self, head: str) -> Iterator[None]:
-        """Lines under a line that ends with a colon."""
+        """Emits an indented block under `head`."""
         if self._blocks == MAX_BLOCKS:
             raise NoCode
         self.emit(head)
@@ -230,7 +239,7 @@ class Writer:
         return f"v{self._count}"
 
     def hold(self, value: Value) -> Value:
-        """The value under a name, so that it can be looked at more than once."""
+        """Assigns the value to a variable, so that it can be used more than once."""
         if value.is_name:
             return value
         name = self.name()
@@ -238,7 +247,7 @@ class Writer:
         return Value(name, value.kind, True)
 
     def known(self, thing: Any) -> str:
-        """The name of something that is there when the code is made."""
+        """Binds a Python object to a name in the generated code."""
         self._count += 1
         name = f"k{self._count}"
         self.names[name] = thing
@@ -246,11 +255,11 @@ class Writer:
 
     @property
     def is_certain(self) -> bool:
-        """Whether what is written here is computed for every row."""
+        """Whether code emitted here runs unconditionally for every row."""
         return self._blocks == 0
 
     def before(self, expression: str) -> str:
-        """The name of what is computed once for a chunk."""
+        """Hoists an expression into the prologue, which runs once per chunk, and returns its name."""
         name = self._outer.get(expression)
         if name is None:
             name = self._outer[expression] = f"c{len(self._outer)}"
@@ -267,26 +276,26 @@ class Writer:
         return self.row_slot >= 0 and node.determinism != NEVER and not _uses(node, others)
 
     def fixed(self, node: Node) -> Value:
-        """The value of a term that is computed once for a chunk."""
+        """Hoists a loop-invariant term and returns its value."""
         self.takes_turns |= not _is_short(node)
         name = self.before(f"beforehand(env, {self.known(node.run)})")
         self.emit(f"if {name} is FAILED: raise Unlikely")
         return Value(name, "array" if node.term == Term.MAKE_ARRAY else "", True)
 
-    # -- kinds
+    # -- types
 
     def need(self, value: Value, kind: str) -> Value:
-        """The value, of which it is made sure that it is of this kind."""
+        """Emits a type guard if needed, and returns the value with that type."""
         if value.kind == kind:
             return value
         if value.kind and (value.kind, kind) != ("time", "object"):
-            raise NoCode  # which is an error for every row
+            raise NoCode  # it would fail for every row
         value = self.hold(value)
         self.emit(f"if {_CHECKS[kind].format(value.code)}: raise Unlikely")
         return Value(value.code, kind, True)
 
     def truth(self, value: Value) -> str:
-        """The expression of whether a value counts as true: all but null and false does."""
+        """Returns an expression for the value's truth: everything but null and false is true."""
         if value.kind == "bool":
             return value.code
         if value.kind:
@@ -296,7 +305,7 @@ class Writer:
 
     @contextmanager
     def aside(self) -> Iterator[list[str]]:
-        """Lines of a block that are kept apart, for who sees then how to use them."""
+        """Collects the lines of a nested block separately, for the caller to place."""
         kept = self.lines
         lines = self.lines = []
         self._level += 1
@@ -319,7 +328,7 @@ class Writer:
         return name
 
     def root(self, body: Node, is_condition: bool = False, streams: bool = False) -> Value:
-        """The value of the whole function, or only whether it counts as true. streams: it may be a stream."""
+        """Emits the function body, or only its truth value if `is_condition`. `streams` allows a stream result."""
         if _runs_once(body):
             raise NoCode
         for slot, value in self._variables.items():
@@ -334,7 +343,7 @@ class Writer:
     # -- terms
 
     def condition(self, node: Node) -> str:
-        """The expression of whether a term's value counts as true, which may be known before the value is."""
+        """Returns an expression for a term's truth value, which may be cheaper than its value."""
         decide = CONDITIONS.get(node.term)
         if decide is not None:
             mark, level = len(self.lines), self._level
@@ -346,7 +355,7 @@ class Writer:
         return self.truth(self.write(node))
 
     def write(self, node: Node, is_root: bool = False) -> Value:
-        """The value of a term."""
+        """Emits a term and returns its value."""
         self._nodes += 1
         if node.constant is not MISSING:
             return self._constant(node.constant)
@@ -366,7 +375,7 @@ class Writer:
         return self._ask(node)
 
     def _written(self, node: Node, *writers: Write | None) -> Value | None:
-        """The value by the first writer that has code for the term."""
+        """Emits the term with the first emitter that supports it; None if none does."""
         mark, level = len(self.lines), self._level
         self._depth += 1
         try:
@@ -382,7 +391,7 @@ class Writer:
         return None
 
     def sequence(self, node: Node) -> Value:
-        """The elements of an array, or of a stream that the function makes, as a list under a name."""
+        """Emits an array, or a stream that the function creates, as a named list."""
         if not gives_rows(node):
             return self.hold(self.need(self.write(node), "array"))
         self._nodes += 1
@@ -395,7 +404,7 @@ class Writer:
         if value.__class__ in (int, float):
             return Value(f"({value!r})", "number", True)
         if value is None:
-            return Value("null", "", True)  # Python warns of what cannot be done with its own word for it
+            return Value("null", "", True)  # a literal None would trigger SyntaxWarnings
         if value.__class__ in (str, bool):
             return Value(repr(value), _KINDS.get(value.__class__, ""), True)
         kind = "array" if value.__class__ is list else ""
@@ -404,33 +413,33 @@ class Writer:
         return Value(self.known(value), kind, True)
 
     def show_variables(self) -> None:
-        """Puts all variables where closures look for them."""
+        """Stores all variables in the slots that closures read."""
         self.takes_turns = True
         for slot, value in self._variables.items():
             self.emit(f"slots[{slot}] = {value.code}")
 
     def _ask(self, node: Node) -> Value:
-        """The value that the closure gives."""
+        """Emits a call of the term's closure."""
         self.show_variables()
         return self.datum(f"{self.known(node.run)}(env)")
 
     def datum(self, expression: str) -> Value:
-        """The value of an expression that may be the selection of a row."""
+        """Emits an expression and converts its value, which may be a single selection, to a datum."""
         name = self.name()
         self.emit(f"{name} = {expression}")
         self.emit(f"if {name}.__class__ not in PLAIN: {name} = datum_of(env, {name})")
         return Value(name, "", True)
 
-    # -- functions in functions
+    # -- nested functions
 
     def call(self, function: Node, *values: Value) -> Value:
-        """The value of a function's body for these arguments."""
+        """Inlines a call of the function with these arguments."""
         with self.variables(function, *values):
             return self.write(function.arguments[0])
 
     @contextmanager
     def variables(self, function: Node, *values: Value) -> Iterator[None]:
-        """Lines in which a function's variables stand for these values."""
+        """Binds a function's variables to these values for the enclosed code."""
         body = function.arguments[0]
         for slot, value in zip(function.slots, values, strict=True):
             self._variables[slot] = self.need(value, "object") if _looks_into(body, slot) else self.hold(value)
@@ -442,7 +451,7 @@ class Writer:
 
     @contextmanager
     def loop(self, items: Value) -> Iterator[Value]:
-        """Lines for each element of an array. Others have a turn now and then, in loops in loops more often."""
+        """Emits a loop over an array. It yields to the scheduler periodically, and more often if nested."""
         self.takes_turns = True
         name = self.name()
         turns = "in_turns(env, {0})" if self.loops else "({0} if len({0}) < 33 else in_turns(env, {0}))"
@@ -455,7 +464,7 @@ class Writer:
 
 
 def _looks_into(node: Node, slot: int) -> bool:
-    """Whether a function's body takes a variable for an object, and does so whatever its other values are."""
+    """Whether a function's body unconditionally uses a variable as an object."""
     if node.term in (Term.DEFAULT, Term.FUNC):
         return False
     arguments = node.arguments

@@ -1,12 +1,12 @@
-"""Compiles a term tree to closures: one Python function of the Env per term, with its place known beforehand.
+"""Compiles a term tree to closures: one Python function of the Env per term.
 
-One rule: all that can be decided before the query runs is decided here: arity, optargs, variables' slots, paths
-for backtraces, determinism, constants. A compiled node never changes and can be run many times.
+Arity, optargs, variable slots, backtrace paths, determinism and constants are all resolved here. A compiled node is
+immutable and can be run many times.
 
-Raw trees are what the driver sent: [id, args, optargs], objects and scalars. `At(path, raw)` puts a raw tree with
-a path of its own into one made by the server.
+A raw tree is what the driver sent: [id, args, optargs], objects and scalars. `At(path, raw)` embeds a raw tree with its
+own path in a tree that the server built.
 
-The time that compiling takes grows with the number of terms, whatever their shape, and others have turns meanwhile.
+Compile time is linear in the number of terms, whatever their shape, and the compiler yields periodically.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from rewinddb.proxy.reql.traits import (
 )
 from rewinddb.proxy.reql.values import PLAIN, Func, as_datum
 
-MAX_TERMS: Final = 1_000_000  # of one query, literals that are not part of a larger one among them
+MAX_TERMS: Final = 1_000_000  # per query; a literal counts as one unless it is part of a larger literal
 TERMS_A_BREATH: Final = 64
 TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
@@ -43,7 +43,7 @@ _T = TypeVar("_T")
 
 
 class Scope:
-    """Which variables can be seen, and where their values are."""
+    """The visible variables and their slots."""
 
     __slots__ = ("implicit_depth", "implicit_slot", "variables")
 
@@ -60,14 +60,13 @@ ROW: Final = None
 
 
 def _run_on() -> None:
-    """For who compiles where nobody else can have a turn."""
+    """A no-op `maybe_yield`, for callers that cannot yield."""
 
 
 class Compiler:
-    """Compiles one query, index function or hook; its counts say at the end what it has.
+    """Compiles one query, index function or write hook, and counts its slots, functions and writes.
 
-    maybe_yield: called now and then, so that other queries get a turn. is_profiled: whether the terms of the query, but
-    not those in its functions, get clocks.
+    `maybe_yield` is called periodically. Setting `is_profiled` adds timers to the terms outside functions.
     """
 
     def __init__(self, maybe_yield: Callable[[], object] = _run_on) -> None:
@@ -80,15 +79,16 @@ class Compiler:
         self.large_tree: LargeTree | None = None
         self._maybe_yield = maybe_yield
         self._term_count = 0
-        self._seen: set[int | None] = set()  # the variables that the present function and those in it use
+        self._seen: set[int | None] = set()  # variables used by the current function and its nested functions
         self._mixed: set[int] = set()  # see `mixed_containers`
         self._writes_legal = True
         self._literal_ok = False
         self._parents: list[int] = []
 
     def compile_query(self, raw: Any) -> Node:
-        """The node of a whole query. Terms in wrong places are complained of before any other error, as RethinkDB
-        looks for those first (term_walker.cc)."""
+        """Compiles a whole query. As in RethinkDB (term_walker.cc), misplaced terms are reported before other
+        errors.
+        """
         try:
             return self.compile(raw)
         except ReqlCompileError:
@@ -96,7 +96,7 @@ class Compiler:
             raise
 
     def _check_places(self, raw: Any, path: Path) -> None:
-        """Raises ReqlCompileError for the first term that is in a wrong place."""
+        """Raises ReqlCompileError for the first misplaced term."""
         is_term = raw.__class__ is list and bool(raw) and raw[0].__class__ in (int, float) and raw[0] in TERMS
         if is_term and raw[0] == Term.DATUM:
             return
@@ -111,7 +111,7 @@ class Compiler:
             self._inside(term, at == 0, False, self._check_places, argument, (*path, at))
 
     def compile(self, raw: Any, path: Path = ()) -> Node:
-        """The node of a raw tree; raises ReqlCompileError with the path of what is wrong."""
+        """Compiles a raw tree. Raises ReqlCompileError with the path of the offending term."""
         self._term_count = count = self._term_count + 1
         if not count % TERMS_A_BREATH:
             if count > MAX_TERMS:
@@ -119,7 +119,7 @@ class Compiler:
             self._maybe_yield()
             if count >= LARGE_TERMS:
                 self.large_tree = self.large_tree or LargeTree()
-                free_nodes(2 * TERMS_A_BREATH)  # faster than they are made, so that they cannot pile up
+                free_nodes(2 * TERMS_A_BREATH)  # faster than they are created, so they cannot accumulate
         if raw.__class__ is not list:
             if raw.__class__ is Parameter:
                 return self._compile_parameter(raw, path)
@@ -184,10 +184,10 @@ class Compiler:
         return arguments, optargs
 
     def child(self, raw: Any, path: Path, term: int, first: bool, literal_ok: bool | None = None) -> Node:
-        """Compiles an argument of `term`, which decides whether writes and `literal` may stand inside.
+        """Compiles an argument of `term`, which determines whether writes and `literal` are allowed inside.
 
-        literal_ok: None for what holds of most terms: if it may stand where the term does, it may in what the term
-        looks for groups in (op_term_t::term_eval).
+        `literal_ok` None selects the rule for most terms: the argument that is checked for grouped data inherits the
+        term's own setting (op_term_t::term_eval).
         """
         if raw.__class__ is At:
             raw, path = raw.raw, raw.path
@@ -217,12 +217,12 @@ class Compiler:
 
     @property
     def literal_ok(self) -> bool:
-        """Whether `r.literal` may stand here."""
+        """Whether `r.literal` is allowed at the current position."""
         return self._literal_ok
 
     def _compile_literal(self, raw: Any, path: Path) -> Node:
         if raw.__class__ is dict:
-            # With a limit of its own the query looks at each of the object's arrays.
+            # With a custom array limit, each array in the object has to be checked at run time.
             is_mixed = id(raw) in self._mixed or "array_limit" in self.global_optargs
             constant = MISSING if is_mixed else literal(raw)
             if constant is MISSING:
@@ -238,7 +238,8 @@ class Compiler:
             return constant_node(constant, path, raw)
         literal_ok = self._literal_ok
         nodes = {key: self.child(value, (*path, key), Term.MAKE_OBJ, False, literal_ok) for key, value in raw.items()}
-        runs = [(key, nodes[key].run, nodes[key]) for key in sorted(nodes)]  # whose first error is the query's
+        # the order determines which error is reported
+        runs = [(key, nodes[key].run, nodes[key]) for key in sorted(nodes)]
 
         def run(env: Env) -> Any:
             out = {}
@@ -256,9 +257,9 @@ class Compiler:
     def compile_call(
         self, spec: TermSpec, raw: list[Any], path: Path, run_with: Callable[[list[Node]], Run] | None = None
     ) -> Node:
-        """The node of a term whose body takes evaluated arguments.
+        """Compiles a term whose body takes evaluated arguments.
 
-        run_with: makes a shorter way to run the term where the number of its arguments is known.
+        `run_with` builds a faster closure for when the number of arguments is known.
         """
         raw_arguments, raw_optargs = self.split(raw, path)
         arguments = [
@@ -274,13 +275,13 @@ class Compiler:
         else:
             run = run_with(arguments)
         node = Node(run, spec.id, path, raw, determinism, arguments=arguments, optargs=optargs)
-        counts_some = spec.id is Term.COUNT and len(arguments) > 1  # which is a filter of its own, then
+        counts_some = spec.id is Term.COUNT and len(arguments) > 1  # it then acts as a filter
         if spec.traits & AGGREGATES and "index" not in optargs and not counts_some and _is_sequence(arguments):
             node.made_by = lambda env: _source_of(arguments[0])
         return node
 
     def compile_optargs(self, spec: TermSpec, raw_optargs: dict[str, Any], path: Path) -> dict[str, Node]:
-        """The optargs given to the term itself, then those of its optargs that are given globally."""
+        """Compiles the term's own optargs, and adds the global optargs that apply to it."""
         optargs: dict[str, Node] = {}
         for name, raw in raw_optargs.items():
             if name not in spec.optargs:
@@ -297,19 +298,19 @@ class Compiler:
         return self.slot_count - 1
 
     def slot_of(self, name: int) -> int | None:
-        """Where a variable's value is, for a term that uses it; None if there is no such variable."""
+        """Returns a variable's slot and marks it as used; None if it is not in scope."""
         self._seen.add(name)
         return self.scope.variables.get(name)
 
     def slot_of_row(self) -> int:
-        """The same for `r.row`."""
+        """Like `slot_of`, for `r.row`."""
         self._seen.add(ROW)
         return self.scope.implicit_slot
 
     def with_variables(
         self, names: list[int], compile_body: Callable[[], Node]
     ) -> tuple[tuple[int, ...], Node, Captures]:
-        """Compiles a function's body with its variables in scope; gives their slots, the body, and what it captures."""
+        """Compiles a function's body with its variables in scope. Returns (slots, body, captures)."""
         self.function_count += 1
         outer, seen_outside = self.scope, self._seen
         slots = tuple(self.new_slot() for _ in names)
@@ -318,7 +319,7 @@ class Compiler:
         )
         seen: set[int | None] = set()
         self._seen = seen
-        if has_row := len(names) == 1 and names[0] >= 0:  # negative names are the server's own: never r.row
+        if has_row := len(names) == 1 and names[0] >= 0:  # negative names are internal and never bind r.row
             scope.implicit_depth += 1
             scope.implicit_slot = slots[0]
         self.scope = scope
@@ -343,13 +344,13 @@ def _yielding(run: Run) -> Run:
 
 
 def _is_sequence(arguments: list[Node]) -> bool:
-    """Whether what is aggregated is one, as far as its term tells: `count` also takes strings and objects."""
+    """Whether the aggregated argument may be a sequence; `count` also accepts strings and objects."""
     node = arguments[0]
     return not has(node.term, GIVES_OBJECT) and node.constant.__class__ not in (str, dict) and node.term != Term.ARGS
 
 
 def _source_of(node: Node) -> Node:
-    """The term that an aggregation's value has its place from: its sequence, or what that is a part of."""
+    """Returns the term blamed for an aggregation's value: its sequence, looking through limit, slice and skip."""
     while node.term in (Term.LIMIT, Term.SLICE, Term.SKIP):
         node = node.arguments[0]
     return node
@@ -367,7 +368,7 @@ def _canonical_of(env: Env, value: Any) -> Any:
 
 
 def _object(env: Env, value: dict[str, Any]) -> Any:
-    """An object of canonical data, as the pseudo-type that it may claim to be."""
+    """Validates an object of canonical values as the pseudo-type that it claims to be, if any."""
     return d.checked_object(value)
 
 

@@ -1,12 +1,12 @@
-"""Rights on what is gone, and on the past: one answer for each way to read older data.
+"""Permissions on dropped tables and databases, and on historical data. Used by every way of reading past data.
 
-What a user was granted on a table or a database leaves the user's document when that is dropped, and waits in the
-collection `dropped_rights` under its UUID. It comes back with it. Of a table that a restore replaced, only its heir is
-noted: the rights on the heir are the rights on it.
+When a table or database is dropped, its grants move from the user documents to the `dropped_rights` collection, keyed
+by its UUID, and they are reinstated if it is restored. For a table that a restore replaced, only its successor ("heir")
+is recorded, and the successor's permissions apply.
 
-One rule: the past of a table is open to those who may read the table as it is now, and also what has its name now. Of a
-table that is gone, what was denied stays denied. What was granted on it counts only where a table has its name again:
-otherwise nobody could see that grant or take it back.
+Invariant: reading a table's history requires permission on the table as it is now, and on whichever table has its name
+now. Denials on a dropped table remain in force. Grants on it count only if a table has its name again, since otherwise
+nobody could see or revoke them.
 """
 
 from __future__ import annotations
@@ -29,16 +29,18 @@ from rewinddb.proxy.reql.permissions import (
 )
 
 DROPPED: Final = "dropped_rights"
-MAX_HARMLESS: Final = 1000  # records without a denial or an heir: the oldest can be forgotten, which opens nothing
+MAX_HARMLESS: Final = 1000  # records kept that have no denial or heir; evicting one grants nothing
 
 Document = dict[str, Any]
-"""{"at": number, "users": {name: {"scope": Scope, "despite": [...]}}} or {"at": number, "heir": UUID}; `despite` names
-what was granted although the database or everything was denied."""
+"""{"at": number, "users": {name: {"scope": Scope, "despite": [...]}}} or {"at": number, "heir": UUID}.
+
+`despite` lists the permissions that were granted although the database or global scope denied them.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A table as it was once, or a database if `table` is None."""
+    """A table as it was identified at some past time, or a database if `table` is None."""
 
     database: str
     database_name: str
@@ -47,7 +49,7 @@ class Place:
 
 
 class PastPermissions(Permissions):
-    """The rights of a query's user on data of an earlier moment, whose names are in the catalog `then`."""
+    """A user's permissions on historical data, whose names are in the catalog `then`."""
 
     __slots__ = ("_then",)
 
@@ -69,13 +71,15 @@ class PastPermissions(Permissions):
 
 
 def rights_now(catalog: Catalog, user: str) -> Rights:
-    """What a user has; nothing if there is none of that name."""
+    """Returns a user's current grants; empty for an unknown user."""
     return Rights(catalog.documents(USERS).get(user, {}).get("permissions", {}))
 
 
 def may_in_past(now: Catalog, user: str, permission: str, place: Place, with_former: bool = False) -> bool:
-    """Whether a user may do something with data from `place`. with_former: also by what was granted on a table or
-    database that is gone."""
+    """Whether a user has a permission on historical data from `place`.
+
+    With `with_former`, grants on a dropped table or database also count.
+    """
     rights = rights_now(now, user)
     home = now.databases.get(place.database_name)
     named = None if home is None else home.tables.get(place.table_name or "")
@@ -101,7 +105,7 @@ def may_in_past(now: Catalog, user: str, permission: str, place: Place, with_for
 
 
 def is_denied(now: Catalog, user: str, permission: str, place: Place) -> bool:
-    """Whether a user is denied the table of a place, or its database: as it is now, or else as it was at its end."""
+    """Whether a user is denied the table or its database, either now or at the time it was dropped."""
     rights = rights_now(now, user)
     last = heir_of(now, place.table or "")
     heir = _living(now, last)
@@ -122,7 +126,7 @@ def is_known(now: Catalog, place: Place) -> bool:
 
 
 def heir_of(now: Catalog, table: str) -> str:
-    """The table itself, or the one that took its place in a restore, or in later ones."""
+    """Returns the table's UUID, or that of its latest successor through restores."""
     records, seen = now.documents(DROPPED), set()
     while _living(now, table) is None and table not in seen:
         seen.add(table)
@@ -131,15 +135,15 @@ def heir_of(now: Catalog, table: str) -> str:
 
 
 def said_of_dropped(now: Catalog, user: str, uuid: str, permission: str) -> bool | None:
-    """What was said to a user of a table or database that is gone."""
+    """Returns a user's grant (True) or denial (False) on a dropped table or database, or None."""
     scope: Scope = _kept(now, user, uuid)["scope"]
     return scope.get(permission)
 
 
 def returning(now: Catalog, user: str, uuid: str, denies_around: Callable[[str], bool]) -> Scope:
-    """What a user is granted and denied on a table or database that comes back.
+    """Returns a user's grants and denials on a table or database that is being restored.
 
-    denies_around: whether something is denied more widely. A denial that is newer than the grant ends it.
+    `denies_around` returns whether a wider scope denies a permission. A denial newer than the grant cancels it.
     """
     kept = _kept(now, user, uuid)
     return {
@@ -165,15 +169,15 @@ def _living(now: Catalog, table: str) -> Any:
 
 
 def _is_of_system(table: str) -> bool:
-    """UUIDs of system tables are made of their names (version 5), those of others at random."""
+    """System tables have name-based (version 5) UUIDs; user tables have random ones."""
     return table[14:15] == "5"
 
 
-# -- what an entry of the log does to rights -----------------------------------------------------------------------
+# -- how a log entry affects permissions ---------------------------------------------------------------------------
 
 
 def with_rights(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
-    """The effects of one entry, and what follows from them for the rights on what they drop and bring back."""
+    """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
     if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS) for effect in effects):
         return [*effects, *_Consequences(catalog, effects).found()]
     return effects
@@ -184,7 +188,7 @@ _DOCUMENTS: Final = (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM)
 
 
 class _Consequences:
-    """Reads the effects of one entry in their order, and then moves rights between users and records."""
+    """Replays the effects of one entry, then moves grants between user documents and `dropped_rights`."""
 
     def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
         self._catalog = catalog
@@ -199,7 +203,7 @@ class _Consequences:
         self._before = {name: dict(documents) for name, documents in self._documents.items()}
 
     def found(self) -> list[Effect]:
-        """The further effects."""
+        """Returns the additional effects."""
         for uuid in self._made_databases & self._documents[DROPPED].keys():
             self._bring_back(uuid)
         concerned = set(self._written)
@@ -237,7 +241,7 @@ class _Consequences:
                 (self._written if kind == Kind.PUT_SYSTEM else self._deleted).add(effect[2])
 
     def _loses(self, document: Document) -> bool:
-        """Whether a user was granted something on what is dropped; quick, since there may be many users."""
+        """Whether a user has grants on a dropped object. Kept cheap, since there may be many users."""
         granted = document.get("permissions", {})
         scopes = [found for kind in ("tables", "databases") if (found := granted.get(kind))]
         return any(uuid in found for found in scopes for uuid in self._gone)
@@ -246,7 +250,7 @@ class _Consequences:
         return uuid in self._gone or (uuid not in present and uuid not in made)
 
     def _move_out(self, name: str) -> None:
-        """Takes out of a user's document what it says of tables and databases that are gone."""
+        """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
         document = self._documents[USERS][name]
         granted = document.get("permissions", {})
         rights = Rights(granted)
@@ -274,7 +278,7 @@ class _Consequences:
         self._documents[USERS][name] = {**document, "permissions": granted}
 
     def _bring_back(self, database: str) -> None:
-        """A database was made again with its UUID, by a restore or from a source that is followed."""
+        """Reinstates the grants on a database that a restore or replication recreated with the same UUID."""
         for name in self._documents[DROPPED].pop(database).get("users", {}):
             document = self._documents[USERS].get(name)
             if document is None:
@@ -287,7 +291,7 @@ class _Consequences:
             self._documents[USERS][name] = document
 
     def _forget_user(self, name: str) -> None:
-        """Another user of the same name is another user."""
+        """Removes a deleted user's grants, so that a new user of the same name does not inherit them."""
         for uuid, record in list(self._documents[DROPPED].items()):
             if name in record.get("users", {}):
                 users = {other: kept for other, kept in record["users"].items() if other != name}
@@ -323,5 +327,5 @@ def _is_harmless(record: Document) -> bool:
 
 
 def heir_record(catalog: Catalog, heir: str) -> Document:
-    """The record of a table whose place another one takes."""
+    """Builds the record of a table that `heir` replaces."""
     return {"at": 1 + max((record["at"] for record in catalog.documents(DROPPED).values()), default=0), "heir": heir}

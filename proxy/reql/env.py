@@ -1,6 +1,6 @@
-"""Everything that a running query can use, as ports: data, time, random numbers, user, limits.
+"""The environment of a running query, and its interfaces to data, time, randomness, permissions and limits.
 
-One rule: terms use nothing else. `server/process/assemble` provides the ports; tests give fakes.
+Terms use nothing else. `server/process/assemble` provides the implementations; tests use fakes.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from rewinddb.proxy.reql.profile import Trace
 from rewinddb.proxy.reql.traffic import Traffic
 
 CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
-"""Decides a catalog change: (newest catalog, function that gives unused numbers) -> (effects, result)."""
+"""Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
 
 
 class Rows(Protocol):
-    """The rows of a state, as it is or as it was."""
+    """Read access to the rows of a current or historical state."""
 
     @property
     def catalog(self) -> Catalog: ...
@@ -38,7 +38,7 @@ class Rows(Protocol):
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], int, bytes]:
-        """(the rows of at most `limit` entries, the number of entries, the last index key if there may be more)."""
+        """Returns (the rows of at most `limit` entries, the entry count, the last index key if more may follow)."""
 
     def count(self, table_id: int) -> int: ...
     def index_ready(self, index_id: int) -> bool: ...
@@ -55,60 +55,61 @@ class Data(Rows, Protocol):
         """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
 
     def log_first_index(self) -> int:
-        """The oldest entry of the log that is kept."""
+        """Returns the index of the oldest retained log entry."""
 
     def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
-        """(log index, payload) of the entries low to high, at least one, not much more than `max_bytes`."""
+        """Returns (log index, payload) for entries low to high: at least one, and about `max_bytes` at most."""
 
     def replaced(self, table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], list[bytes]]]:
-        """(the first entry of which all is known, what entries from `log_index` on replaced, by log index and key).
+        """Returns the old rows that entries from `log_index` on overwrote.
 
-        An entry may write a row several times: there is an old row for each time that there was one.
+        The result is (the first entry with complete information, old rows by (log index, key)). An entry may write a
+        row several times; there is one old row for each write that found one.
         """
 
     def get_pending(self, table_id: int, key: bytes) -> bytes | None:
-        """A row as the writes proposed so far leave it; only the leader may ask, and must `commit` before it yields."""
+        """Returns a row including all proposed writes. Leader only; the caller must `commit` before it yields."""
 
     def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """`get_pending` for many keys."""
 
     def commit(self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0) -> None:
-        """Makes the effects one entry of the log. Returns when they are applied ("hard") or in the log ("soft").
+        """Appends the effects as one log entry. Returns once they are applied ("hard") or in the log ("soft").
 
-        new: how many of the rows were not there before.
+        `new` is the number of rows that did not exist before.
         """
 
     def promise(
         self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0
     ) -> Callable[[Done], object] | None:
-        """As `commit`, but instead of waiting gives what to wait for: `begin(done)`. None if that is nothing."""
+        """Like `commit`, but returns a `begin(done)` to wait with, or None if there is nothing to wait for."""
 
     def confirm(self) -> None:
-        """Returns when what `get_pending` gave is sure to stay: for a write that found nothing to change."""
+        """Waits until the results of `get_pending` can no longer be lost. For a write that changed nothing."""
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
-        """Runs `change` when no other catalog change is under way, commits its effects, and gives its result."""
+        """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
 
     def prepare_read(self, read_mode: str) -> None:
-        """Waits until a read in this mode ("single", "majority", "outdated") may look at the applied state."""
+        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """As `prepare_read`, for that row alone. Whether the others may be read as well, without another look."""
+        """Like `prepare_read`, for one row. Returns whether other rows may also be read without a further check."""
 
     def can_read(self, log_index: int) -> bool:
-        """Whether all rows may be read now in mode "single", with what the log has up to there. False if in doubt."""
+        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
 
     def can_write(self) -> bool:
-        """Whether a write would be taken; a refusal in between is still possible."""
+        """Whether a write would be accepted now. It may still be rejected later."""
 
     def sync(self, table_id: int) -> None:
         """Returns when all acknowledged writes are on disk."""
 
     def view(self) -> Any:
-        """The data as they are at this moment, for reads alone; to be closed."""
+        """Returns a read-only view of the current state. The caller must close it."""
 
     def hold(self) -> Any:
-        """A `Data` that reads the rows of this moment, and writes as this one does; to be closed."""
+        """Returns a `Data` that reads from a view of the current state but writes normally. The caller closes it."""
 
 
 class TableSource(Protocol):
@@ -122,13 +123,13 @@ class TableSource(Protocol):
     def count(self, env: Env) -> int: ...
 
     def doc_counts(self, env: Env) -> list[int]:
-        """How many rows each shard has, roughly."""
+        """Returns the estimated row count of each shard."""
 
     def stream(self, env: Env, table: Any, part: Any) -> Any:
         """The rows of a TableSlice as a Stream."""
 
     def get_all(self, env: Env, table: Any, keys: list[Any], index_name: str | None) -> Any:
-        """The rows under any of the keys, as a Stream."""
+        """Returns the rows that match any of the keys, as a Stream."""
 
 
 class SystemTables(Protocol):
@@ -149,44 +150,44 @@ class SystemTables(Protocol):
         """The servers that tables can be put on (layouts.TaggedServer)."""
 
     def is_complete(self, catalog: Catalog) -> bool:
-        """Whether all replicas of all tables are there."""
+        """Whether all replicas of all tables are available."""
 
     def has_leader(self, catalog: Catalog) -> bool:
-        """Whether tables can be written, and read up to date."""
+        """Whether writes and up-to-date reads are possible."""
 
     def source(self, env: Env, name: str, identifier_format: str) -> TableSource | None: ...
 
 
 class World(Protocol):
-    """What is the same for all queries of a server."""
+    """The services and settings shared by all queries of a server."""
 
     data: Data
 
     def data_at(self, env: Env, view: str) -> Data:
-        """The data as a view (a row of `rethinkdb.views`) holds it."""
+        """Returns the data of a view (a row of `rethinkdb.views`)."""
 
     def past_data(self, env: Env, at: Any) -> Data:
-        """The data as they were at a moment: a time, or words for one."""
+        """Returns the data at a past point in time, given as a time value or a string."""
 
     system: SystemTables
     permissions: UserPermissions
     feeds: Any
     http: Any
     javascript: Any
-    threads: Any  # runs a long step that lets go of the interpreter while others have turns; None: there are no others
+    threads: Any  # runs long GIL-releasing calls off the reactor thread; None runs them inline
     server_name: str
-    lineage: str  # the history that this server's log belongs to: another one after every restore
+    lineage: str  # identifies the log's history; changes with every restore
     server_uuid: str
-    array_limit: int  # of queries that do not say
-    durability: str  # of tables and writes that do not say
+    array_limit: int  # default for queries
+    durability: str  # default for tables and writes
     runs_write_hooks: bool
 
     def traffic(self, table_id: int) -> Traffic:
-        """Where what is read from and written to a table is counted."""
+        """Returns a table's read and write counters."""
 
     def now_s(self) -> float: ...
     def seconds(self) -> float:
-        """A monotonic clock, for how long something takes: a tenth of the cost of `now_s`."""
+        """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
 
     def random(self) -> Any:
         """A source of random numbers, like random.Random."""
@@ -194,11 +195,11 @@ class World(Protocol):
     def new_uuid(self) -> str: ...
 
     def pause(self, env: Env, seconds: float) -> None:
-        """Lets the query rest; others run meanwhile."""
+        """Suspends the query while others run."""
 
 
 class Env:
-    """One run of one query. `slots` holds the values of all variables; the compiler knows their places."""
+    """The state of one query execution. `slots` holds all variable values, at positions assigned by the compiler."""
 
     __slots__ = (
         "_now",
@@ -241,27 +242,27 @@ class Env:
         self.read_mode = "single"
         self.read_prepared = False
         self.options: dict[str, Any] = {}
-        self.batch_error: ReqlError | None = None  # of the options for batches: raised where rows are read
+        self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
         self.profile: Trace | None = None  # of a query that is profiled
         self._now: float | None = None
         self.feeds: list[Any] = []  # the changefeeds that this query opened
         self.is_careful = False  # see model/text_size
-        self.stored: Any = None  # `partial.PartialRows` of the rows that are looked at just now, if they are whole
-        self.has_copies = False  # an array was repeated, so values may be long whose functions do not look so
-        self.projection: Hashable = None  # two queries with the same one show the same of the same changes
-        self.javascript: Any = None  # the session of its scripts, once it has run one
+        self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
+        self.has_copies = False  # an array was repeated, so static size bounds do not hold
+        self.projection: Hashable = None  # feeds with an equal key produce the same output for the same changes
+        self.javascript: Any = None  # the JavaScript session, once a script has run
         self.may_take_long = False  # for a single row
-        self.query: Any = None  # as the log names it (`model/origin.WritingQuery`), if it writes
-        self.may_promise = False  # the query's last commit may be left to whoever sends the answer
-        self.promise: Callable[[Done], object] | None = None  # and this is what has to be waited for then
+        self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
+        self.may_promise = False  # waiting for the last commit may be left to the sender of the response
+        self.promise: Callable[[Done], object] | None = None  # what the sender then has to wait for
 
     def divide(self, parts: Any) -> None:
-        """Says how the query's scans are done (`parts.Parts`)."""
+        """Sets how the query's scans are parallelized (`parts.Parts`)."""
         self.parts = parts
         self._now = parts.now_s
 
     def now_s(self) -> float:
-        """The time at which the query began, in seconds since 1970; the same however often it is asked."""
+        """Returns the query's timestamp in Unix seconds; constant within the query."""
         if self._now is None:
             self._now = self.world.now_s()
         return self._now
@@ -270,11 +271,11 @@ class Env:
         self.fibers.maybe_yield()
 
     def prepare_read(self) -> None:
-        """To be called before the first look at stored rows."""
+        """Must be called before the first read of stored rows."""
         if not self.read_prepared:
             self.data.prepare_read(self.read_mode)
             self.read_prepared = True
 
 
 NO_ENV: Final = cast(Env, None)
-"""For functions of values that are data already: they look at nothing of a query."""
+"""For converting values that are already datums, which needs no query state."""

@@ -1,7 +1,7 @@
-"""How much longer the text of a function's value can be than that of its row, as far as the terms tell.
+"""Static upper bound on the size of a row function's JSON output, as a multiple of the row's size.
 
-Where this is known, no value has to be measured before it is written (see `model/text_size`). One rule: in doubt it is
-without bound. A text has at least two bytes, so what does not come from the row counts half of its length.
+With a finite bound, values need not be measured before serialization (see `model/text_size`). When in doubt, the bound
+is infinite. A row's text has at least two bytes, so constants count as half their length.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from rewinddb.proxy.reql.traits import PART_OF_TEXT, SHORT_TEXT, SUM_OF_TEXTS, U
 
 SCALAR: Final = 16.0  # half of the longest number
 
-# An array times a number is made known by `Env.has_copies`, since the terms do not tell it from a number.
+# Array repetition (array * number) is flagged at run time by `Env.has_copies`, since it looks like arithmetic here.
 
 Known = Mapping[int, float]
-"""By how much the value of a variable is longer than the row, by its slot."""
+"""The growth factor of each variable, by slot."""
 
 
 def growth_of(body: Node, slot: int, parameters: Sequence[Any]) -> float:
-    """By how much the value of a function of a row is longer at most; no text within the function is longer either."""
+    """Returns the maximum growth factor of a row function's result and of any string built inside it."""
     growth = _Growth(parameters)
     return max(growth.of(body, {slot: 1.0}), growth.longest)
 
@@ -34,7 +34,7 @@ def growth_of(body: Node, slot: int, parameters: Sequence[Any]) -> float:
 class _Growth:
     def __init__(self, parameters: Sequence[Any]) -> None:
         self._parameters = parameters
-        self.longest = 0.0  # of the texts that are made within the function
+        self.longest = 0.0  # among the strings built inside the function
 
     def of(self, node: Node, known: Known) -> float:
         if node.constant is not MISSING:
@@ -45,7 +45,7 @@ class _Growth:
             return known.get(node.slot, inf)
         term, arguments = node.term, node.arguments
         if term in (Term.MAP, Term.CONCAT_MAP) and len(arguments) == 2 and arguments[1].term == Term.FUNC:
-            # What is from outside of the loop may come as often as there are elements.
+            # A value from outside the loop may be repeated once per element.
             return self._for_each(arguments[1], self.of(arguments[0], known), {})
         if term == Term.FUNCALL and arguments[0].term == Term.FUNC:
             return self._call(arguments[0], [self.of(argument, known) for argument in arguments[1:]], known)
@@ -59,7 +59,7 @@ class _Growth:
             return self._unknown()
         parts: list[float] = []
         for argument in arguments:
-            if argument.term == Term.FUNC:  # it decides about parts, or else the value's growth is not known
+            if argument.term == Term.FUNC:  # it selects elements; otherwise the growth is unknown
                 parts.append(self._for_each(argument, parts[0] if parts else inf, known))
             else:
                 parts.append(self.of(argument, known))
@@ -76,7 +76,7 @@ class _Growth:
         return inf
 
     def _for_each(self, function: Node, items: float, known: Known) -> float:
-        """Of all that a function gives for the elements of an array that is longer than the row by `items`."""
+        """Returns the growth of mapping a function over an array whose growth factor is `items`."""
         longest, self.longest = self.longest, 0.0
         each = self._call(function, [1.0 if len(function.slots) == 1 else inf] * len(function.slots), known)
         self.longest = max(longest, self.longest * items if self.longest else 0.0)
@@ -94,7 +94,7 @@ class _Growth:
         return total
 
     def _text(self, arguments: list[Node], parts: list[float]) -> float:
-        """Of a datum as text, whose quotes and control characters are written with more letters again."""
+        """Returns the growth of converting a datum to a string, which escapes quotes and control characters again."""
         if len(arguments) == 2 and arguments[1].constant == "number":
             return SCALAR
         if _holds(arguments[0], UNKNOWN_TEXT):
@@ -112,7 +112,7 @@ def _holds(node: Node, traits: int) -> bool:
 
 
 def length_of(constant: Any) -> float:
-    """By how much a row gets longer that takes this in."""
+    """Returns the growth factor that a constant contributes."""
     if constant.__class__ is str:
         return 3.0 * len(constant) + 1
     if constant.__class__ is list or constant.__class__ is dict:

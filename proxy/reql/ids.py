@@ -1,4 +1,4 @@
-"""The numbers of the wire protocol (RethinkDB's ql2.proto). One rule: they are written down nowhere else."""
+"""The term IDs of the wire protocol (RethinkDB's ql2.proto). They are defined only here."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class Term(IntEnum):
-    """What a term array starts with."""
+    """The first element of a term array."""
 
     DATUM = 1
     MAKE_ARRAY = 2

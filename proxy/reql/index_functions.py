@@ -1,6 +1,6 @@
-"""Index functions outside of queries: from a stored definition to a function from a row's JSON text to index keys.
+"""Compiles a stored index definition to a function from a row to its index keys, for use outside queries.
 
-One rule: they are deterministic and see nothing but the row, so that every replica computes the same keys.
+Invariant: index functions are deterministic and see only the row, so every replica computes the same keys.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from rewinddb.proxy.reql.values import Func
 
 
 class NoWorld:
-    """A world without data, time or random numbers; deterministic terms never ask for them."""
+    """A `World` without data, time or randomness, none of which deterministic terms use."""
 
     data: Any = None
     system: Any = None
@@ -47,7 +47,7 @@ class NoWorld:
 
 
 def compile_function(raw: Any, world: World | None = None) -> Func:
-    """The function value of a raw FUNC term that stands alone (an index function, a write hook)."""
+    """Compiles a standalone raw FUNC term, such as an index function or a write hook."""
 
     compiler = Compiler()
     node = compiler.compile(raw)
@@ -70,7 +70,7 @@ def index_values(function: Func, multi: bool, row: Any) -> list[Any]:
 
 
 def values_in_index(function: Func, rows: list[Any], multi: bool) -> list[list[Any]]:
-    """The values under which an index has each of the rows."""
+    """Returns the indexed values of each row."""
     return [
         [] if value is FAILED else _indexable(value) if multi and value.__class__ is list else _indexable([value])
         for value in _values(function, rows)
@@ -78,7 +78,7 @@ def values_in_index(function: Func, rows: list[Any], multi: bool) -> list[list[A
 
 
 def _indexable(values: list[Any]) -> list[Any]:
-    """Those that can be keys."""
+    """Returns the values that are valid index keys."""
     if {value.__class__ for value in values} <= _KEYS:
         return values
     out = []
@@ -98,7 +98,7 @@ FAILED: Final = object()
 
 
 def index_function(table: Table, index: Index) -> IndexFunction:
-    """The port of the state machine: how an index's keys are computed. Values that cannot be keys are left out."""
+    """Builds the key function that the state machine uses for an index. Invalid keys are skipped."""
     definition = index.definition
     function = compile_function(definition["function"])
     is_multi, is_geo = bool(definition.get("multi")), bool(definition.get("geo"))
@@ -123,12 +123,12 @@ def index_function(table: Table, index: Index) -> IndexFunction:
 
 
 def row_decoder(fields: Fields | None) -> Decode:
-    """What decodes these fields of rows' JSON texts; None: all of them."""
+    """Returns a decoder for these fields of JSON rows; None selects all fields."""
     return decode_all if fields is None else decoder(fields)
 
 
 def _values(function: Func, rows: list[Any]) -> list[Any]:
-    """What an index function gives for each row."""
+    """Evaluates an index function on each row."""
 
     def value_of(row: Any) -> Any:
         begin_row(function)
@@ -137,8 +137,8 @@ def _values(function: Func, rows: list[Any]) -> list[Any]:
         except ReqlError:
             return FAILED
 
-    code = function.row_code(MIN_ROWS)  # it will be asked about every row that is ever written
-    if code is None or code.takes_turns:  # how far it may go is counted for each row
+    code = function.row_code(MIN_ROWS)  # always worthwhile: it runs for every row written
+    if code is None or code.takes_turns:  # the step limit is counted per row
         return [value_of(row) for row in rows]
     values: list[Any] = code.each(rows, function.env, value_of, FAILED)[0]
     return values

@@ -1,7 +1,6 @@
-"""How a table is to be spread over servers, as `table_create` and `reconfigure` are told (generate_config.cc).
+"""Parses and validates the shard and replica options of `table_create` and `reconfigure` (generate_config.cc).
 
-One rule: what the optargs mean is decided here without looking at any server; whether the servers at hand can do it
-is decided in `check`, with the newest list of them.
+Parsing is independent of the cluster. `Layout.check` then tests the layout against the current list of servers.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ LAYOUT_OPTARGS: Final[dict[str, Any]] = {
 
 
 def check_name(name: str, what: str, at: int | str | None = None) -> str:
-    """The name, if it may name a database, table or server tag."""
+    """Validates and returns the name of a database, table or server tag."""
     if not NAME.match(name):
         fail(f"{what} name `{name}` invalid ({NAME_RULE}).", at)
     return name
@@ -47,7 +46,7 @@ class TaggedServer(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """replicas: how many of each shard go to servers with a tag."""
+    """A table's sharding and replication. `replicas` maps each server tag to its number of replicas per shard."""
 
     shards: int = 1
     replicas: Mapping[str, int] = field(default_factory=lambda: {DEFAULT_TAG: 1})
@@ -55,7 +54,7 @@ class Layout:
     nonvoting_tags: frozenset[str] = frozenset()
 
     def check(self, servers: Sequence[TaggedServer]) -> None:
-        """Raises ReqlOpFailedError, in RethinkDB's words, if these servers cannot hold the table so."""
+        """Raises ReqlOpFailedError, with RethinkDB's message, if these servers cannot hold the layout."""
         _check_counts(self)
         tagged = {
             tag: [server for server in servers if tag in server.tags] for tag, count in self.replicas.items() if count
@@ -105,7 +104,7 @@ def _check_counts(layout: Layout) -> None:
 
 
 def layout_of(env: Env, optargs: Mapping[str, Any], required: bool = False) -> Layout:
-    """The layout that optargs ask for; raises RethinkDB's errors, blaming the optarg. required: they must say all."""
+    """Parses layout optargs, raising RethinkDB's errors. With `required`, `shards` and `replicas` must be given."""
     if required and "shards" not in optargs:
         fail("Missing required argument `shards`.")
     shards = optargs.get("shards", 1)

@@ -1,6 +1,6 @@
-"""Literals in raw trees: what needs no term to be evaluated becomes a datum at once.
+"""Constant folding: converts raw trees that contain only literals to datums.
 
-One rule: a query that must fail is left to the compiler, which knows the place to blame.
+Invalid literals are left to the compiler, which knows the path to report.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.nodes import MISSING
 
 MAX_INT: Final = d.MAX_INT
-_DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # asked for very often
+_DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
 
 def literal(raw: Any) -> Any:
-    """The canonical datum that a raw tree of literals, arrays, objects and written-out times stands for.
+    """Returns the canonical datum for a raw tree of scalars, arrays, objects and ISO 8601 times.
 
-    MISSING if it has other terms, or if the query must fail: then compiling it tells where. `raw` stays as it is.
+    Returns MISSING if the tree has other terms or is invalid; compiling it then locates the error. `raw` is not
+    modified.
     """
     kind = raw.__class__
     if kind is str or kind is bool or raw is None:
@@ -40,7 +41,7 @@ def literal(raw: Any) -> Any:
         return MISSING
     if term == _MAKE_ARRAY:
         if len(raw[1]) > 100_000:
-            return MISSING  # the array limit is the query's business
+            return MISSING  # the array limit is checked per query
         items = []
         for value in raw[1]:
             kind = value.__class__
@@ -91,13 +92,13 @@ def _literal_object(raw: dict[str, Any]) -> Any:
 
 
 def mixed_containers(raw: Any) -> set[int]:
-    """The ids of the objects and written-out arrays in a raw tree that are no literals, as there are terms in them.
+    """Returns the `id()` of each object and MAKE_ARRAY in a raw tree that contains terms, and so is not a literal.
 
-    It looks at each once, where `literal` would look at what is nested as often as it is deep. What is inside of other
-    terms is left out.
+    Each is visited once, whereas calling `literal` at every level would be quadratic in the depth. The arguments of
+    other terms are not examined.
     """
-    inside: list[tuple[Any, int]] = [(raw, -1)]  # (container, the place here of the one that it is in)
-    mixed: list[int] = []  # places of those with a term right in them
+    inside: list[tuple[Any, int]] = [(raw, -1)]  # (container, index of its parent in this list)
+    mixed: list[int] = []  # indexes of the containers that directly contain a term
     for at, (container, _) in enumerate(inside):
         for value in container.values() if container.__class__ is dict else container[1]:
             if value.__class__ is dict or (value.__class__ is list and _is_plain_array(value)):
@@ -128,7 +129,7 @@ def has_terms(raw: Any) -> bool:
 
 
 def copy_json(raw: Any) -> Any:
-    """A copy whose containers may be changed."""
+    """Returns a deep copy of the containers."""
     if raw.__class__ is dict:
         return {key: copy_json(value) if has_terms(value) else value for key, value in raw.items()}
     if raw.__class__ is list:
@@ -137,5 +138,5 @@ def copy_json(raw: Any) -> Any:
 
 
 def is_func(raw: Any) -> bool:
-    """Whether a raw term is a function, which may contain `r.literal` only if that who calls it says so."""
+    """Whether a raw term is a function. Its body may contain `r.literal` only if the calling term allows it."""
     return raw.__class__ is list and bool(raw) and raw[0] == Term.FUNC

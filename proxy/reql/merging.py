@@ -1,6 +1,6 @@
-"""Rows laid over each other as the texts they are stored as: their fields are found, not decoded.
+"""Merges stored rows as JSON text, locating their fields without decoding them.
 
-One rule: it gives up whatever is not plain, where the data themselves have to be merged.
+Cases that need a real merge of values, such as nested objects and pseudo-types, return None.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from rewinddb.model.kinds import PTYPE_KEY
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.proxy.reql.row_splicing import Fields, Seam, seam
 
-WORTH_A_SEAM: Final = 8  # pairs: to make one costs as much as to take so many apart
-MOST_SEAMS: Final = 4  # in one join: rows of which no two are alike have none
+WORTH_A_SEAM: Final = 8  # building a seam costs as much as splitting this many pairs
+MOST_SEAMS: Final = 4  # per join, since irregular rows never fit one
 
 _fields: Final = msgspec.json.Decoder(Fields).decode
 _value: Final = msgspec.json.Decoder().decode
@@ -23,7 +23,7 @@ _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
 def rows_fields(texts: Sequence[bytes]) -> list[Fields] | None:
-    """The texts of the fields of each row; None if they cannot be told, or if one is no plain row."""
+    """Splits each row into the texts of its fields. Returns None if a row is not a plain object."""
     try:
         rows = list(map(_fields, texts))
     except UNDECODABLE:
@@ -32,15 +32,15 @@ def rows_fields(texts: Sequence[bytes]) -> list[Fields] | None:
 
 
 def field_values(rows: Sequence[Fields], name: str, instead: Any) -> list[Any]:
-    """The datum in one field of each row, `instead` for rows without it."""
+    """Decodes one field of each row, using `instead` where it is missing."""
     return [_value(row[name]) if name in row else instead for row in rows]
 
 
 def merged_texts(lefts: Sequence[Fields], rights: Sequence[Sequence[Fields] | None]) -> list[bytes] | None:
-    """Each of its right rows laid over a left one; a right row may be that of several. None has a literal in it.
+    """Merges each left row with each of its right rows. Right rows may be shared, and contain no `r.literal`.
 
-    None if the data have to be looked at: right rows are none that are plain, or
-    both rows of a pair have an object in one field.
+    Returns None if the values must be decoded: a right row is not plain, or both rows of a pair have an object in the
+    same field.
     """
     out: list[bytes] = []
     for left, rows in zip(lefts, rights, strict=True):
@@ -55,10 +55,10 @@ def merged_texts(lefts: Sequence[Fields], rights: Sequence[Sequence[Fields] | No
 
 
 class Merger:
-    """Merges the pairs of one join, piece by piece. Nearly all rows of a table have the same names: a pair that was
-    taken apart shows the seam at which the next ones are joined.
+    """Merges the pairs of one join, chunk by chunk.
 
-    right_key: the primary key of the right rows' table, which each of them has.
+    Nearly all rows of a table have the same field names, so one split pair yields a splice plan (`Seam`) for the
+    following ones. `right_key` is the right table's primary key, which every right row has.
     """
 
     __slots__ = ("_left_seams", "_right_key", "_seam")
@@ -71,7 +71,7 @@ class Merger:
     def texts(
         self, lefts: Sequence[Fields], names: Sequence[Any], matches: Mapping[Any, Sequence[bytes]]
     ) -> list[bytes] | None:
-        """`merged_texts` of left rows and the right ones that are found under the name that each has."""
+        """Like `merged_texts`, with the right rows of each left row looked up as `matches[name]`."""
         if self._seam is not None:
             return self._joined(self._seam, lefts, [matches[name] for name in names])
         rights = {name: rows_fields(texts) for name, texts in matches.items()}
@@ -84,7 +84,7 @@ class Merger:
         return out
 
     def _joined(self, found: Seam, lefts: Sequence[Fields], rights: Sequence[Sequence[bytes]]) -> list[bytes] | None:
-        """Fields of left rows put into the texts of right ones."""
+        """Splices the fields of left rows into the texts of right rows."""
         out: list[bytes] = []
         others, join = found.others, found.join
         misfits = 0
@@ -99,6 +99,6 @@ class Merger:
                         return None
                     text = apart[0]
                 out.append(text)
-        if misfits * 2 > len(out):  # most rows do not have this one: the next piece shows another
+        if misfits * 2 > len(out):  # most rows do not fit; derive a new seam from the next chunk
             self._seam = None
         return out

@@ -1,4 +1,4 @@
-"""Compiled terms, and what may stand in a raw tree besides what a driver can send. One rule: plain data."""
+"""Compiled term nodes, the server's extensions to raw term trees, and helpers that set error paths."""
 
 from __future__ import annotations
 
@@ -19,14 +19,17 @@ class Parameter(list[int]):
 
 
 class Node:
-    """A compiled term. `constant` is its value if it is a literal, else MISSING.
+    """A compiled term.
 
-    made_by: of a term that hands on a value of another, gives that one's node (see `place_of`).
-    slot: of a variable, where its value is. slots: of a function, where the values of its variables are.
-    plan: of a term on objects, how it looks at its other arguments.
-    code: of a function's body, what `rowcode` made of it, once it has seen some rows.
-    at_once: of a write, as `run`, but it never waits, and gives None, with nothing done, where the general way is
-    needed (see `one_row`).
+    Attributes:
+        constant: The value of a literal, else MISSING.
+        made_by: For a term that passes another's value through, returns that node (see `place_of`).
+        slot: For a variable, its slot.
+        slots: For a function, the slots of its variables.
+        plan: For a term on objects, how it evaluates its other arguments.
+        code: For a function body, the code that `rowcode` generates after enough rows.
+        at_once: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed (see
+            `one_row`).
     """
 
     __slots__ = (
@@ -68,9 +71,11 @@ _NO_OPTARGS: Final[dict[str, Node]] = {}
 
 
 class Captures(NamedTuple):
-    """What a function sees from outside: its variables by name, and `r.row`, with their slots (var_scope_t).
+    """The outer variables that a function captures, with their slots (var_scope_t).
 
-    implicit_depth: how many functions around it give `r.row` a meaning. implicit_slot: -1 if it does not use it.
+    Attributes:
+        implicit_depth: The number of enclosing functions that bind `r.row`.
+        implicit_slot: The slot of `r.row`, or -1 if it is not used.
     """
 
     variables: dict[int, int]
@@ -92,13 +97,15 @@ class At:
 
 
 def constant_node(value: Any, path: Path, raw: Any, determinism: int = 0) -> Node:
-    """determinism: of what the value came from, where that is known to have been evaluated."""
+    """`determinism` is that of the expression that produced the value, if it was evaluated."""
     return Node(lambda env: value, Term.DATUM, path, raw, determinism, constant=value)
 
 
 def place_of(env: Any, node: Node) -> Path:
-    """Where the value that `node` gave last was made, which is what RethinkDB blames for a value of a wrong type: a
-    branch hands on its choice's value, an aggregation has the place of its sequence (val_t's backtrace)."""
+    """Returns the path of the term that produced `node`'s last value, which RethinkDB blames for a type error.
+
+    A branch passes on the chosen value, and an aggregation has the path of its sequence (val_t's backtrace).
+    """
     while node.made_by is not None:
         maker = node.made_by(env)
         if maker is None:
@@ -108,7 +115,7 @@ def place_of(env: Any, node: Node) -> Path:
 
 
 def taken(convert: Callable[[Any, Any], Any], env: Any, value: Any, node: Node, path: Path) -> Any:
-    """convert(env, value) for the term at `path`, which is blamed if a row cannot be read; else who made the value."""
+    """Calls convert(env, value). Read errors are blamed on the term at `path`, others on the value's producer."""
     try:
         return convert(env, value)
     except ReqlError as error:
@@ -118,7 +125,7 @@ def taken(convert: Callable[[Any, Any], Any], env: Any, value: Any, node: Node, 
 
 
 def argument(convert: Callable[[Any, Any], Any], env: Any, value: Any, at: Frame) -> Any:
-    """convert(env, value) for argument or optarg `at` of the running term, which is named as the one to blame."""
+    """Calls convert(env, value), blaming argument or optarg `at` of the running term for an error."""
     try:
         return convert(env, value)
     except ReqlError as error:

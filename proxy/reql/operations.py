@@ -1,6 +1,6 @@
-"""What is done to the rows of a stream: operations from rows to rows, and the aggregations at the end.
+"""Base classes of stream processing: row-to-row operations and terminal aggregations.
 
-One rule: they take whole chunks, and hold nothing of a row for longer than they need it.
+Both work on whole chunks, and retain no row longer than needed.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from rewinddb.proxy.reql.partial import fields_read
 Rows = list[Any]
 
 NOTHING: Final = object()
-"""An accumulator that has not taken anything in: its group does not exist yet."""
+"""An accumulator that has received no rows; its group does not exist yet."""
 
 
 class Operation:
-    """One step of a stream. `kind` and `func` let `changes` and the planner look inside; `path` is the term's.
+    """One step of a stream. `kind` and `func` are inspected by `changes` and the planner; `path` is the term's.
 
-    Where `expands` is set, `expand` gives the rows piece by piece, because one row may become any number.
-    Where `keeps_rows` is set, it leaves rows out or divides them, but what is left are the rows that came.
+    Attributes:
+        expands: One row may produce any number of rows, so `expand` yields them in chunks.
+        keeps_rows: The operation only filters or groups; its output rows are its input rows.
     """
 
     __slots__ = ("func", "kind", "path")
@@ -44,23 +45,23 @@ class Operation:
         raise AssertionError(f"{self.kind} does not expand")
 
     def reads(self) -> Fields | None:
-        """The fields of the rows that it looks at; None: all, or it is not known."""
+        """Returns the row fields that it reads; None for all or unknown."""
         return None
 
     def growth(self, env: Env) -> float:
-        """How much longer the text of a row can be than that of the one it came from (see `growth`)."""
+        """Returns the maximum size of an output row as a multiple of its input row (see `growth`)."""
         return 1.0 if self.keeps_rows else growth_by(self.func, env)
 
 
 def growth_by(func: Any, env: Env) -> float:
-    """The same of what a function gives for a row."""
+    """Returns the growth factor of a row function."""
     if func is None or func.maker is None or len(func.slots) != 1:
         return inf
     return growth_of(func.maker, func.slots[0], env.params)
 
 
 class MapRows(Operation):
-    """Gives func(row) for each row."""
+    """Applies `func` to each row."""
 
     __slots__ = ()
 
@@ -88,19 +89,19 @@ class RowOperation(Operation):
 
 
 class Terminal:
-    """An aggregation: `begin` an accumulator, `step` over rows, `end` to a value. One accumulator per group.
+    """An aggregation: `begin` creates an accumulator, `step` adds rows, `end` returns the value. One per group.
 
-    An accumulator may be NOTHING until something was taken in; a group that stays NOTHING is left out.
+    An accumulator may be NOTHING until it receives a row; a group that stays NOTHING is omitted.
     """
 
     __slots__ = ()
 
     def reads(self) -> Fields | None:
-        """The fields of the rows that it looks at; None: all, or it is not known."""
+        """Returns the row fields that it reads; None for all or unknown."""
         return None
 
     def attach(self, stream: Any) -> None:
-        """Says where the rows will come from, for who keeps some of them (see `Stream.whole`)."""
+        """Receives the source stream, for terminals that retain some of its rows."""
 
     def begin(self, env: Env) -> Any:
         raise AssertionError("a terminal must say how it begins")
@@ -112,7 +113,9 @@ class Terminal:
         return accumulator
 
     def in_parts(self) -> tuple[Terminal, Terminal] | None:
-        """Two terminals that give the same together: one for some of the rows, whose value is a list, and one that
-        takes in these lists as if they were rows, also on top of what this one has. None: there are none.
+        """Splits the aggregation for a parallel scan, or returns None if it cannot be split.
+
+        The first terminal reduces a subset of the rows to a list. The second consumes those lists as if they were rows,
+        and can continue from this terminal's accumulator.
         """
         return None

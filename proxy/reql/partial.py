@@ -1,6 +1,6 @@
-"""Decoding no more of a stored row than what a query reads of it.
+"""Projection pushdown: decodes only the fields of a stored row that a query reads.
 
-One rule: when it is not certain which fields a function reads, it reads all of them.
+If the fields that a function reads cannot be determined, all are decoded.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class _ReadsAll(Exception):
 
 
 def fields_read(func: Func, at: int = 0, arity: int = 1) -> Fields | None:
-    """The fields that a function of so many values reads of one of them, the row; None: all, or it is not known."""
+    """Returns the fields that a function of `arity` arguments reads from argument `at`; None for all or unknown."""
     if not func.slots and func.arity == 0:
         return NO_FIELDS
     raw = func.raw
@@ -44,7 +44,7 @@ def fields_read(func: Func, at: int = 0, arity: int = 1) -> Fields | None:
 
 
 def _walk(raw: Any, variable: Any, found: set[str]) -> None:
-    """Collects the fields that are read of the row; nested functions are looked into as if they were part of it."""
+    """Collects the fields read from the row, including those read in nested functions."""
     kind = raw.__class__
     if kind is dict:
         for value in raw.values():
@@ -52,7 +52,7 @@ def _walk(raw: Any, variable: Any, found: set[str]) -> None:
         return
     if kind is not list:
         if kind is str or kind is int or kind is float or kind is bool or raw is None or isinstance(raw, list):
-            return  # a literal, or the place of one
+            return  # a literal or a Parameter
         raise _ReadsAll
     term, arguments = raw[0], raw[1] if len(raw) > 1 else []
     if term in _ROW:
@@ -79,7 +79,7 @@ def _is_row(raw: Any, variable: Any) -> bool:
 
 
 class PartialRows:
-    """Rows of which perhaps only some fields were decoded, and their texts."""
+    """Rows that may be only partially decoded, with their JSON texts."""
 
     __slots__ = ("_by_id", "rows", "texts")
 
@@ -89,25 +89,24 @@ class PartialRows:
         self._by_id: dict[int, bytes] | None = None
 
     def text_of(self, row: Any) -> bytes | None:
-        """The text of one of them; None for any other."""
+        """Returns the text of one of these rows, or None for any other object."""
         if self._by_id is None:
             self._by_id = dict(zip(map(id, self.rows), self.texts, strict=True))
         return self._by_id.get(id(row))
 
 
 def decode_all(texts: Sequence[bytes]) -> list[Any]:
-    """Whole rows."""
     return list(map(d.loads, texts))
 
 
 @lru_cache(maxsize=512)
 def decoder(fields: Fields) -> Decode:
-    """A function that decodes these fields of rows, and leaves out all others."""
+    """Returns a function that decodes only these fields of rows."""
     if not fields:
         return lambda texts: [{} for _ in texts]
     if not all(map(str.isascii, fields)):
-        return decode_all  # msgspec takes other names for the empty one
-    # The names come out of a query, which a TypedDict's functional form takes and no type checker can know.
+        return decode_all  # msgspec confuses non-ASCII names with the empty name
+    # The names come from a query. TypedDict's functional form accepts that, but a type checker cannot.
     shape = TypedDict("shape", dict.fromkeys(sorted(fields), Any), total=False)  # type: ignore[misc]
     decode = msgspec.json.Decoder(shape).decode
 

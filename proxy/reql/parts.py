@@ -1,10 +1,10 @@
-"""A scan in parts: several processes read different ranges of keys for one query.
+"""Parallel scans: several processes read different key ranges (parts) for one query.
 
-    a term that needs all rows ─► takes in rows by itself ─► after some milliseconds: what parts kept of the rest
+A term that consumes all rows starts reading alone. After a few milliseconds, the rest of the scan is divided. Each part
+runs the whole query up to that term, and returns the term's partial result. The term then merges the partial results in
+key order, in place of the rows.
 
-One rule: each part runs the whole query, up to the term that needs all rows. What that term keeps of its rows is the
-part's result, and the term takes in the results of all parts, in the order of their keys, instead of the rows. What it
-keeps gives the same answer as the rows, to the last digit.
+Invariant: the result is identical to that of a serial scan, to the last digit.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from rewinddb.proxy.reql.env import Env
 
 
 class NotInParts(Exception):
-    """A part cannot be done by itself. The query goes on without, which gives its answer or its error."""
+    """A part cannot run on its own. The query continues serially to get its result or error."""
 
 
 class PartDone(Exception):
-    """The end of a part. kept: what the term keeps of its rows, as data. rest: what it has not looked at."""
+    """Ends a part. `kept` is the partial result, as plain data; `rest` is the unread key range."""
 
     def __init__(self, kept: Any, rest: Range | None) -> None:
         super().__init__()
@@ -30,64 +30,64 @@ class PartDone(Exception):
 
 
 class Scan(Protocol):
-    """Where stored rows come from that can be read by ranges of keys. It ends early once `ends()` says so."""
+    """A source of stored rows that can be read by key range. It stops early once `ends()` returns True."""
 
     ends: Callable[[], bool] | None
 
     @property
     def scan_id(self) -> tuple[int, int]:
-        """The numbers of the table and of the index."""
+        """The table ID and the index ID."""
 
     @property
     def is_reverse(self) -> bool:
-        """Whether the last keys come first."""
+        """Whether keys are read in descending order."""
 
     @property
     def rest(self) -> Range | None:
-        """What was not read, where it has ended early."""
+        """The unread range, if the scan stopped early."""
 
     def confine(self, low: bytes, high: bytes) -> None:
-        """Reads [low, high) next, and nothing else."""
+        """Restricts the scan to [low, high)."""
 
     def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
-        """About `count` pieces of a range, which take equally long if keys are spread evenly."""
+        """Splits a range into about `count` subranges, of equal size if keys are evenly distributed."""
 
 
 class Reading(Protocol):
-    """What a term that needs all rows has of them so far, or the next response of a stream."""
+    """A consumer of a stream: the state of a term that needs all rows, or the next response batch."""
 
     @property
     def gives_rows(self) -> bool:
-        """Whether the rows themselves are answered, bit by bit, so that the query has to stay where it is."""
+        """Whether the rows themselves are returned incrementally, so the query must stay in this process."""
 
     @property
     def is_full(self) -> bool:
-        """Whether it wants no more rows now. The stream will be read on later."""
+        """Whether it accepts no more rows for now. The stream is resumed later."""
 
     def read(self, env: Env, stream: Any) -> None:
-        """Takes in the next rows, to the end of the stream."""
+        """Consumes rows until the stream ends or the consumer is full."""
 
     def part(self, env: Env) -> Reading | None:
-        """The same for some of the rows. None: all rows have to be read here."""
+        """Returns a new consumer for one part, or None if all rows must be read here."""
 
     def kept(self, env: Env) -> Any:
-        """What is kept of the rows of a part, as data."""
+        """Returns the partial result of a part, as plain data."""
 
     def add(self, env: Env, kept: Any) -> None:
-        """Takes in what was kept of the next rows, instead of these rows."""
+        """Merges the partial result of the next part."""
 
 
 class Parts(Protocol):
-    """How the scans of a query are done; `Env.parts`, where several processes may do them."""
+    """The strategy for a query's scans; set as `Env.parts` if several processes may run them."""
 
-    now_s: float | None  # the time at which the query began; None: it begins now
+    now_s: float | None  # the query's timestamp; None for the current time
 
     def read(self, env: Env, stream: Any, reading: Reading) -> None:
-        """Has a term take in all rows of a stream, which come from a `Scan`."""
+        """Feeds all rows of a `Scan`-backed stream to a consumer."""
 
 
 def read_all(env: Env, stream: Any, reading: Reading) -> None:
-    """Has a term take in all rows of a stream. Other processes may help."""
+    """Feeds all rows of a stream to a consumer, in parallel if possible."""
     if env.parts is None or stream.scan is None:
         reading.read(env, stream)
     else:
@@ -95,10 +95,11 @@ def read_all(env: Env, stream: Any, reading: Reading) -> None:
 
 
 class Part:
-    """One part: the rows in a range of a scan, or the first of them if it is asked to end before.
+    """Executes one part: a key range of a scan, or a prefix of it if stopped early.
 
-    before: how many other streams were read before. ends: whether to end; the first rows are looked at in
-    any case.
+    Args:
+        before: The number of other streams that the query reads first.
+        ends: Returns whether to stop. The first rows are read in any case.
     """
 
     def __init__(

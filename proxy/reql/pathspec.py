@@ -1,8 +1,7 @@
-"""Path specs: which fields `pluck`, `without`, `has_fields` and `with_fields` mean (pathspec.cc).
+"""Path specs: the field selectors of `pluck`, `without`, `has_fields` and `with_fields` (pathspec.cc).
 
-A spec is a field's name, a list of specs, or an object from names to specs for what lies inside; `true` there
-means the whole field. One rule: pure functions of data; arrays inside are looked into item by item, the
-outermost value is not.
+A spec is a field name, a list of specs, or an object that maps names to nested specs, where `true` selects the whole
+field. Specs apply to each element of a nested array, but not of the outermost value.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ def _expect_object(datum: Any) -> None:
 
 
 def project(datum: Any, spec: PathSpec, into_arrays: bool = False) -> Any:
-    """Only what the spec names; raises a type error where it names something inside what is no object."""
+    """Returns only the selected fields. Raises a type error if the datum is not an object."""
     if into_arrays and datum.__class__ is list:
         return [project(item, spec) for item in datum]
     out: dict[str, Any] = {}
@@ -63,12 +62,12 @@ def project(datum: Any, spec: PathSpec, into_arrays: bool = False) -> Any:
             try:
                 out[key] = project(datum[key], inner, into_arrays=True)
             except ReqlError:
-                continue  # what has no inside is left out
+                continue  # a value without fields is omitted
     return d.checked_object(out)
 
 
 def unproject(datum: Any, spec: PathSpec, into_arrays: bool = False) -> Any:
-    """All but what the spec names."""
+    """Returns the datum without the selected fields."""
     if into_arrays and datum.__class__ is list:
         return [unproject(item, spec) for item in datum]
     _expect_object(datum)
@@ -90,7 +89,7 @@ def _remove(out: dict[str, Any], spec: PathSpec) -> None:
                 try:
                     out[key] = unproject(out[key], inner, into_arrays=True)
                 except ReqlError:
-                    continue  # what has no inside stays as it is
+                    continue  # a value without fields is kept
 
 
 def projector(spec: PathSpec) -> Callable[[Any], Any]:
@@ -134,7 +133,7 @@ _Steps = list[tuple[str, Callable[[Any], Any] | None]]
 
 
 def _steps(spec: PathSpec, inside: Callable[[PathSpec], Callable[[Any], Any]]) -> _Steps:
-    """The names in a spec in their order, and for each what is done to the value; None: it is meant as a whole."""
+    """Flattens a spec to (field name, function for its value) steps. None selects the whole field."""
     if spec.__class__ is str:
         return [(str(spec), None)]
     if spec.__class__ is list:
@@ -144,7 +143,7 @@ def _steps(spec: PathSpec, inside: Callable[[PathSpec], Callable[[Any], Any]]) -
 
 
 def _look_inside(inside: Callable[[Any], Any], value: Any, out: dict[str, Any], name: str) -> None:
-    """Puts what is done to a value, or to the elements of an array, into a field; what has no inside is left alone."""
+    """Sets a field to `inside` applied to a value or its elements. Does nothing for a value without fields."""
     try:
         out[name] = list(map(inside, value)) if value.__class__ is list else inside(value)
     except ReqlError:
@@ -152,7 +151,7 @@ def _look_inside(inside: Callable[[Any], Any], value: Any, out: dict[str, Any], 
 
 
 def has_paths(datum: Any, spec: PathSpec) -> bool:
-    """Whether all that the spec names is there and not null."""
+    """Whether all selected fields exist and are not null."""
     if spec.__class__ is list:
         return all(has_paths(datum, one) for one in spec)
     if not d.is_object(datum):

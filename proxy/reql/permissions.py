@@ -1,13 +1,12 @@
-"""Who may read, write and configure what: RethinkDB's rules (auth/user.cc, user_context.cc, permissions.cc). Pure.
+"""Permission checks, following RethinkDB's rules (auth/user.cc, user_context.cc, permissions.cc). No I/O.
 
-A permission is granted, denied or left open at three scopes: a table, its database, everything. The closest scope
-that says something counts; nothing said is a no. One rule: the user `admin` may do everything, and is known by
-`env.permissions` being None, so that it costs one comparison; all others are asked for at every use, so that a
-grant holds from the next batch on. What was allowed is remembered until the catalog's revision changes, which every
-change of rights raises.
+A permission is granted, denied or unset at three scopes: table, database and global. The narrowest scope that sets it
+wins, and the default is to deny. `admin` may do everything; its `env.permissions` is None, so a check costs one
+comparison. Other users are checked on every access, so a grant takes effect from the next batch. Successful checks are
+cached per catalog revision, which every permission change increments.
 
-The database of system tables does not inherit from the global scope: by default only `admin` sees it. What a restore
-is bringing back (model/scratch) is nobody's but `admin`'s, whatever is granted: it gets its rights with its names.
+The system database does not inherit from the global scope, so by default only `admin` sees it. Tables that a restore is
+still building (model/scratch) are accessible only to `admin`; grants apply once they get their final names.
 """
 
 from __future__ import annotations
@@ -21,17 +20,17 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.scratch import SCRATCH_UUID
 
 ADMIN: Final = "admin"
-USERS: Final = "users"  # the catalog's collection, whose documents have their rights
+USERS: Final = "users"  # the catalog collection whose documents hold the grants
 SYSTEM_DB: Final = "rethinkdb"
 SYSTEM_DB_UUID: Final = "b99b9572-8e53-5fef-9a2b-5e6aba3edf1c"
 
 LOCAL: Final = ("config", "read", "write")
 GLOBAL: Final = ("config", "connect", "read", "write")
 
-Scope = dict[str, bool]  # permission name to what it says; left out: nothing
+Scope = dict[str, bool]  # permission name -> granted or denied; absent if unset
 _NOTHING: Final[dict[str, Any]] = {}
 
-MAX_KNOWN_USERS: Final = 1000  # whose rights are remembered
+MAX_KNOWN_USERS: Final = 1000  # users whose permission checks are cached
 
 
 class Rights:
@@ -45,14 +44,14 @@ class Rights:
         self.tables: Mapping[str, Scope] = granted.get("tables", _NOTHING)
 
     def has(self, permission: str, database: str | None = None, table: str | None = None) -> bool:
-        """Whether the user may, on a table (UUID), on a database as such, or anywhere."""
+        """Whether the user has the permission on a table (UUID), on a database, or globally."""
         said = self._said(permission, database, table)
         if said is None and database != SYSTEM_DB_UUID:
             said = self.everywhere.get(permission)
         return said is True and not (database is not None and database.startswith(SCRATCH_UUID))
 
     def denies(self, permission: str, database: str, table: str) -> bool:
-        """Whether the user is denied it on that very table or its database."""
+        """Whether the permission is explicitly denied on the table or its database."""
         return self._said(permission, database, table) is False
 
     def _said(self, permission: str, database: str | None, table: str | None) -> bool | None:
@@ -65,13 +64,13 @@ class Rights:
 
 
 def may_change_rights(effect: Effect) -> bool:
-    """Whether a change of the catalog may change what users may do with a table: then changefeeds have to ask again."""
+    """Whether a catalog change may affect table permissions, so that changefeeds must check them again."""
     kind = effect[0]
     return kind == Kind.ALTER_TABLE or (kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS)
 
 
 class Permissions:
-    """The rights of one user; every check holds for the newest state. Not for `admin`."""
+    """Checks one user's permissions against the latest catalog. Not used for `admin`."""
 
     __slots__ = ("_allowed", "_catalog", "_revision", "_world", "user")
 
@@ -79,21 +78,21 @@ class Permissions:
         self.user = user
         self._world = world
         self._catalog: Any = None
-        self._revision = -1  # of the catalog by which these were allowed:
+        self._revision = -1  # the catalog revision for which `_allowed` is valid
         self._allowed: set[tuple[str, str | None, str | None]] = set()
 
     def refusal(self, permission: str) -> ReqlPermissionError:
         return ReqlPermissionError(f"User `{self.user}` does not have the required `{permission}` permission.")
 
     def require(self, permission: str, database: str | None = None, table: str | None = None) -> None:
-        """Raises ReqlPermissionError unless the user may. Whoever may not read may not write either."""
+        """Raises ReqlPermissionError unless the user has the permission. "write" also requires "read"."""
         catalog, wanted = self._world.data.catalog, (permission, database, table)
         if catalog is not self._catalog or catalog.revision != self._revision:
             self._catalog, self._revision = catalog, catalog.revision
             self._allowed.clear()
         elif wanted in self._allowed:
             return
-        document = catalog.documents(USERS).get(self.user, _NOTHING)  # nothing if there is no such user (any more)
+        document = catalog.documents(USERS).get(self.user, _NOTHING)  # empty for an unknown or deleted user
         rights = Rights(document.get("permissions", _NOTHING))
         if not rights.has(permission, database, table) or (
             permission == "write" and not rights.has("read", database, table)
@@ -103,14 +102,14 @@ class Permissions:
 
 
 class UserPermissions:
-    """The `Permissions` of the users who ask, the same ones for all queries of a user."""
+    """A cache of `Permissions` by user, shared by all queries."""
 
     def __init__(self, world: Any) -> None:
         self._world = world
         self._known: dict[str, Permissions] = {}
 
     def of(self, user: str) -> Permissions:
-        """For others than `admin`."""
+        """Must not be called for `admin`."""
         known = self._known.get(user)
         if known is None:
             if len(self._known) >= MAX_KNOWN_USERS:
@@ -134,7 +133,7 @@ def require_config_of_all(env: Any, database: str, tables: Iterable[str]) -> Non
 
 
 def require_connect(env: Any) -> None:
-    """Raises unless the query's user may make the server connect to others (`r.http`)."""
+    """Raises unless the query's user may open outbound connections (`r.http`)."""
     if env.permissions is not None:
         env.permissions.require("connect")
 
@@ -146,7 +145,7 @@ def require_table(env: Any, permission: str, table: Any) -> None:
 
 
 def merged(scope: Scope, change: Any, is_global: bool) -> Scope:
-    """A scope after `grant`: true and false are said, null leaves it open again. Raises RethinkDB's errors."""
+    """Applies a `grant` to a scope: true and false set a permission, null unsets it. Raises RethinkDB's errors."""
     if d.type_name(change) != "OBJECT":
         raise ReqlOpFailedError(f"Expected an object, got {d.print_datum(change)}.")
     out = dict(scope)
@@ -167,14 +166,14 @@ def merged(scope: Scope, change: Any, is_global: bool) -> Scope:
 
 
 def refuse_keys(keys: Iterable[str]) -> None:
-    """Raises if there are keys that nobody knows."""
+    """Raises RethinkDB's error for unexpected keys, if there are any."""
     names = sorted(keys, key=str.encode)
     if names:
         raise ReqlOpFailedError(f"Unexpected key(s) `{'`, `'.join(names)}`.")
 
 
 def with_scope(granted: Mapping[str, Any], target: tuple[str, ...], scope: Scope) -> dict[str, Any]:
-    """A user's grants with those of one place replaced: (), (database UUID,) or (database UUID, table UUID)."""
+    """Returns grants with one scope replaced. `target` is (), (database UUID,) or (database UUID, table UUID)."""
     out = {**granted}
     if not target:
         out["global"] = scope
@@ -190,7 +189,7 @@ def with_scope(granted: Mapping[str, Any], target: tuple[str, ...], scope: Scope
 
 
 def scope_at(granted: Mapping[str, Any], target: tuple[str, ...]) -> Scope:
-    """What a user's grants say at one place."""
+    """Returns the scope of a user's grants for one target."""
     kind = "databases" if len(target) == 1 else "tables"
     scope: Scope = granted.get(kind, _NOTHING).get(target[-1], {}) if target else granted.get("global", {})
     return scope

@@ -1,6 +1,6 @@
-"""Picking by position: one element or a slice of an array, string, binary or stream (terms/arr.cc).
+"""Positional access: one element or a slice of an array, string, binary or stream (terms/arr.cc).
 
-One rule: negative positions count from the end, which only things with a known end have.
+Negative positions count from the end, and so require a known length.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def as_small_integer(env: Env, value: Any) -> int:
 
 
 def place_in(index: int, size: int) -> int:
-    """The position that `index` means in something of this size; it may lie beyond the end."""
+    """Resolves a possibly negative index. The result may be past the end."""
     if index >= 0:
         return index
     if -index > size:
@@ -48,14 +48,14 @@ def nth(env: Env, value: Any, index: Any) -> Any:
     if grouped is not None:
         return over_groups(env, grouped, lambda held: nth(env, held, index))
     if value.__class__ in PLAIN and value.__class__ is not list:
-        as_stream(env, value)  # raises the error for what is no sequence
+        as_stream(env, value)  # raises the error for a non-sequence
     number = argument(as_small_integer, env, index, 1)
     if is_sequence(value):
         return _nth_of_stream(env, value, number)
     if value.__class__ is SingleSelection:
         d.expect(value.datum(), "ARRAY")
     if value.__class__ is not list:
-        as_stream(env, value)  # raises the error for what is no sequence
+        as_stream(env, value)  # raises the error for a non-sequence
     place = place_in(number, len(value))
     if place >= len(value):
         fail_absent(f"Index out of bounds: {number}")
@@ -84,7 +84,7 @@ def _nth_of_stream(env: Env, value: Any, number: int) -> Any:
 
 
 def _row_at(env: Env, stream: Stream, number: int, as_texts: bool) -> tuple[bool, Any]:
-    """(whether there is one, the row, or its text); -1 is the last."""
+    """Returns (found, the row or its text). Index -1 is the last row."""
     last: list[Any] = []
     passed = 0
     try:
@@ -99,7 +99,7 @@ def _row_at(env: Env, stream: Stream, number: int, as_texts: bool) -> tuple[bool
 
 
 def _bounds(size: int, left: int, left_open: bool, right: int, right_open: bool) -> tuple[int, int]:
-    """[low, high) of a slice; a negative bound beyond the beginning is the beginning, whether open or not."""
+    """Returns [low, high) of a slice. A negative bound before the start clamps to it, whether open or closed."""
     low, low_fits = (left, True) if left >= 0 else (size + left, True) if -left <= size else (0, False)
     high, high_fits = (right, True) if right >= 0 else (size + right, True) if -right <= size else (0, False)
     if left_open and low_fits:

@@ -1,7 +1,7 @@
-"""How many rows of a stream are worked on at once: as many as fit into the time that a response may take.
+"""Adapts a stream's chunk size, so that a response batch meets its time limit.
 
-One rule: only queries whose terms may take long for a single row begin with one row. All others begin with many, and
-come down to fewer when these have taken too long.
+Queries whose terms may be slow for a single row start with one row per chunk. All others start with full chunks, and
+shrink them if they take too long.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from rewinddb.proxy.reql.ids import Term
 from rewinddb.proxy.reql.registry import has
 from rewinddb.proxy.reql.traits import FINDS_ROWS, MAY_TAKE_LONG
 
-MAX_ROWS: Final = 256  # see `stream.MAX_CHUNK`
-FIRST_ROWS: Final = 16  # of most streams
-STEPS: Final = 16  # that a response is made in, so that it ends in time
+MAX_ROWS: Final = 256  # see `stream_base.MAX_CHUNK`
+FIRST_ROWS: Final = 16  # the first chunk size of most streams
+STEPS: Final = 16  # target number of chunks per batch time limit
 GROWTH: Final = 4
 
 
@@ -25,26 +25,26 @@ class Portion:
 
     def __init__(self, rows: int = MAX_ROWS) -> None:
         self.rows = rows
-        self._row_s = 0.0  # what one of the last rows took
+        self._row_s = 0.0  # recent time per row
 
     def adapt(self, took_s: float, response_s: float) -> None:
-        """To be called when so many rows have taken so long, with what a response may take."""
+        """Adjusts the size after a chunk took `took_s`. `response_s` is the batch time limit."""
         wanted_s = response_s / STEPS
-        rows = self.rows if took_s <= wanted_s else min(self.rows, FIRST_ROWS)  # maybe there were no more
+        rows = self.rows if took_s <= wanted_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
         self._row_s = row_s = max(took_s / rows, self._row_s / 2)
         fitting = MAX_ROWS if row_s * MAX_ROWS <= wanted_s else max(1, int(wanted_s / row_s))
         self.rows = min(fitting, self.rows * GROWTH)
 
 
-ALL: Final = Portion()  # of who has no time limit; it stays as it is
+ALL: Final = Portion()  # for consumers without a time limit; never adapted
 
 
 def may_take_long(raw: Any, in_function: bool = False, finds_rows: bool = False) -> bool:
-    """Whether terms of a raw tree may take long for one row: they reach out, or loop over more than the row."""
+    """Whether a raw tree may be slow for one row, because it makes external calls or loops beyond the row."""
     while raw.__class__ is list and raw:
         term = raw[0]
         if term == Term.DATUM or term.__class__ not in (int, float):
-            return False  # data, whatever they look like
+            return False  # data, not a term
         if has(int(term), MAY_TAKE_LONG) or (
             in_function and (term == Term.RANGE or (term == Term.TABLE and not finds_rows))
         ):

@@ -1,8 +1,8 @@
-"""What `profile` tells of a query: its tasks, each with its time and what was done in it (rdb_protocol/profile.cc).
+"""Query profiles: the task tree with timings that the `profile` option returns (rdb_protocol/profile.cc).
 
-One rule: whoever does not ask for it pays nothing. A profiled query is compiled for itself, with a clock around each of
-its terms, and sees the data through `TimedData`. Terms in functions have no clock, they may run for every row; what
-they read and write is there. Besides RethinkDB's keys a read says `table`, `index` and how many `rows` it found.
+Other queries pay nothing for this. A profiled query is compiled separately, with a timer around each term, and accesses
+data through `TimedData`. Terms inside functions are not timed, since they may run for every row, but their reads and
+writes are. Besides RethinkDB's keys, a read task has `table`, `index` and `rows`.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ STREAM: Final = "Evaluating stream."
 
 
 def asks_for_profile(optargs: dict[str, Any]) -> bool:
-    """Whether a query's global optargs do; only a literal `true` does (static_optarg_as_bool)."""
+    """Whether the global optargs request a profile. Only a literal `true` does (static_optarg_as_bool)."""
     raw = optargs.get("profile")
     return raw is True or (raw.__class__ is list and len(raw) == 2 and raw[0] == Term.DATUM and raw[1] is True)
 
 
 class Trace:
-    """The tasks of one query, of which one may be under way: `tasks` are those in it, or those of the query."""
+    """The task tree of one query. `tasks` holds the subtasks of the current task, or the top-level tasks."""
 
     __slots__ = ("_now_s", "tasks")
 
@@ -42,7 +42,7 @@ class Trace:
 
     @contextmanager
     def task(self, description: str) -> Iterator[None]:
-        """What is done inside is a task of its own."""
+        """Records the enclosed code as a task."""
         outer, self.tasks = self.tasks, []
         began_s = self._now_s()
         try:
@@ -52,8 +52,7 @@ class Trace:
             self.tasks = outer
 
     def access(self, description: str, table: str, index: str | None, work: Callable[[], Any]) -> tuple[Any, Task]:
-        """What `work` gives, and the task that it is counted in: one for all accesses of a kind, as there may be one
-        for each row."""
+        """Times `work` and returns (result, task). Accesses of one kind share a task, as there may be one per row."""
         began_s = self._now_s()
         result = work()
         spent_s = self._now_s() - began_s
@@ -73,7 +72,7 @@ def _task(description: str, spent_s: float, inner: list[Task]) -> Task:
 
 
 def put_clock(node: Node) -> None:
-    """Makes a term a task of the queries that run it. Literals and functions are none: they only stand there."""
+    """Wraps a term so that it is recorded as a task. Literals and functions are skipped."""
     if node.constant is not MISSING or node.term in (Term.DATUM, Term.FUNC):
         return
     run, description = node.run, describe(node)
@@ -94,7 +93,7 @@ def describe(node: Node) -> str:
 
 
 class TimedData:
-    """The Data port with a clock at what reads and writes rows; all else is handed on."""
+    """Wraps `Data` and times its row reads and writes."""
 
     def __init__(self, data: Any, trace: Trace) -> None:
         self._data = data

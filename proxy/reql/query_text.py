@@ -1,9 +1,9 @@
-"""A query as text in the drivers' language, without its data: for logs, and for the list of who wrote what.
+"""Formats a query as ReQL text with its data redacted, for logs and for the record of who wrote what.
 
     r.db("shop").table("items").filter({group: ...}).update({price: ..., sale: ...})
 
-One rule: names are told, data never. Names are those of databases, tables, indexes and users, and of fields that the
-query picks or changes. What is deeper inside of a row, or looks like an address or a token, may be data.
+Invariant: names are shown, data never. Names are those of databases, tables, indexes and users, and of the fields that
+the query selects or changes. Nested keys, and keys that look like an address or a token, count as data.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from rewinddb.proxy.reql.traits import ADMINISTERS, ENDS_WITH_NAME, GIVES_PARTS,
 
 MAX_DEPTH: Final = 20
 MAX_ARGUMENTS: Final = 20
-MAX_FIELDS: Final = 6  # of an object
+MAX_FIELDS: Final = 6  # per object
 MAX_NAME: Final = 200
-MAX_KNOWN: Final = 100  # texts of a shape
-MAX_CHARACTERS: Final = 300  # of each
+MAX_KNOWN: Final = 100  # cached texts per shape
+MAX_CHARACTERS: Final = 300  # per text
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
@@ -37,23 +37,28 @@ Show = Callable[[Any], str]
 
 
 def hide(value: Any) -> str:
-    """What is shown for data."""
+    """Returns the placeholder for a redacted value."""
     return "{...}" if value.__class__ is dict else "[...]" if value.__class__ is list else "..."
 
 
 def query_text(term: Any, show: Show = hide, parameters: Sequence[Any] = ()) -> str:
-    """A raw term as text. Raises LookupError or TypeError if it is malformed.
+    """Formats a raw term. Raises LookupError or TypeError if it is malformed.
 
-    show: gives the text of data. parameters: the literals that were lifted out of the term (`shapes`).
+    Args:
+        show: Formats a data value.
+        parameters: The literals that were lifted out of the term (`shapes`).
     """
     return _Printer(show, parameters).term(term, 0, False)
 
 
 class ShapeTexts:
-    """The texts of the queries of one shape (`shapes`). They differ in the fields that a query picks or changes.
+    """Caches the texts of one query shape (`shapes`), since nearly every write needs one.
 
-    raw: the shape's term. label: the run option `query_label`, which precedes them.
-    Texts are kept, since nearly every write needs one.
+    The texts differ in the fields that a query selects or changes.
+
+    Args:
+        raw: The shape's term.
+        label: The run option `query_label`, used as a prefix.
     """
 
     __slots__ = ("_known", "_label", "_picked", "_raw")
@@ -67,7 +72,7 @@ class ShapeTexts:
         self._raw = raw
         self._label = "" if label is None else f"{label}: "
         self._known: dict[Any, str] = {}
-        self._picked: list[int] | None = None  # the parameters whose fields are told
+        self._picked: list[int] | None = None  # the parameters whose field names are shown
 
     def of(self, parameters: Sequence[Any]) -> str:
         """The text of the query with these parameters, shortened; "" for a malformed one, which is about to fail."""
@@ -84,7 +89,7 @@ class ShapeTexts:
                 fields = tuple(_first_names(parameters[at]) for at in picked)
             elif first.__class__ is dict:  # as in most updates
                 fields = tuple(first) if len(first) <= MAX_FIELDS else _first_names(first)
-        elif parameters:  # one row is told otherwise than several
+        elif parameters:  # a single row is printed differently from an array of rows
             fields = parameters[0].__class__ if len(parameters) == 1 else tuple(map(type, parameters))
         text = self._known.get(fields)
         return self._add(fields, parameters) if text is None else text
@@ -100,14 +105,14 @@ class ShapeTexts:
 
 
 def _first_names(value: Any) -> tuple[str, ...] | None:
-    """What of an object makes a difference to the text."""
+    """Returns the keys of an object that affect the text."""
     if value.__class__ is not dict:
         return None
     return tuple(value) if len(value) <= MAX_FIELDS else tuple(islice(value, MAX_FIELDS + 1))
 
 
 def _shortened(text: str) -> str:
-    """Without its middle, if it is long: the end says what was written."""
+    """Elides the middle of a long text. The end is kept, since it shows the write."""
     return (
         text
         if len(text) <= MAX_CHARACTERS
@@ -116,7 +121,7 @@ def _shortened(text: str) -> str:
 
 
 class _Printer:
-    """picked: the places of parameters that were shown with their fields."""
+    """Formats raw terms. `picked` collects the indexes of parameters whose field names were shown."""
 
     def __init__(self, show: Show, parameters: Sequence[Any]) -> None:
         self._show = show
@@ -124,7 +129,7 @@ class _Printer:
         self.picked: list[int] = []
 
     def term(self, raw: Any, depth: int, picks: bool) -> str:
-        """picks: names of fields at the top of an object say what the query is about."""
+        """Formats a term. With `picks`, an object's top-level keys are field names and are shown."""
         if raw.__class__ is Parameter:
             if picks:
                 self.picked.append(raw[1])
@@ -171,7 +176,7 @@ class _Printer:
         return f"[{', '.join(self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS])}]"
 
     def _fields(self, fields: Mapping[str, Any], depth: int, is_data: bool) -> str:
-        """An object by the names at its top. is_data: no terms are in it."""
+        """Formats an object by its top-level keys. `is_data` means that it contains no terms."""
         texts = []
         for name, value in islice(fields.items(), MAX_FIELDS):
             is_term = not is_data and value.__class__ is list
@@ -187,13 +192,13 @@ def _is_plain(value: Any) -> bool:
 
 
 def _field(name: str, of: Any) -> str:
-    """The name of a field of a row. What is inside of such a field may have names that are data."""
+    """Formats a top-level field name. Nested names are redacted, since they may be data."""
     is_deep = of.__class__ is not list or not of or has(of[0], GIVES_PARTS)
     return "..." if is_deep or not _FIELD.fullmatch(name) else json.dumps(name, ensure_ascii=False)
 
 
 def _named(argument: Any) -> str:
-    """An argument of a term that administers: a name, or permissions; "" for anything else."""
+    """Formats a name or permissions argument of an admin term; "" for anything else."""
     if argument.__class__ is str:
         return json.dumps(argument[:MAX_NAME])
     if argument.__class__ is dict and all(value in (True, False, None) for value in argument.values()):

@@ -1,4 +1,4 @@
-"""Limits of what a query reads that belong to no single term. Pure."""
+"""Checks of batch options and group counts, shared by the terms that read whole streams."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from rewinddb.proxy.reql.env import Env
 
 
 def check_batch_options(env: Env) -> None:
-    """To be called by who reads a stream to its end: wrong options for batches are an error of that term."""
+    """Raises any error in the batch options as an error of the term that reads the stream."""
     if env.batch_error is not None:
         env.batch_error.path = None
         raise env.batch_error
 
 
 def check_group_count(env: Env, count: int) -> None:
-    """Refuses groups that RethinkDB has in one place if they reach the array limit; it counts one too many."""
+    """Enforces the array limit on groups that RethinkDB gathers in one place, including its off-by-one."""
     if count >= env.array_limit:
         raise ReqlResourceLimitError(f"Too many groups (> {env.array_limit}).", ())

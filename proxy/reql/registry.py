@@ -1,8 +1,7 @@
-"""The table that knows every term: arity, optargs, kinds of arguments, and the function that does the work.
+"""The registry of terms: arity, optargs, argument converters and implementation of each.
 
-One rule: a term is declared in one place, by `@term` (a function of evaluated arguments) or `@special` (a
-function that compiles the term itself, for control flow and functions). Bodies call `fail*` and never build
-paths: the compiler knows where each argument stands.
+A term is declared once, with `@term` (a function of evaluated arguments) or `@special` (a custom compile function, for
+control flow and functions). Bodies call `fail*` and never build paths; the compiler adds them.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ Kind = Callable[[Any, Any], Any]  # (env, value) -> converted value; raises Reql
 
 
 def unevaluated(env: Any, run: Any) -> Any:
-    """The kind of an optarg that a body evaluates itself, by calling it, where it needs it; else nobody looks at it."""
+    """The converter for a lazy optarg: the body receives a thunk, and calls it only if it needs the value."""
     return partial(run, env)
 
 
@@ -33,14 +32,19 @@ NEVER: Final = 7
 
 @dataclass(slots=True, frozen=True)
 class TermSpec:
-    """One term. `high` is None for any number; `takes` ends with the kind of all further arguments.
+    """The declaration of a term.
 
-    grouped: "map" applies the term to each group of grouped data and of a grouped stream, "stream" leaves grouped
-    streams alone (the term works on them) and maps over grouped data, "never" does neither.
-    wants_path: the body takes the term's own path as keyword `path`, for what fails after it has returned.
-    traits, lifts: see `traits`. gives: what a term that is CHEAP gives, if that is one kind of value.
-    optargs_after: how many arguments are looked at before the optargs are, in the order in which they are declared
-    here; None for all of them. What is looked at first fails first.
+    Attributes:
+        high: The maximum number of arguments; None for unlimited.
+        takes: Argument converters. The last one applies to all further arguments.
+        grouped: "map" applies the term to each group of grouped data or of a grouped stream; "stream" does so only for
+            grouped data, and passes grouped streams to the body; "never" does neither.
+        wants_path: The body receives the term's path as keyword `path`, for errors raised after it returns.
+        optargs_after: How many arguments are evaluated before the optargs, which follow in declaration order; None for
+            all. This determines which error is reported first.
+        traits: See `traits`.
+        lifts: The argument positions whose literals become parameters (see `traits`).
+        gives: The result type of a CHEAP term, if it is fixed.
     """
 
     id: Term
@@ -79,7 +83,7 @@ class TermSpec:
 TERMS: dict[int, TermSpec] = {}
 
 ANSWER_BODIES: dict[int, TermSpec] = {}
-"""Terms that have another body where they are the whole query, and nobody but the answer looks at what they give."""
+"""Alternative bodies for terms at the root of a query, whose value is only serialized into the response."""
 
 
 def _bounds(args: str) -> tuple[int, int | None]:
@@ -104,9 +108,11 @@ def term(
     lifts: range = FIRST,
     gives: str = "",
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Declares a term whose body takes (env, *arguments, **optargs), arguments converted by `takes`.
+    """Declares a term whose body takes (env, *arguments, **optargs), with arguments converted by `takes`.
 
-    args: "2", "1..3" or "1..*". optargs: name to kind; only those given (in the term or globally) are passed.
+    Args:
+        args: The arity: "2", "1..3" or "1..*".
+        optargs: Converters by name. Only optargs given on the term or globally are passed.
     """
 
     def declare(body: Callable[..., Any]) -> Callable[..., Any]:
@@ -146,7 +152,7 @@ def _add(spec: TermSpec) -> None:
 
 
 def has(id: int, traits: int) -> bool:
-    """Whether a term has one of these traits; for what is no term, no."""
+    """Whether a term has any of these traits. False for an unknown ID."""
     spec = TERMS.get(id)
     return spec is not None and spec.traits & traits != 0
 

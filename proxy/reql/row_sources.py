@@ -1,6 +1,6 @@
-"""Streams of data that are there already, and what turns other values into streams and streams into values.
+"""In-memory streams, aggregation of streams, and conversions between streams and other values.
 
-One rule: whoever takes a sequence of any kind takes it through `as_stream`.
+Terms obtain any kind of sequence through `as_stream`.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class ArrayStream(Stream):
 
 
 class SpentArray(ArrayStream):
-    """The elements of an array that nobody will look at again: they leave it as they are given."""
+    """A stream that consumes its array, releasing elements as they are returned."""
 
     __slots__ = ()
 
@@ -82,7 +82,7 @@ class SpentArray(ArrayStream):
 
 
 class TextRows(Stream):
-    """The elements of an array that are JSON texts still, as rows are stored."""
+    """A stream over an array of rows that are still JSON text."""
 
     __slots__ = ("_at", "_texts")
     has_texts = is_there = True
@@ -132,7 +132,7 @@ class IteratorStream(Stream):
 
 
 class PartResults(Stream):
-    """What a terminal kept of the rows of a part (see `parts`): rows, or (group, rows) pairs."""
+    """The partial result of a terminal for one part (see `parts`): rows, or (group, rows) pairs."""
 
     __slots__ = ("_kept",)
     is_stored = True
@@ -150,7 +150,7 @@ class PartResults(Stream):
 
 
 class Aggregating:
-    """An aggregation and what it has so far, of each group if the stream is grouped (see `parts.Reading`)."""
+    """The running state of an aggregation, per group if the stream is grouped. A `parts.Reading`."""
 
     __slots__ = ("_groups", "_held", "_terminal")
     gives_rows = is_full = False
@@ -171,10 +171,10 @@ class Aggregating:
             return
         for chunk in stream.chunks(env):
             if chunk.__class__ is list:
-                continue  # pieces that are still to come: nothing to group yet
+                continue  # an empty chunk; more is to come
             self._add_groups(env, chunk)
             if stream.is_stored:
-                located(check_array_size, env, len(self._groups), ())  # shards do not know how many the others have
+                located(check_array_size, env, len(self._groups), ())  # RethinkDB checks each shard separately
             else:
                 check_group_count(env, len(self._groups))
 
@@ -190,24 +190,21 @@ class Aggregating:
                 groups[key] = (group if found is None else found[0], accumulator)
 
     def value(self, env: Env) -> Any:
-        """What it comes to; Grouped with one result for each group."""
+        """Returns the final value, or Grouped with one value per group."""
         end = self._terminal.end
         if self._groups is None:
             return end(env, self._held)
         return Grouped({key: (group, end(env, held)) for key, (group, held) in self._groups.items()})
 
     def part(self, env: Env) -> Aggregating | None:
-        """See `parts.Reading`."""
         in_parts = self._terminal.in_parts()
         return None if in_parts is None else Aggregating(env, in_parts[0], self._groups is not None)
 
     def kept(self, env: Env) -> Any:
-        """See `parts.Reading`."""
         value = self.value(env)
         return value if self._groups is None else list(value.groups.values())
 
     def add(self, env: Env, kept: Any) -> None:
-        """See `parts.Reading`."""
         terminal = self._terminal
         in_parts = terminal.in_parts()
         assert in_parts is not None
@@ -224,9 +221,9 @@ def run_terminal(env: Env, stream: Stream, terminal: Terminal) -> Any:
 
 
 def to_list(env: Env, stream: Stream, blamed: Path | None = ()) -> Any:
-    """All rows as an array, within the array limit; Grouped arrays for a grouped stream.
+    """Reads all rows into an array, within the array limit; Grouped arrays for a grouped stream.
 
-    blamed: the term whose fault a longer array is. As in RethinkDB, it is nobody's; None: that of the term that asks.
+    `blamed` is the error path if the limit is exceeded: by default empty, as in RethinkDB; None for the calling term.
     """
     if stream.grouped:
         return run_terminal(env, stream, _ToArrays())
@@ -240,7 +237,7 @@ def to_list(env: Env, stream: Stream, blamed: Path | None = ()) -> Any:
 
 
 def array_texts(env: Env, stream: Stream) -> list[bytes]:
-    """The elements of `to_list` as JSON texts, made of the rows' own texts where nothing was done to them."""
+    """Like `to_list`, but returns JSON texts, reusing the stored text of unmodified rows."""
     stream.refuse_endless()
     array = ArrayTexts()
     read_all(env, stream, array)
@@ -248,7 +245,7 @@ def array_texts(env: Env, stream: Stream) -> list[bytes]:
 
 
 class ArrayTexts:
-    """An array that is read for `array_texts` (see `parts.Reading`)."""
+    """The `parts.Reading` of `array_texts`."""
 
     __slots__ = ("texts",)
     gives_rows, is_full = True, False
@@ -262,21 +259,18 @@ class ArrayTexts:
             env.fibers.maybe_yield()
 
     def part(self, env: Env) -> ArrayTexts:
-        """See `parts.Reading`."""
         return ArrayTexts()
 
     def kept(self, env: Env) -> list[bytes]:
-        """See `parts.Reading`."""
         return self.texts
 
     def add(self, env: Env, kept: list[bytes]) -> None:
-        """See `parts.Reading`."""
         self.texts += kept
         check_array_size(env, len(self.texts))
 
 
 class Values(Terminal):
-    """All rows, as a list."""
+    """Collects all rows into a list."""
 
     __slots__ = ()
 
@@ -289,13 +283,13 @@ class Values(Terminal):
 
 
 class ToArray(Values):
-    """The same within the array limit."""
+    """Collects all rows into a list, within the array limit."""
 
     __slots__ = ()
 
     def step(self, env: Env, accumulator: Rows, rows: Rows) -> Rows:
         accumulator += rows
-        located(check_array_size, env, len(accumulator), ())  # by which RethinkDB blames no term
+        located(check_array_size, env, len(accumulator), ())  # RethinkDB reports an empty backtrace
         return accumulator
 
     def in_parts(self) -> tuple[Terminal, Terminal]:
@@ -326,14 +320,14 @@ class _ToArrays(Terminal):
 
 
 def settle(env: Env, stream: Stream) -> Any:
-    """The value a term gives for a stream: an array when the stream is one in disguise (val_t's constructor)."""
+    """Materializes an array-backed stream as an array, and returns other streams unchanged (val_t's constructor)."""
     if stream.is_array and not stream.grouped:
         return to_list(env, stream, blamed=None)
     return stream
 
 
 def as_stream(env: Env, value: Any, at: int = 0) -> Stream:
-    """Anything with rows as a Stream that the caller may add operations to. `at`: which argument of the term it is."""
+    """Converts any sequence to a Stream that the caller may add operations to. `at` is its argument position."""
     if value.__class__ is list:
         check_batch_options(env)
         return ArrayStream(value)
@@ -361,7 +355,7 @@ def plain_stream(env: Env, value: Any, at: int = 0) -> Stream:
 
 
 def as_rows(env: Env, value: Any) -> Any:
-    """The value as it is. What has no rows is refused here, before the arguments after it are evaluated."""
+    """Returns the value unchanged, but rejects a non-sequence before later arguments are evaluated."""
     if value.__class__ is not list and not is_sequence(value):
         try:
             as_stream(env, value)
@@ -399,7 +393,7 @@ def is_selection(value: Any) -> bool:
 
 
 def keep(value: Any, stream: Stream, env: Env) -> Any:
-    """What a term that only leaves rows out gives: still a selection if it was one."""
+    """Wraps the result of a filtering term, which stays a selection if its input was one."""
     if isinstance(value, Selection):
         return Selection(value.table, stream)
     if isinstance(value, (Table, TableSlice)):

@@ -1,12 +1,10 @@
-"""Where the fields of one row go into the text of another: learnt from one pair of rows, proven for each later one.
+"""Splices the fields of one row into the JSON text of another, by a plan derived from one pair of rows.
 
-The text is cut in front of the fields that the neighbours in the order of names are known to be, the other row's fields
-are put in between, and what lies behind the last cut is not looked at. Fields that both rows have stay as the text has
-them.
+The base text is cut where the other row's fields belong in sorted order, and those fields are inserted. The text after
+the last cut is not examined. Fields present in both rows keep the base's value.
 
-One rule: no row is put together before it is proven that each cut is between two of its own fields, and that exactly
-the expected ones lie between two cuts. The rest follows from what holds for every stored row: its fields are sorted and
-have different names.
+Invariant: before a row is assembled, each cut is verified to lie between two top-level fields, with exactly the
+expected fields between cuts. The rest follows because stored rows have sorted, unique field names.
 """
 
 from __future__ import annotations
@@ -25,13 +23,13 @@ from rewinddb.model.undecodable import UNDECODABLE
 Fields = dict[str, msgspec.Raw]
 Prove = Callable[[bytes], Any]
 
-MOST_NAMES: Final = 64  # to be proven: of more it is cheaper to take the row apart
+MOST_NAMES: Final = 64  # with more names to verify, splitting the row is cheaper
 MOST_FALSE_PLACES: Final = 3
 _END: Final = b"}"
 
 
 class Seam:
-    """Puts the fields of rows that all have the names `others` into texts of rows like one that was looked at."""
+    """A plan for splicing rows with the fields `others` into texts with the same fields as a sample row."""
 
     __slots__ = ("_shared", "_steps", "_template", "others")
 
@@ -42,12 +40,12 @@ class Seam:
         self._template = template
 
     def join(self, text: bytes, other: Fields) -> bytes | None:
-        """The merged row's text; None for a text that is not like the first one, or if objects have to be merged."""
+        """Returns the merged text, or None if the text does not fit the plan or objects would have to be merged."""
         for name in self._shared:
             if bytes(other[name])[:1] == b"{":
                 return None
         parts: list[Any] = []
-        at = 0  # of what separates the next field from the one before
+        at = 0  # offset of the separator before the next field
         for marker, prove, names in self._steps:
             end = len(text) - 1 if marker is _END else text.find(marker, at)
             if prove is not None:
@@ -70,7 +68,7 @@ class Seam:
 
 
 def _later(text: bytes, begin: int, end: int, marker: bytes, prove: Prove) -> int:
-    """The place of the marker where `end` was a false one, in an object inside; negative if there is none."""
+    """Finds the real marker after `end` matched inside a nested object. Returns a negative offset if there is none."""
     for _ in range(MOST_FALSE_PLACES):
         end = -1 if end < 0 else text.find(marker, end + 1)
         if end < 0:
@@ -83,23 +81,23 @@ def _later(text: bytes, begin: int, end: int, marker: bytes, prove: Prove) -> in
     return -1
 
 
-# Up to which bytes it goes; what proves the text up to there, None if that is only the brace in front of the first
-# field; the other row's fields that follow.
+# (the marker that ends the segment; the segment's verifier, or None if it is only the opening brace; the other row's
+# fields that follow it)
 _Step = tuple[bytes, Prove | None, list[str]]
 
 
 def seam(base: Sequence[str], others: Sequence[str], sure: str) -> Seam | None:
-    """The seam for two rows with these names. None if there is none, or if it would be no gain.
+    """Builds the splice plan for rows with these field names, or None if it is impossible or not worthwhile.
 
-    sure: a name that every base has, so that it need not be looked for.
+    `sure` is a field that every base row has, so it need not be located.
     """
     names = list(base)
     if not names or PTYPE_KEY in base or PTYPE_KEY in others or names != sorted(names):
         return None
     wanted = sorted(name for name in others if name != sure)
-    if not wanted or wanted[-1] < PTYPE_KEY:  # which must be proven not to be among the fields
+    if not wanted or wanted[-1] < PTYPE_KEY:  # the verified segments must rule out PTYPE_KEY
         return None
-    added: dict[int, list[str]] = {}  # in front of which field
+    added: dict[int, list[str]] = {}  # by the index of the field that they precede
     cuts: set[int] = set()
     for name in wanted:
         at = bisect_left(names, name)
@@ -135,7 +133,7 @@ def _field(name: str) -> bytes:
 def _proof(names: tuple[str, ...]) -> Prove | None:
     """A function that raises one of UNDECODABLE unless a text is an object of exactly these fields."""
     if len(names) > MOST_NAMES or not all(name and name.isascii() for name in names):
-        return None  # msgspec takes other names for the empty one
+        return None  # msgspec confuses non-ASCII names with the empty name
     slots = [(f"f{at}", msgspec.Raw) for at in range(len(names))]
     rename = {slot: name for (slot, _), name in zip(slots, names, strict=True)}
     try:

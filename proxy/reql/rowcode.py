@@ -1,11 +1,10 @@
-"""Functions of rows as generated Python: one loop over a chunk, where closures would be called term by term.
+"""Compiles row functions to generated Python: one loop per chunk instead of a closure call per term.
 
-One rule: generated code gives exactly what the closures give, or it gives a row up (`Unlikely`, or any error) and the
-closures are asked about that row: they know every case, every error and its place. So no term is in the code whose
-effect could be seen twice.
+Invariant: generated code returns exactly what the closures would, or bails out on a row (`Unlikely`, or any error). The
+closures, which handle every case and error path, then reevaluate that row. Terms with side effects are therefore never
+generated.
 
-What a query says gets into the text of the code as the `repr` of a string, number, boolean or null, and in no other
-way.
+Query content enters the generated source only as the `repr` of a string, number, boolean or null.
 """
 
 from __future__ import annotations
@@ -18,25 +17,26 @@ from rewinddb.proxy.reql.codewriter import NAMES, NoCode, Unlikely, Writer
 from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.reql.nodes import Node
 
-MIN_ROWS: Final = 64  # that a function has seen or will see, for code to be worth being made: it takes a millisecond
+MIN_ROWS: Final = 64  # rows a function must see to justify generating code, which takes a millisecond
 
 ROWS_A_BREATH: Final = 32
-FIRST_ROWS: Final = 8  # before it is known how long a row takes
+FIRST_ROWS: Final = 8  # before the time per row is known
 
 Slow = Callable[[Any], Any]
-"""The closures' answer for a row that the code gives up."""
+"""Evaluates a row with the closures after the generated code has bailed out."""
 
 ASK: Final = object()
-"""Instead of a value where something is absent: the closures are asked."""
+"""As `instead`: fall back to the closures on a non-existence error."""
 
 Loop = Callable[[list[Any], Any, Slow, Any], tuple[list[Any], int]]
-"""(rows, env, slow, instead) -> what the loop makes of them, and how many rows were given up."""
+"""(rows, env, slow, instead) -> (results, the number of rows that fell back)."""
 
 
 class RowCode:
-    """The code of one function. takes_turns: it may take long for a row, so others have turns between the rows.
+    """The generated loops of one function.
 
-    streams: a stream may be the function's value, and comes as a list.
+    `takes_turns` means that a row may be slow, so the caller must yield between rows. With `streams`, the function may
+    return a stream, which is produced as a list.
     """
 
     def __init__(self, body: Node, slot: int, streams: bool = False) -> None:
@@ -44,17 +44,16 @@ class RowCode:
         self._slot = slot
         self._streams = streams
         self.takes_turns = False
-        _ = self.each  # or there is no code after all
+        _ = self.each  # raises NoCode now if the function is unsupported
 
     @cached_property
     def each(self) -> Loop:
-        """Gives the value for each row; `instead` where something is absent, unless it is ASK. `slow` gives a value."""
+        """The map loop. A non-existence error produces `instead`, unless that is ASK. `slow` returns a value."""
         return self._loop("add({value})", "add(slow({row}))", "add(instead)", is_condition=False)
 
     @cached_property
     def keep(self) -> Loop:
-        """Gives the rows whose value is true; those where something is absent stay if `instead` is true. `slow` says
-        whether a row stays."""
+        """The filter loop. A non-existence error keeps the row if `instead` is true. `slow` returns a boolean."""
         return self._loop("if {value}: add({row})", "if slow({row}): add({row})", "if instead: add({row})", True)
 
     def _loop(self, step: str, ask: str, absent: str, is_condition: bool) -> Loop:
@@ -121,7 +120,7 @@ def run(rows, env, slow, {left}):
 
 
 def in_parts(env: Env, rows: list[Any]) -> Iterator[list[Any]]:
-    """The rows in parts, for functions of any cost. Others have a turn behind each; one row is a part if it is slow."""
+    """Splits rows into slices and yields to the scheduler after each. Slow rows get a slice each."""
     maybe_yield = env.fibers.maybe_yield
     at, size = 0, FIRST_ROWS
     while at < len(rows):
@@ -131,7 +130,7 @@ def in_parts(env: Env, rows: list[Any]) -> Iterator[list[Any]]:
 
 
 def worth_code(body: Node, rows: int) -> bool:
-    """Whether the function has been asked about enough rows, so many more among them, to have code by now."""
+    """Counts `rows` more rows, and returns whether the function has seen enough to justify generated code."""
     if body.code is None:
         body.rows_seen += rows
     return body.code is not None or body.rows_seen >= MIN_ROWS
@@ -140,7 +139,7 @@ def worth_code(body: Node, rows: int) -> bool:
 def run_loop(
     code: RowCode, loop: Loop, rows: list[Any], env: Env, slow: Slow, instead: Any = ASK
 ) -> tuple[list[Any], bool]:
-    """What a loop of the code gives, and whether these rows are what the code is for."""
+    """Runs a generated loop. Returns its results, and whether at most half of the rows fell back."""
     if not code.takes_turns or len(rows) <= FIRST_ROWS:
         out, given_up = loop(rows, env, slow, instead)
     else:
@@ -153,7 +152,7 @@ def run_loop(
 
 
 def row_code(body: Node, slot: int, streams: bool = False) -> RowCode | None:
-    """The code for a function's body whose one argument is in `slot`; None where there is none to be had."""
+    """Returns the code for a function body whose only argument is in `slot`, or None if it is unsupported."""
     code: RowCode | None = body.code
     if code is None and not body.has_no_code:
         try:
@@ -165,7 +164,7 @@ def row_code(body: Node, slot: int, streams: bool = False) -> RowCode | None:
 
 
 def pair_code(body: Node, left: int, right: int) -> Callable[..., Any] | None:
-    """The loop that leads a value through rows by a function of two arguments; None where there is none to be had."""
+    """Returns the reduce loop for a function of two arguments, or None if it is unsupported."""
     if body.code is None and not body.has_no_code:
         try:
             writer = Writer(level=3)
@@ -181,12 +180,12 @@ def pair_code(body: Node, left: int, right: int) -> Callable[..., Any] | None:
 
 
 def compiled(writer: Writer, template: str, **parts: str) -> Any:
-    """Compiles nothing but a writer's own text: see the module's rule."""
+    """Compiles the writer's source. The module docstring states how query content may enter it."""
     source = template.format(prologue="; ".join(writer.prologue) or "pass", **parts)
     names = {**NAMES, "ASK": ASK, **writer.names}
     try:
         exec(compile(source, "<row code>", "exec"), names)
-    except SyntaxError:  # more blocks in blocks than Python takes
+    except SyntaxError:  # blocks are nested too deeply for Python
         raise NoCode from None
     return names["run"]
 

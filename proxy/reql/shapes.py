@@ -1,11 +1,10 @@
-"""Query shapes: queries that differ only in literals and in the numbers of variables are compiled once.
+"""Query parameterization: queries that differ only in literals and variable numbers share one compiled shape.
 
-One rule: a literal is lifted out only where no term decides at compile time what to do with it (`lifts` in the term's
-declaration), so that a shape means the same for all literals. A lifted literal becomes a `Parameter`, [0, n], which no
-valid query has.
+Invariant: a literal is lifted out only where no term inspects it at compile time (`lifts` in the term's declaration),
+so a shape is valid for all literals. A lifted literal becomes a `Parameter`, [0, n], which no valid query contains.
 
-The key of a shape is the JSON text of the query after lifting, with the number of its parameters: a query that
-itself sends [0, n] has fewer lifted literals than places, and so never meets another's shape.
+A shape's key is the JSON text of the query after lifting, plus the number of parameters. A query that itself contains
+[0, n] has fewer parameters than placeholders, so it never matches another query's shape.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _NEVER_LITERAL: Final = frozenset(map(int, Term)) - {int(Term.MAKE_ARRAY), int(T
 _SCALARS: Final = frozenset({str, int, float})
 
 Key = tuple[int, bytes]
-"""Of a shape: how many literals were lifted, and the JSON text of what is left."""
+"""A shape's cache key: (number of lifted literals, JSON text of the remaining query)."""
 
 MAX_KEY_BYTES: Final = 4096
 MAX_SHAPES: Final = 2000
@@ -45,7 +44,7 @@ MAX_ITEMS: Final = MAX_KEY_BYTES // 2  # terms, or arguments of one; each takes 
 
 
 class Unshaped(Exception):
-    """The query is not worth keeping, or must not be."""
+    """The query cannot be cached, or is not worth caching."""
 
 
 class _Lifted(list[Any]):
@@ -55,12 +54,12 @@ class _Lifted(list[Any]):
 
 
 def lift(query: list[Any]) -> tuple[Key | None, list[Any]]:
-    """Lifts literals out of a parsed query, in place. Gives the key (None: compile it anew) and the literals."""
+    """Lifts literals out of a parsed query, in place. Returns the key (None if not cacheable) and the literals."""
     parameters = _Lifted()
     try:
         _lift_inside(query, 1, True, parameters, {})
         text = orjson.dumps(query)
-    except (Unshaped, TypeError):  # orjson writes 254 levels, and says of more that it is a TypeError
+    except (Unshaped, TypeError):  # orjson raises TypeError beyond 254 levels
         return None, parameters
     if len(text) > MAX_KEY_BYTES or (b'"array_limit"' in text and _is_over_array_limit(query, parameters)):
         return None, parameters
@@ -68,7 +67,7 @@ def lift(query: list[Any]) -> tuple[Key | None, list[Any]]:
 
 
 def _is_over_array_limit(query: list[Any], parameters: list[Any]) -> bool:
-    """Whether a lifted literal has an array that the query itself does not allow: compiling it tells which."""
+    """Whether a lifted literal exceeds the query's own array limit. Compiling it unlifted locates the error."""
     optargs = query[2] if len(query) > 2 else None
     if optargs.__class__ is not dict or "array_limit" not in optargs:
         return False
@@ -83,7 +82,7 @@ def _has_longer_array(value: Any, limit: int) -> bool:
 
 
 def _lift_members(raw: dict[str, Any], parameters: _Lifted, names: dict[int, int]) -> None:
-    """Lifts out of the terms in optargs, or in an object that says what it is."""
+    """Lifts literals out of the terms in optargs or in a pseudo-type object."""
     for value in raw.values():
         if value.__class__ is list:
             _lift_term(value, parameters, names)
@@ -99,7 +98,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
         return
     term, arguments = raw[0], raw[1]
     if term.__class__ is not int and (term.__class__ is not float or not term.is_integer()):
-        raise Unshaped  # the compiler says what is wrong with it
+        raise Unshaped  # the compiler reports the error
     rule: Any = _RULES.get(int(term), FIRST)
     if rule.__class__ is int:
         if rule == _KEPT:
@@ -119,7 +118,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
         for argument in arguments:
             if at in rule:
                 kind = argument.__class__
-                if kind is str or (kind is int and -MAX_INT <= argument <= MAX_INT):  # nearly all: no call for them
+                if kind is str or (kind is int and -MAX_INT <= argument <= MAX_INT):  # the common case, inlined
                     value = argument
                 elif kind is list and argument and argument[0] in _NEVER_LITERAL:
                     value = MISSING
@@ -144,7 +143,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
 
 
 def _lift_inside(inside: Any, place: Any, is_lifted: bool, parameters: _Lifted, names: dict[int, int]) -> None:
-    """Lifts out of one argument. is_lifted: all of it, if it is an array or object without terms."""
+    """Lifts literals out of one argument. With `is_lifted`, an array or object without terms is lifted whole."""
     raw = inside[place]
     if raw.__class__ is dict or (raw.__class__ is list and _is_plain_array(raw)):
         if not _lift_mixed(raw, parameters, names) and is_lifted:
@@ -161,10 +160,10 @@ def _is_name(raw: list[Any]) -> bool:
 
 
 def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
-    """Lifts what is literal out of an object or a written-out array that has terms in it, too; False if it has none:
-    it may name fields, which have to be known when the query is compiled.
+    """Lifts the literals out of an object or MAKE_ARRAY that also contains terms.
 
-    Each value is looked at twice at most, however deep it is.
+    Returns False if it contains none; it may then name fields, which must be known at compile time. Each value is
+    visited at most twice, whatever its depth.
     """
     if raw.__class__ is dict:
         if "$reql_type$" in raw:  # what it holds is checked when it is compiled
@@ -210,7 +209,7 @@ def _is_plain_array(raw: list[Any]) -> bool:
 
 
 def _rename(arguments: Any, names: dict[int, int]) -> dict[int, int]:
-    """Numbers a function's variables by their depth, as drivers count them up from query to query."""
+    """Renumbers a function's variables by depth, since drivers use new numbers for every query."""
     if arguments.__class__ is not list or len(arguments) != 2:
         raise Unshaped
     declared = arguments[0]

@@ -1,13 +1,12 @@
-"""What a write reads: the state before it, however long it takes and whatever it has written itself by then.
+"""Keeps a write query from reading its own writes, by pinning the state from before its first write.
 
-    t.insert(t.without("id"))     the copies do not come up in the scan that makes them
-    t.for_each(write)             the same for the sequence; each write reads the state before that write
+    t.insert(t.without("id"))     the scan does not see the copies that it creates
+    t.for_each(write)             likewise for the sequence; each write reads the state before that write
 
-As RethinkDB, a write reads a batch of rows before it writes the first of them. So if what it reads fails, as a filter
-does that expects another type, nothing of that batch is written.
+As in RethinkDB, a batch of rows is read before any of it is written. If reading fails, for example on a type error in a
+filter, nothing of that batch is written.
 
-One rule: the state is held before the first row is written, if more may be read after that. Short writes, which have
-read everything by then, pay nothing for it.
+The state is pinned only if more may be read after the first row is written, so short writes pay nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from rewinddb.proxy.reql.stored_tables import KeyedRows, TableScan
 
 
 class StateBefore:
-    """Holds the state for one write, in a `with`."""
+    """Context manager that pins the state for one write."""
 
     __slots__ = ("_env", "_held", "_live")
 
@@ -40,23 +39,23 @@ class StateBefore:
         held, self._held = self._held, None
         if held is not None:
             self._env.data = self._live
-            self._env.read_prepared = False  # it was for the state that was held
+            self._env.read_prepared = False  # it applied to the pinned state
             held.close()
 
     def hold(self) -> None:
-        """From here on the query reads the state of this moment."""
+        """Makes the query read the current state from now on."""
         if self._held is None:
             self._env.prepare_read()
             self._held = self._env.data = self._live.hold()
 
     def chunks(self, stream: Stream, stays_behind: bool = False) -> Iterator[Rows]:
-        """The rows of a stream that is written from. stays_behind: it does not come upon what is written."""
+        """Yields the chunks of a write's input. `stays_behind` means that the stream cannot see the writes."""
         chunks = stream.chunks(self._env)
         while batch := self._batch(chunks, stream, stays_behind):
             yield from batch
 
     def _batch(self, chunks: Iterator[Rows], stream: Stream, stays_behind: bool = False) -> list[Rows]:
-        """What is read before the next row is written; nothing at the end."""
+        """Reads the next batch before any of it is written. Empty at the end."""
         batch = []
         size = 0
         for rows in chunks:
@@ -71,7 +70,7 @@ class StateBefore:
         return batch
 
     def chunks_for_queries(self, stream: Stream) -> Iterator[Rows]:
-        """The same for writes that are queries of their own: each of them reads what is there when it begins."""
+        """Like `chunks`, for writes that are subqueries: each of them reads the live state."""
         env = self._env
         chunks = stream.chunks(env)
         is_prepared = env.read_prepared
@@ -95,9 +94,9 @@ def _reads_on(stream: Stream) -> bool:
 
 
 def stays_behind(stream: Stream) -> bool:
-    """Whether a stream never comes upon its own rows again while they are changed.
+    """Whether a stream cannot meet its own rows again while they are modified.
 
-    That is so in the order of primary keys, which no change of a row can move.
+    This holds for reads in primary key order, since a write cannot change a row's key.
     """
     return isinstance(stream, (TableScan, KeyedRows)) and all(
         operation.func is not None and not operation.func.determinism & ~CONSTANT_NOW for operation in stream.operations

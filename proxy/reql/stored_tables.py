@@ -1,7 +1,7 @@
-"""Stored tables as terms see them: keys to bytes, ranges to scans, rows as the texts they are stored as.
+"""Read access to stored tables: key lookups, and primary and secondary index scans that return rows as JSON text.
 
-One rule: a scan holds nothing between chunks but the last key it gave, so that an idle cursor costs no memory and
-pins no data (as in RethinkDB, a long read is not one point in time).
+Between chunks a scan holds only its last key, so an idle cursor uses no memory and pins no data. As in RethinkDB, a
+long read is therefore not a point-in-time view.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from rewinddb.proxy.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStre
 from rewinddb.proxy.reql.traffic import Traffic
 from rewinddb.proxy.reql.values import Table, TableSlice
 
-FIRST_ENTRIES: Final = 64  # of an index at first: they are small, and a lookup is to come to its end in one chunk
+FIRST_ENTRIES: Final = 64  # first chunk of an index scan; entries are small, and a lookup should fit in one chunk
 NOWHERE: Final[Range] = (b"", b"")  # a range without keys
-MOST_RANGES: Final = 32  # of an index that are looked into between two breaths
+MOST_RANGES: Final = 32  # index ranges read between two yields
 
 
 class StoredTable:
-    """A table of the catalog; the TableSource port over the stored data."""
+    """Implements `TableSource` for a table in the catalog."""
 
     __slots__ = ("db_name", "primary_key", "table", "traffic", "uuid")
 
@@ -74,7 +74,7 @@ class StoredTable:
         return [whole + (at < rest) for at in range(shards)]
 
     def prepare_read(self, env: Env) -> None:
-        """To be called before each look at rows: the user must be allowed to, still."""
+        """Must be called before each read, since the user's permission may have been revoked."""
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         env.prepare_read()
@@ -92,7 +92,7 @@ class StoredTable:
         return index
 
     def ordered_index(self, env: Env, name: str) -> Index:
-        """`index`, for what needs its order, which geospatial indexes do not have."""
+        """Like `index`, but rejects geospatial indexes, which have no order."""
         index = self.index(env, name)
         if index.definition.get("geo"):
             raise ReqlQueryLogicError(
@@ -102,7 +102,7 @@ class StoredTable:
         return index
 
     def stream(self, env: Env, table: Table, part: TableSlice) -> Stream:
-        """The rows of a slice, in the slice's order if it has one. What cannot be read fails when it is read."""
+        """Returns the rows of a slice, in its order if it has one. Errors are deferred until the stream is read."""
         try:
             if part.index is None or part.index == self.primary_key:
                 bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
@@ -129,15 +129,15 @@ class StoredTable:
 
 
 class RangeScan(Stream):
-    """Stored rows in the order of their keys, those of the table or of an index (see `parts.Scan`).
+    """A scan in primary key or secondary index order. Implements `parts.Scan`.
 
-    `part` is the slice that was asked for (for `changes` and plans).
+    `part` is the requested slice, for `changes` and the planner.
     """
 
     __slots__ = ("_done", "_high", "_limit", "_low", "ends", "is_reverse", "part", "source")
     has_texts = True
     is_stored = True
-    growth = 4  # of a chunk, compared with the one before
+    growth = 4  # factor by which each chunk is larger than the last
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice, first_chunk: int) -> None:
         super().__init__()
@@ -154,22 +154,19 @@ class RangeScan(Stream):
 
     @property
     def scan_id(self) -> tuple[int, int]:
-        """See `parts.Scan`."""
+        """The table ID and the index ID."""
         raise AssertionError("a child says it")
 
     @property
     def rest(self) -> Range | None:
-        """See `parts.Scan`."""
         return None if self._done else (self._low, self._high)
 
     def confine(self, low: bytes, high: bytes) -> None:
-        """See `parts.Scan`."""
         self._low, self._high = low, high
         self._done = low >= high
         self._expanding.clear()
 
     def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
-        """See `parts.Scan`."""
         first, last = (self._next_key(env, *keys, reverse) for reverse in (False, True))
         return ranges_between(keys, cut(first, last, count))
 
@@ -190,7 +187,7 @@ class RangeScan(Stream):
         return True
 
     def _passed(self, count: int, last: bytes) -> None:
-        """Goes on behind so many rows, of which the last one had this key."""
+        """Advances past `count` rows, the last of which had the key `last`."""
         self.source.traffic.read += count
         limit = self._limit
         if count < limit:
@@ -337,8 +334,8 @@ class KeyedIndexRows(Stream):
         self.keys = keys
         self.ends: Callable[[], bool] | None = None
         self._of_keys = sorted(ranges, reverse=True)
-        self._ranges = self._of_keys.copy()  # that are left
-        self._low = self._high = b""  # what is left of a range that was begun
+        self._ranges = self._of_keys.copy()  # the remaining ranges
+        self._low = self._high = b""  # the remainder of the current range
         self._wanted = self._limit = FIRST_ENTRIES
 
     @property
@@ -348,24 +345,20 @@ class KeyedIndexRows(Stream):
 
     @property
     def scan_id(self) -> tuple[int, int]:
-        """See `parts.Scan`."""
         return self.source.table.table_id, self.index.index_id
 
     @property
     def rest(self) -> Range | None:
-        """See `parts.Scan`."""
         if not self._ranges:
             return (self._low, self._high) if self._low else None
         return self._low or self._ranges[-1][0], self._ranges[0][1]
 
     def confine(self, low: bytes, high: bytes) -> None:
-        """See `parts.Scan`."""
         self._ranges = self._within(low, high)
         self._low = b""
         self._expanding.clear()
 
     def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
-        """See `parts.Scan`."""
         ranges = self._within(*keys)[::-1]
         if len(ranges) >= count:
             marks = [ranges[len(ranges) * at // count][0] for at in range(count)]
@@ -427,7 +420,7 @@ class KeyedIndexRows(Stream):
 
 
 class UnreadableRows(Stream):
-    """What cannot be read, which only who reads it is told. It is found out by the reading, which is no term."""
+    """A stream that raises a deferred error when it is read. The error has an empty backtrace."""
 
     __slots__ = ("error",)
 
@@ -441,7 +434,7 @@ class UnreadableRows(Stream):
 
 
 class ComputedRows(IteratorStream):
-    """Rows of a system table as they were at one moment; `again` computes them anew, for changefeeds."""
+    """The rows of a system table at one point in time. `again` recomputes them, for changefeeds."""
 
     __slots__ = ("_is_empty", "again", "source")
 

@@ -1,6 +1,6 @@
-"""Databases, tables, rows of tables, and grouped data, as the values of terms.
+"""The non-datum values of terms: databases, tables, slices, selections and grouped data.
 
-One rule: they say what is meant, and read nothing before somebody looks inside.
+They are lazy references; no rows are read until they are needed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.proxy.reql.env import TableSource
 
 
 class Value:
-    """What is not a datum. `type_label` is the name in type errors."""
+    """Base class of non-datum values. `type_label` is the name used in type errors."""
 
     __slots__ = ()
     type_label = "VALUE"
@@ -38,7 +38,7 @@ class Db(Value):
 
 
 class Table(Value):
-    """A whole table; `source` reads and knows it. `path` is of the term that named it, to blame for wrong uses."""
+    """A whole table, read through `source`. `path` is that of the term that named it, for errors."""
 
     __slots__ = ("db", "name", "path", "source")
     type_label = "TABLE"
@@ -54,9 +54,10 @@ class Table(Value):
 
 
 class TableSlice(Value):
-    """A range of a table by primary key or index. Bounds are data (MINVAL/MAXVAL for none); index None: no choice yet.
+    """A range of a table by primary key or index.
 
-    sorting: 0 none, 1 ascending, -1 descending.
+    Bounds are datums, with MINVAL and MAXVAL for unbounded. `index` is None until one is chosen. `sorting` is 0 (none),
+    1 (ascending) or -1 (descending).
     """
 
     __slots__ = ("high", "high_open", "index", "low", "low_open", "sorting", "table")
@@ -82,7 +83,7 @@ class TableSlice(Value):
 
     @property
     def bounded(self) -> bool:
-        """Whether bounds were given; open ones at both extremes are none, but closed ones are."""
+        """Whether bounds were given. Open bounds at both extremes do not count, but closed ones do."""
         endless = self.low is d.MINVAL and self.high is d.MAXVAL
         return not (endless and self.low_open and self.high_open)
 
@@ -112,11 +113,15 @@ class Selection(Value):
 
 
 class SingleSelection(Value):
-    """One row (or the lack of one) of a table by primary key. The row stays JSON text until somebody looks inside.
+    """One row of a table, possibly missing. The row stays JSON text until its value is needed.
 
-    `origin` tells `changes` how the row was found: ("get",) or a description of the slice or stream it came from.
-    find: gives the row when it is first asked for (the target of a write, or min and max of an index, whose key is
-    not known either), instead of `text`. stored_key: `key` as it is stored, where that is known already.
+    Attributes:
+        origin: For `changes`, how the row was found: ("get",), or a description of its slice or stream.
+        stored_key: The encoded `key`, if already known.
+
+    Args:
+        find: Loads the row lazily, instead of `text`. Used for the target of a write, and for min and max of an index,
+            where the key is also unknown.
     """
 
     __slots__ = ("_datum", "_find", "_key", "_loaded", "_text", "origin", "stored_key", "table")
@@ -169,7 +174,7 @@ class SingleSelection(Value):
         try:
             return find()
         except ReqlError as error:
-            error.at = THE_TERM  # whichever looks at the row
+            error.at = THE_TERM  # blame the term that reads the row
             raise
 
     def describe(self) -> str:

@@ -1,8 +1,8 @@
-"""The base of all streams: rows that are pulled in chunks, through operations on chunks.
+"""The base class of streams: rows pulled in chunks through a pipeline of operations.
 
-One rule: a stream is pulled by one reader, chunk by chunk, and `maybe_yield` is called between chunks, never within
-a row. A chunk is a list of data; after a `group` operation it is a dict from hashable group to (group, rows), and
-every further operation works on the rows of each group.
+A stream has one reader, and `maybe_yield` is called between chunks, never within a row. A chunk is a list of datums.
+After a `group` operation it is a dict from hashable group to (group, rows), and later operations apply to the rows of
+each group.
 """
 
 from __future__ import annotations
@@ -25,9 +25,7 @@ from rewinddb.proxy.reql.values import Value
 
 FIRST_CHUNK: Final = 16
 MAX_CHUNK: Final = 256
-WORTH_A_PLAN: Final = (
-    48  # rows that come first: to see which of their fields are needed may take as long as to decode some
-)
+WORTH_A_PLAN: Final = 48  # minimum chunk for partial decoding; planning it can cost as much as decoding some rows
 
 ENDLESS: Final = (
     "Cannot use an infinite stream with an aggregation function (`reduce`, `count`, etc.) or coerce it to an array."
@@ -36,11 +34,13 @@ ENDLESS_FEED: Final = "Cannot call a terminal (`reduce`, `count`, etc.) on an in
 
 
 class Stream(Value):
-    """Base of all streams: subclasses give `source_chunk`; `operations` run over what it gives.
+    """Base class of streams. Subclasses implement `source_chunk`, and `operations` are applied to its output.
 
-    is_array: the stream is an array in disguise, so that the value of the term is an ARRAY (RethinkDB's as_array).
-    is_infinite: it never ends by itself. ordered: the order means something. path: of the term that made it or did
-    something to it last, which is to blame for what fails in the stream itself.
+    Attributes:
+        is_array: The stream is backed by an array, so the term's value is an ARRAY (RethinkDB's as_array).
+        is_infinite: It never ends by itself.
+        ordered: The row order is significant.
+        path: The term that created or last modified it, which is blamed for errors in the stream itself.
     """
 
     __slots__ = (
@@ -49,10 +49,10 @@ class Stream(Value):
     )  # fmt: skip
     type_label = "SEQUENCE"
     has_texts = False
-    row_bytes = 0  # of the longest row's text, where that is known without the texts
-    scan: Any = None  # the `parts.Scan` that its rows come from, if each is made of one row of that
-    is_there = False  # whether its rows come from no table, whatever is done to them
-    is_stored = False  # whether its rows are those of tables, which RethinkDB's shards read, and work on themselves
+    row_bytes = 0  # size of the longest row's text, if known without the texts
+    scan: Any = None  # the source `parts.Scan`, if each row derives from one row of it
+    is_there = False  # whether the source rows are in memory rather than in a table
+    is_stored = False  # whether the rows come from tables, which RethinkDB would process on its shards
 
     def __init__(self, is_array: bool = False, is_infinite: bool = False, path: Path | None = None) -> None:
         self.operations: list[Operation] = []
@@ -62,16 +62,16 @@ class Stream(Value):
         self.ordered = False
         self.path = path
         self.portion = ALL
-        self.terminal_reads: Fields | None = None  # what an aggregation at the end reads of the rows, if it is known
+        self.terminal_reads: Fields | None = None  # the fields that the final aggregation reads, if known
         self._decode: Decode | None = None
-        self._growth = inf  # how much longer the rows can be than their texts were
-        self._is_short = False  # whether they need not be measured before they are written
-        self._partial: PartialRows | None = None  # the last rows, if not all of them was decoded
-        self._expanding: list[tuple[Iterator[Rows], int]] = []  # pieces under way, and which operation comes next
+        self._growth = inf  # maximum output size as a multiple of the stored row
+        self._is_short = False  # whether the rows can be serialized without a size check
+        self._partial: PartialRows | None = None  # the last chunk, if it was partially decoded
+        self._expanding: list[tuple[Iterator[Rows], int]] = []  # (pending chunks, index of their next operation)
         self._sieve: tuple[int, Decode] | None = None  # see `_sieve_of`
 
     def source_chunk(self, env: Env) -> Rows | None:
-        """The next rows before operations; None at the end. An empty list says: not yet."""
+        """Returns the next rows before operations, or None at the end. An empty list means none yet."""
         raise AssertionError("a stream must say where its rows come from")
 
     def source_texts(self, env: Env) -> list[bytes] | None:
@@ -79,35 +79,35 @@ class Stream(Value):
         raise AssertionError("this stream has no texts")
 
     def source_count(self, env: Env) -> int | None:
-        """How many rows come next, which are passed; None at the end. Only called when `has_texts`."""
+        """Skips the next rows and returns their count, or None at the end. Only called when `has_texts`."""
         texts = self.source_texts(env)
         return None if texts is None else len(texts)
 
     @property
     def ends_batch(self) -> bool:
-        """Whether what was given so far is to be sent before more is asked for."""
+        """Whether the rows returned so far should be sent before more are read."""
         return False
 
     def is_over(self) -> bool:
-        """Whether it is known already that nothing comes after the rows that were given."""
+        """Whether the stream is already known to have no more rows."""
         return False
 
     def is_exhausted(self) -> bool:
-        """Whether RethinkDB knows without reading that it has no rows, as `order_by` asks (is_exhausted there)."""
+        """Whether RethinkDB would know without reading that it is empty (its is_exhausted). Used by `order_by`."""
         return False
 
     def close(self) -> None:
-        """Gives back what the source holds."""
+        """Releases the source's resources."""
 
     def keeps_texts(self) -> bool:
-        """Whether its rows are rows of its source, as they are stored."""
+        """Whether its output rows are unmodified stored rows."""
         return self.has_texts and not self.grouped and all(operation.keeps_rows for operation in self.operations)
 
     def expect(self, rows: int) -> None:
-        """Says that no more than so many rows will be asked for, so that the source need not read ahead."""
+        """Hints that at most this many rows will be read, so that the source need not read ahead."""
 
     def work_in(self, portion: Portion) -> None:
-        """No more rows than that are to be worked on at once, by this stream and by those that it reads."""
+        """Limits the chunk size of this stream and of its input streams."""
         self.portion = portion
 
     def add(self, operation: Operation) -> Stream:
@@ -137,7 +137,7 @@ class Stream(Value):
         return self._operate(env, rows, 0)
 
     def _decoded(self, env: Env) -> Any:
-        """The next rows after all operations, of which no more was decoded than these need."""
+        """Returns the next rows after all operations, decoding only the fields that they need."""
         texts = self.source_texts(env)
         if texts is None:
             return None
@@ -178,9 +178,9 @@ class Stream(Value):
             CAREFUL.set(env.is_careful)
 
     def _sieve_of(self) -> tuple[int, Decode] | None:
-        """How many operations at the beginning only leave rows out, and what decodes the fields that they look at.
+        """Returns the number of leading filter operations, and a decoder for the fields that they read.
 
-        Where the rest needs whole rows, only those that are left are decoded as a whole.
+        If later operations need whole rows, only the rows that pass these filters are fully decoded.
         """
         fields: Fields = NO_FIELDS
         count = 0
@@ -193,18 +193,18 @@ class Stream(Value):
         return (count, decoder(fields)) if count else None
 
     def _sifted(self, env: Env, count: int, decode: Decode, texts: list[bytes]) -> tuple[int, list[bytes]]:
-        """The texts of the rows that so many operations leave, and the number of the next operation."""
+        """Applies the first `count` operations. Returns the next operation's index and the remaining texts."""
         rows = decode(texts)
         try:
             left = self._operate(env, rows, 0, count)
-        except NoAttribute:  # which shows the row
+        except NoAttribute:  # its message needs the whole row
             return 0, texts
         if len(left) * 4 > len(rows) * 3:
-            self._sieve = None  # to decode nearly all rows twice takes longer
+            self._sieve = None  # decoding nearly all rows twice is slower
         return count, _texts_of(left, rows, texts)
 
     def fields(self) -> Fields | None:
-        """The fields of the source's rows that anybody looks at; None: all, or it is not known."""
+        """Returns the source fields that the pipeline reads; None for all or unknown."""
         needed: Fields = NO_FIELDS
         for operation in self.operations:
             read = operation.reads()
@@ -220,16 +220,16 @@ class Stream(Value):
         return decode_all if fields is None else decoder(fields)
 
     def show_whole(self, error: ReqlError) -> None:
-        """Lets the error of who looked at the last rows show all of the row at fault."""
+        """Makes an error about a partially decoded row of the last chunk show the whole row."""
         if error.__class__ is NoAttribute and self._partial is not None:
             error.show_whole(self._partial.rows, self._partial.texts)
 
     def text_of(self, row: Any) -> bytes | None:
-        """The text of one of the last rows, if perhaps only some fields of it were decoded."""
+        """Returns the text of a row of the last chunk, if that was partially decoded."""
         return None if self._partial is None else self._partial.text_of(row)
 
     def _operate(self, env: Env, rows: Any, begin: int, end: int | None = None) -> Any:
-        """The rows after the operations from number `begin` on, up to before `end`."""
+        """Applies the operations in [begin, end) to the rows."""
         operations = self.operations
         for at in range(begin, len(operations) if end is None else end):
             operation = operations[at]
@@ -249,7 +249,7 @@ class Stream(Value):
         return rows
 
     def _operate_in_portions(self, env: Env, rows: Rows) -> Any:
-        """As `_operate` from the first operation on, but for as many rows at once as are wanted; the others wait."""
+        """Applies all operations to one portion of the rows, and queues the rest."""
         self._partial = None
         self._is_short = False
         self._expanding.append((self._portions(rows), 0))
@@ -263,7 +263,7 @@ class Stream(Value):
             at = end
 
     def _expanded(self, env: Env) -> Any:
-        """The next rows of what is being expanded, None when it has come to its end."""
+        """Returns the next rows of the pending expansions, or None if there are no more."""
         expanding = self._expanding
         while expanding:
             pieces, at = expanding[-1]
@@ -272,7 +272,7 @@ class Stream(Value):
             except ReqlError as error:
                 if error.path is None:
                     error.path = self.operations[at - 1].path
-                self.show_whole(error)  # it is too late to do all again
+                self.show_whole(error)  # too late to rerun with whole rows
                 raise
             if rows is not None:
                 return self._operate(env, rows, at)
@@ -297,9 +297,9 @@ class Stream(Value):
         return texts
 
     def kept(self, env: Env, reads: Fields) -> tuple[Rows, list[bytes]] | None:
-        """The next rows that are left, and their texts; only called when `keeps_texts`.
+        """Returns the next rows that pass the operations, and their texts. Only called when `keeps_texts`.
 
-        reads: the fields that the caller looks at; what else is decoded is left to chance.
+        `reads` are the fields that the caller needs; others may or may not be decoded.
         """
         texts = self.source_texts(env)
         if texts is None:
@@ -317,7 +317,7 @@ class Stream(Value):
         return left, _texts_of(left, rows, texts)
 
     def chunks(self, env: Env, as_texts: bool = False) -> Iterator[Any]:
-        """All chunks to the end, breathing in between; refused for a stream without end."""
+        """Iterates over all chunks, yielding to the scheduler in between. Raises for an infinite stream."""
         self.refuse_endless()
         check_batch_options(env)
         maybe_yield = env.fibers.maybe_yield
@@ -327,7 +327,7 @@ class Stream(Value):
             maybe_yield()
 
     def refuse_endless(self) -> None:
-        """Raises the error of who wants all rows of a stream without end."""
+        """Raises if the stream is infinite."""
         if self.is_infinite:
             raise ReqlQueryLogicError(ENDLESS_FEED if self.notes() else ENDLESS, self.path)
 
@@ -345,7 +345,7 @@ class Stream(Value):
 
 
 def _texts_of(left: Rows, rows: Rows, texts: list[bytes]) -> list[bytes]:
-    """The texts of the rows that are left of all rows."""
+    """Returns the texts of `left`, a subset of `rows`."""
     if len(left) == len(rows):
         return texts
     ids = set(map(id, left))

@@ -1,6 +1,6 @@
-"""What is read from and written to each table, counted as it happens. Pure.
+"""Per-table counters of rows read and written.
 
-One rule: counting costs one addition per read or chunk; who wants rates looks twice.
+Counting costs one addition per read or chunk. Rates are derived by sampling.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""What can be known of a term beside its arguments and its function, as bits that its declaration sets.
+"""Term traits: static properties of terms, as bit flags set in their declarations.
 
-One rule: no other module lists terms. Who needs to know something of a term asks `registry.has`, and a new question is
-a new bit here.
+Other modules query traits with `registry.has` instead of keeping lists of terms. A new property is a new bit here.
 """
 
 from __future__ import annotations
@@ -11,47 +10,47 @@ from typing import Final
 
 _bits = (1 << place for place in count())
 
-# What it does.
+# Effects.
 WRITES_ROWS: Final = next(_bits)
-ADMINISTERS: Final = next(_bits)  # changes databases, tables, indexes or rights, or waits for them
-FORBIDS_WRITES: Final = next(_bits)  # within its arguments but the first, as what writes rows does
-RUNS_ONCE: Final = next(_bits)  # has an effect or a value that another call would not have
-LOOKS_AT_GROUPS: Final = next(_bits)  # at grouped data as a whole, not at each group
+ADMINISTERS: Final = next(_bits)  # changes databases, tables, indexes or permissions, or waits for them
+FORBIDS_WRITES: Final = next(_bits)  # in all arguments but the first; implied by WRITES_ROWS
+RUNS_ONCE: Final = next(_bits)  # has side effects, or a result that may differ if repeated
+LOOKS_AT_GROUPS: Final = next(_bits)  # operates on grouped data as a whole, not on each group
 
 # Which server may run it.
-FOR_LEADER: Final = next(_bits)  # beside what writes or administers
-FOR_SERVER: Final = next(_bits)  # no reader process: it reaches out, or tells of the server
-READS_NO_ROWS: Final = next(_bits)  # of the table that it is about
+FOR_LEADER: Final = next(_bits)  # implied by WRITES_ROWS and ADMINISTERS
+FOR_SERVER: Final = next(_bits)  # not in a reader process: it makes external calls or reports server state
+READS_NO_ROWS: Final = next(_bits)  # reads only the metadata of its table
 
-# What it gives.
-GIVES_ROWS: Final = next(_bits)  # or another value that is no datum
-HANDS_ROWS_ON: Final = next(_bits)  # gives rows if its first argument does
+# Result.
+GIVES_ROWS: Final = next(_bits)  # or another non-datum value
+HANDS_ROWS_ON: Final = next(_bits)  # returns rows if its first argument does
 GIVES_NO_DATUM: Final = next(_bits)
-GIVES_OBJECT: Final = next(_bits)  # or a text: no sequence
+GIVES_OBJECT: Final = next(_bits)  # or a string; never a sequence
 AGGREGATES: Final = next(_bits)
-PASSES_CHANGES: Final = next(_bits)  # all that it does with the rows of a feed is in its arguments
+PASSES_CHANGES: Final = next(_bits)  # its effect on a feed's rows depends only on its arguments
 
-# Its arguments.
-NAMES_FIELDS: Final = next(_bits)  # what it gives depends on no other fields of its first argument
-GIVES_PARTS: Final = next(_bits)  # of its first argument, as they are
+# Arguments.
+NAMES_FIELDS: Final = next(_bits)  # reads only the named fields of its first argument
+GIVES_PARTS: Final = next(_bits)  # returns unmodified parts of its first argument
 TAKES_OBJECT: Final = next(_bits)  # as its first argument, or a sequence of them
-ENDS_WITH_NAME: Final = next(_bits)  # a last argument that is a text is a name and no data
-PICKS_FIELDS: Final = next(_bits)  # an object among the further ones says which fields it is about
-KEEPS_RAW: Final = next(_bits)  # the tree of a function, with the numbers of its variables
+ENDS_WITH_NAME: Final = next(_bits)  # a string as the last argument is a name, not data
+PICKS_FIELDS: Final = next(_bits)  # the keys of a later object argument are field names
+KEEPS_RAW: Final = next(_bits)  # stores a function's raw tree, including its variable numbers
 
-# How long it takes.
-CHEAP: Final = next(_bits)  # no longer than it takes to read a row
-QUICK: Final = next(_bits)  # with a few rows or data no fiber is needed
-FINDS_ROWS: Final = next(_bits)  # and need not look at all rows of a table
-BY_INDEX: Final = next(_bits)  # may do that by a secondary index
+# Cost.
+CHEAP: Final = next(_bits)  # no slower than reading a row
+QUICK: Final = next(_bits)  # needs no fiber on small inputs
+FINDS_ROWS: Final = next(_bits)  # looks up rows without a full table scan
+BY_INDEX: Final = next(_bits)  # may look them up by a secondary index
 MAY_TAKE_LONG: Final = next(_bits)  # for a single row
 
-# How long the text of its value is.
-SHORT_TEXT: Final = next(_bits)  # as that of a number
-PART_OF_TEXT: Final = next(_bits)  # at most as that of its first argument
-SUM_OF_TEXTS: Final = next(_bits)  # at most as those of its arguments together
-WRITES_TEXT: Final = next(_bits)  # writes its first argument as a text
-UNKNOWN_TEXT: Final = next(_bits)  # without bound if it is written as a text
+# Bounds on the size of the result's JSON text.
+SHORT_TEXT: Final = next(_bits)  # no longer than a number
+PART_OF_TEXT: Final = next(_bits)  # no longer than its first argument
+SUM_OF_TEXTS: Final = next(_bits)  # no longer than its arguments together
+WRITES_TEXT: Final = next(_bits)  # serializes its first argument to a string
+UNKNOWN_TEXT: Final = next(_bits)  # unbounded when serialized to a string
 
 # Which arguments may differ between queries that are compiled once: literals in these places are parameters.
 ALL: Final = range(1 << 30)

@@ -1,7 +1,7 @@
-"""What a term may give besides a datum: databases, tables, selections, functions, grouped data; and conversions.
+"""Function values, and the type conversions of term arguments.
 
-One rule: a conversion (`as_*`) takes (env, value), gives the value in the wanted kind or raises RethinkDB's
-type error without a path; the compiler adds the path of the argument.
+A conversion (`as_*`) takes (env, value) and returns the converted value, or raises RethinkDB's type error without a
+path. The compiler adds the argument's path.
 """
 
 from __future__ import annotations
@@ -34,15 +34,17 @@ PLAIN: Final = frozenset({type(None), bool, int, float, str, list, dict})
 
 
 def in_turns(env: Env, rows: list[Any]) -> Iterator[Any]:
-    """The rows one by one, for functions of any cost; others have a turn now and then."""
+    """Iterates over rows, periodically yielding to the scheduler."""
     for some in in_parts(env, rows):
         yield from some
 
 
 class Func(Value):
-    """A function. `run(env)` is its body, which finds the arguments in `env.slots`; arity 0 takes any number.
+    """A ReQL function. `run(env)` evaluates its body with the arguments in `env.slots`; arity 0 accepts any number.
 
-    body: the compiled body of a function of one argument, of which code may be made. maker: the body of any function.
+    Attributes:
+        body: The compiled body of a one-argument function, if code may be generated for it.
+        maker: The compiled body of any function.
     """
 
     __slots__ = (
@@ -74,7 +76,7 @@ class Func(Value):
         self.matches_object = matches_object
 
     def call(self, *arguments: Any) -> Any:
-        """The body's value for these data; raises the arity error of RethinkDB."""
+        """Calls the function. Raises RethinkDB's arity error."""
         slots = self.slots
         if slots:
             if len(slots) != len(arguments):
@@ -117,21 +119,21 @@ class Func(Value):
         return out
 
     def row_code(self, rows: int, streams: bool = False) -> RowCode | None:
-        """The code for the body, once that is worth it; `rows`: how many there are now."""
+        """Returns the generated code for the body once that is worthwhile. `rows` is the size of this chunk."""
         body = self.body
         return row_code(body, self.slots[0], streams) if body is not None and worth_code(body, rows) else None
 
     def use_code(
         self, code: RowCode, loop: Loop, rows: list[Any], slow: Callable[[Any], Any], instead: Any = ASK
     ) -> list[Any]:
-        """What a loop of the code gives (see `rowcode.RowCode`)."""
+        """Runs a generated loop (see `rowcode.RowCode`), and disables the code if most rows fall back."""
         out, fits = run_loop(code, loop, rows, self.env, slow, instead)
         if not fits:
             self.body = None
         return out
 
     def lead(self, value: Any, rows: list[Any]) -> Any:
-        """A value led through rows: what the function makes of it and of a row is the value for the next one."""
+        """Folds the function over the rows, starting from `value`."""
         slots, env, maker = self.slots, self.env, self.maker
         code = None
         if len(slots) == 2 and maker is not None and worth_code(maker, len(rows)):
@@ -145,19 +147,19 @@ class Func(Value):
         return value
 
     def as_datum(self, value: Any) -> Any:
-        """The datum in what the body gave, blaming the body if there is none."""
+        """Converts the body's result to a datum, blaming the body on failure."""
         try:
             return as_datum(self.env, value)
         except ReqlError as error:
             if error.path is None:
                 if error.at == THE_TERM:
-                    error.path = self.path[:-1]  # the function itself looked at the row
+                    error.path = self.path[:-1]  # the function itself read the row
                 else:
                     error.path = self.place()
             raise
 
     def place(self) -> Path:
-        """Where the value that the body gave last was made."""
+        """Returns the path of the term that produced the body's last result."""
         return self.path if self.maker is None else place_of(self.env, self.maker)
 
 
@@ -192,7 +194,7 @@ def type_label(value: Any) -> str:
 
 
 def describe(value: Any) -> str:
-    """Any value as messages show it. What cannot be shown is the error then, and that of the term that looked."""
+    """Formats any value for a message. A failure to do so is blamed on the running term."""
     try:
         return value.describe() if isinstance(value, Value) else d.print_datum(value)
     except ReqlError as error:
@@ -228,7 +230,7 @@ def as_datum(env: Env, value: Any) -> Any:
 
 
 def datum_of(env: Env, value: Any) -> Any:
-    """`as_datum` for who wants one type: a row that cannot be read is blamed on its own term then (val_t::as_num)."""
+    """Like `as_datum`, for typed conversions: a read error is blamed on the row's own term (val_t::as_num)."""
     try:
         return as_datum(env, value)
     except ReqlError as error:
@@ -307,7 +309,7 @@ def as_func(env: Env, value: Any) -> Func:
 
 
 def as_func_or_constant(env: Env, value: Any) -> Func:
-    """A function; a datum becomes the function that always gives it (CONSTANT_SHORTCUT)."""
+    """Converts to a function; a datum becomes a constant function (CONSTANT_SHORTCUT)."""
     if isinstance(value, Func):
         return value
     if isinstance(value, Value) and value.__class__ is not SingleSelection:

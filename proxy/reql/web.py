@@ -1,6 +1,6 @@
-"""The port through which `r.http` fetches: what is asked for and what comes back, as plain values.
+"""The HTTP client interface of `r.http`, with its request and response types.
 
-One rule: whoever implements it decides which addresses may be reached; nobody here opens a connection.
+The implementation decides which addresses may be reached. This module opens no connections.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from rewinddb.proxy.reql.env import Env
 
 @dataclass(slots=True, frozen=True)
 class Login:
-    """kind: "basic" or "digest"."""
+    """HTTP credentials. `kind` is "basic" or "digest"."""
 
     kind: str
     user: str
@@ -23,7 +23,7 @@ class Login:
 
 @dataclass(slots=True, frozen=True)
 class WebRequest:
-    """url: complete, as bytes on the wire will have it. header: whole lines. cookies: as a WebResponse had them."""
+    """`url` is complete and encoded. `header` holds whole lines. `cookies` come from an earlier WebResponse."""
 
     method: str
     url: str
@@ -39,7 +39,7 @@ class WebRequest:
 
 @dataclass(slots=True, frozen=True)
 class WebResponse:
-    """The last response, after redirects, logins and further attempts. header: names and values as received."""
+    """The final response, after redirects, authentication and retries. `header` is as received."""
 
     status: int
     header: Sequence[tuple[str, str]]
@@ -49,7 +49,7 @@ class WebResponse:
 
 
 class WebFailure(Exception):
-    """There was no response. in_time: whether there was an outcome at all before the time was over."""
+    """No response was received. `in_time` is False for a timeout."""
 
     def __init__(self, message: str, in_time: bool = True) -> None:
         super().__init__(message)

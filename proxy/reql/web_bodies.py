@@ -1,6 +1,6 @@
-"""What a response's header and body come to as data (extproc/http_job.cc).
+"""Converts the headers and body of an `r.http` response to datums (extproc/http_job.cc).
 
-One rule: what cannot be read raises BadResponse with RethinkDB's words, and the body as text where it helps.
+Parse failures raise BadResponse with RethinkDB's message, and with the body as text where that helps.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ _LETTER: Final = r"[$_\p{Ll}\p{Lt}\p{Lu}\p{Lm}\p{Lo}\p{Nl}]"
 _NAME: Final = rf"\s*{_LETTER}[$_\p{{Ll}}\p{{Lt}}\p{{Lu}}\p{{Lm}}\p{{Lo}}\p{{Nl}}\p{{Mn}}\p{{Mc}}\p{{Nd}}\p{{Pc}}]*\s*"
 _CALL: Final = r"\(((?s).*)\)\s*;?\s*"
 _PADDED: Final = [caller + _CALL for caller in (_NAME, rf"{_NAME}\.{_NAME}", rf"{_NAME}\[\s*['\"].*['\"]\s*\]\s*")]
-"""Patterns: re2 compiles each when it is first used, which would slow down every start of the server."""
+"""Kept as strings, which re2 compiles on first use; compiling them here would slow down server startup."""
 
 
 MaybeYield = Callable[[], object]
 
 
 class BadResponse(Exception):
-    """`body`: what to show of it."""
+    """The response cannot be parsed. `body` is the text to show with the error."""
 
     def __init__(self, message: str, body: str | None = None) -> None:
         super().__init__(message)
@@ -40,9 +40,9 @@ class BadResponse(Exception):
 
 
 def header_of(response: WebResponse, needs_links: bool) -> dict[str, Any]:
-    """The header with small letters; of several lines with one name the last. `link` is taken apart.
+    """Returns the headers with lower-case names; the last duplicate wins. `link` is parsed.
 
-    needs_links: a `link` that cannot be taken apart is an error; else it stays as it came.
+    With `needs_links`, a malformed `link` is an error; otherwise it is kept as a string.
     """
     out: dict[str, Any] = {}
     links: dict[str, str] = {}
@@ -62,9 +62,9 @@ def header_of(response: WebResponse, needs_links: bool) -> dict[str, Any]:
 
 
 def _links(line: str) -> dict[str, str]:
-    """From what is said of each link (`rel="next"`) to its address."""
+    """Parses a Link header into a map from parameters (`rel="next"`) to URLs."""
     found = {}
-    at, encoded = 0, line.encode()  # re2 would encode a text again for each link
+    at, encoded = 0, line.encode()  # re2 would reencode a str for each link
     while (match := _LINK.match(encoded, at)) is not None:
         found[match[2].decode()] = match[1].decode()
         at = match.end()
@@ -74,12 +74,12 @@ def _links(line: str) -> dict[str, str]:
 
 
 def text_of(response: WebResponse) -> str:
-    """The body as text; what is no UTF-8 is replaced."""
+    """Decodes the body as UTF-8, replacing invalid bytes."""
     return response.body.decode("utf-8", "replace")
 
 
 def body_of(response: WebResponse, form: str, maybe_yield: MaybeYield) -> Any:
-    """The body as `result_format` wants it: auto, json, jsonp, text or binary."""
+    """Parses the body according to `result_format`: auto, json, jsonp, text or binary."""
     if form == "binary":
         return make_binary(response.body)
     if form == "text":
@@ -99,7 +99,7 @@ def body_of(response: WebResponse, form: str, maybe_yield: MaybeYield) -> Any:
 
 
 def _script(text: str, maybe_yield: MaybeYield) -> Any:
-    """JSON, padded or not, or else the text."""
+    """Parses JSON or JSONP, and otherwise returns the text."""
     for read in (_json, _padded_json):
         try:
             return read(text, maybe_yield)

@@ -1,7 +1,7 @@
-"""Writes to rows: from "what becomes of each row" to effects, statistics and changes (table_common.cc, val.cc).
+"""Executes row writes: validates new rows, and builds effects, statistics and changes (table_common.cc, val.cc).
 
-One rule: a row is read (pending writes included), decided on and put into the batch without a switch, so that the
-decision still holds when the batch is proposed; nothing waits before `flush`.
+Invariant: a row is read (including pending writes), updated and added to the batch without a fiber switch, so it is
+still current when the batch is proposed. Nothing blocks before `flush`.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from rewinddb.proxy.reql.stored_tables import StoredTable
 from rewinddb.proxy.reql.values import Func, Table
 
 Decide = Callable[[Any], Any]
-"""From a row as it is (None if there is none) to what it becomes (None to delete it)."""
+"""Maps the old row (None if missing) to the new row (None to delete it)."""
 
 MAX_BATCH_ROWS: Final = 500
 MAX_BATCH_BYTES: Final = 4 << 20
-MAX_BATCH_S: Final = 0.02  # where functions are costly: nobody else has a turn before the batch is proposed
+MAX_BATCH_S: Final = 0.02  # bounds expensive functions, since a batch cannot yield until it is proposed
 MAX_STORED_ARRAY: Final = 100_000
 _TIME_TEXT: Final = b'"%b"' % TIME.encode()
 
@@ -43,7 +43,7 @@ ALWAYS_CHANGES: Final = 2
 
 
 class Stats:
-    """What a write comes to, as its result: counters, the first error, changes, warnings."""
+    """The result of a write: counters, the first error, changes and warnings."""
 
     __slots__ = (
         "_first_is_of_a_row", "changes", "counts", "first_error", "limit", "return_changes", "truncated", "warnings",
@@ -59,7 +59,7 @@ class Stats:
         self.limit = array_limit
         self.truncated = False
         self.warnings: list[str] = []
-        self.was_used = False  # whether there was any row at all: without, there is no list of changes
+        self.was_used = False  # whether any row was processed; if not, the result has no `changes`
 
     def add_error(self, message: str) -> None:
         self.counts["errors"] += 1
@@ -67,7 +67,7 @@ class Stats:
             self.first_error = message
 
     def add_error_of_a_row(self, message: str) -> None:
-        """An error that RethinkDB finds in what is to be written, before it tries to write anything."""
+        """Counts a validation error. RethinkDB finds these before writing, so they take precedence as first error."""
         self.counts["errors"] += 1
         if not self._first_is_of_a_row:
             self._first_is_of_a_row = True
@@ -125,7 +125,7 @@ def check_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
         and d.PTYPE_KEY not in new
         and new.get(primary_key) is old[primary_key]
     ):
-        return  # what nearly all updates come to
+        return  # the common case for updates
     if not d.is_object(new):
         raise ReqlQueryLogicError(f"Inserted value must be an OBJECT (got {d.type_name(new)}):\n{d.print_datum(new)}")
     check_key_kept(primary_key, old, new)
@@ -147,15 +147,15 @@ def stored_text(new: Any) -> bytes:
 
 
 def is_changed(old: Any, old_text: bytes | None, new: Any, new_text: bytes | None) -> bool:
-    """Whether a row becomes another one. Equal data may have different texts: 1 and 1.0, and an instant in two zones.
+    """Whether the row changed, and so must be written and reported to feeds.
 
-    Only then there is something to write, and for feeds to tell.
+    Equal values may have different texts: 1 and 1.0, or one instant in two time zones.
     """
     if old_text == new_text:
         return False
     if old_text is None or new_text is None:
         return True
-    # Nearly all changes are seen by the first look, which takes no Python code.
+    # The native comparison detects nearly all changes.
     return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new))
 
 
@@ -168,7 +168,7 @@ def _has_long_array(value: Any) -> bool:
 
 
 class Unbroken:
-    """The fibers port between the first decision of a batch and its proposal, when nothing may come in between."""
+    """Implements `Fibers` from the first row of a batch until its proposal, when no switch is allowed."""
 
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
         raise AssertionError("the new value of a row may not wait for anything")
@@ -177,7 +177,7 @@ class Unbroken:
         raise AssertionError("the new value of a row may not wait for anything")
 
     def maybe_yield(self) -> None:
-        """Others wait until the batch is proposed."""
+        """Does not yield."""
 
     def run_s(self) -> float:
         raise AssertionError("whether a batch has taken long is asked where it is written")
@@ -202,9 +202,9 @@ class RowWriter:
         self._effects: list[Effect] = []
         self._pending: dict[bytes, bytes | None] = {}
         self._bytes = 0
-        self._told_new = stats.counts["inserted"]  # how many of these rows the log knows of
+        self._told_new = stats.counts["inserted"]  # inserted rows already reported to the log
         self._fibers: Any = None
-        self._ahead: dict[bytes, bytes | None] = {}  # rows that were read together; gone at every flush
+        self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
 
     def require_permission(self) -> None:
         """Raises unless the query's user may write to the table."""
@@ -212,9 +212,11 @@ class RowWriter:
             self._env.permissions.require("write", self._source.table.database, self._source.uuid)
 
     def write(self, key: bytes, decide: Decide, offered: Any = None, key_is_made: bool = False) -> None:
-        """Decides on one row. Errors of the decision are counted, not raised. `offered`: what to show when it fails.
+        """Writes one row. Errors are counted, not raised.
 
-        key_is_made: the insert made the key up, which is of no matter here.
+        Args:
+            offered: The new value to report on failure.
+            key_is_made: The insert generated the key. Unused here.
         """
         stats = self._stats
         stats.was_used = True
@@ -249,7 +251,7 @@ class RowWriter:
             stats.add_change({"old_val": old, "new_val": new})
 
     def _begin(self) -> None:
-        """The first decision of a batch: nothing may come in between from here on."""
+        """Starts a batch and disables fiber switches."""
         if self._fibers is None:
             self.require_permission()
             self._fibers, self._env.fibers = self._env.fibers, UNBROKEN
@@ -264,16 +266,16 @@ class RowWriter:
 
     @property
     def may_insert_new(self) -> bool:
-        """Whether a row that is not there is stored as it is offered, and nobody wants to hear more of it."""
+        """Whether `insert_new` is allowed: there is no write hook, and changes are not returned."""
         return self._hook is None and not self._stats.return_changes
 
     def read_ahead(self, keys: list[bytes]) -> None:
-        """Reads the rows that the next writes are about, all at once."""
+        """Prefetches the rows for the next writes in one call."""
         self._begin()
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
     def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
-        """The short way of `write` for an object with this key where there is no row yet; False if there is one.
+        """Fast path of `write` for a new row. Returns False if the key exists.
 
         Only if `may_insert_new`, and not for pseudo-types.
         """
@@ -325,7 +327,7 @@ class RowWriter:
 
     @property
     def is_full(self) -> bool:
-        """Whether the batch is to be committed before the next row is looked at."""
+        """Whether the batch should be committed before the next row."""
         return (
             len(self._effects) >= MAX_BATCH_ROWS
             or self._bytes >= MAX_BATCH_BYTES
@@ -333,11 +335,12 @@ class RowWriter:
         )
 
     def flush(self, is_last: bool = False) -> None:
-        """Commits what was collected; returns when it is as durable as asked for.
+        """Commits the batch and waits for the requested durability.
 
-        Where nothing came of it, what was seen may still be on its way to the log, or no longer be so: that is
-        waited for, too. Whoever leads no more finds it out there; a commit finds it out by itself.
-        is_last: nothing more is written, so that the waiting may be left to whoever sends the query's answer.
+        If the batch changed nothing, the rows that it read may come from uncommitted writes, so it waits for those
+        instead. That wait also detects lost leadership, as a commit would.
+
+        With `is_last`, nothing more is written, so the wait may be left to the sender of the response.
         """
         has_looked = self._fibers is not None
         if has_looked:
@@ -364,14 +367,14 @@ class RowWriter:
 
 
 def write_hook(env: Env, source: StoredTable) -> Func | None:
-    """The compiled write hook of a table, if hooks run here. The catalog keeps it for as long as the table has it."""
+    """Returns a table's compiled write hook, if this server runs hooks. It is cached in the catalog."""
     table = source.table
     if table.write_hook is None or not env.world.runs_write_hooks:
         return None
     kept: dict[int, Func] = env.data.catalog.compiled_hooks
     hook = kept.get(table.table_id)
     if hook is None:
-        from rewinddb.proxy.reql.index_functions import compile_function  # which needs all terms, and so this file
+        from rewinddb.proxy.reql.index_functions import compile_function  # deferred to avoid an import cycle
 
         hook = kept[table.table_id] = compile_function(table.write_hook["function"])
     return hook
