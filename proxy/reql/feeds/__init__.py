@@ -1,9 +1,9 @@
-"""Changefeeds: from an applied change to the responses of each query that waits for it.
+"""Changefeeds: delivers applied changes to the queries that subscribe to them.
 
-    hub          every change passes through it     chain    changes are kept once, each feed has a position
-    changes      feeds of ranges and of rows        limit    feeds of the first rows in an order
-    projections  feeds that show the same           streams  what `changes` returns, and the terms after it
-    cursor       the responses                      resume   going on after a disconnect
+    hub          dispatches changes, wakes readers     chain    the shared change list and each feed's position
+    changes      range feeds and point feeds           limit    order_by.limit feeds
+    projections  sharing between identical feeds       streams  the stream that `changes` returns
+    cursor       response batches                      resume   resuming from a position
 
-One rule: the cost of a change does not grow with the number of feeds that show the same, except for sending it.
+Apart from sending it, the cost of a change does not grow with the number of identical feeds.
 """

@@ -1,11 +1,11 @@
-"""The changes that wait for changefeeds: a list for each table or row (a channel), and each feed's position on it.
+"""Changefeed buffers: a linked list of changes for each table or row (a channel), with each feed's position in it.
 
-One rule: a change is kept once, however many feeds have not taken it yet, and no longer than one of them may still
-take it. What it looks like to a reader is computed when one asks, and kept for the others.
+Invariant: a change is stored once, however many feeds have yet to read it, and only while one of them may still read
+it. Its serialized form is computed for the first reader and cached for the others.
 
-    channel ─► link ─► link ─► link       each feed knows the last link that it has taken,
-                ▲               ▲         so a link lives as long as a feed is before it
-              feed             feed
+    channel ─► link ─► link ─► link       each feed refers to the last link that it has read,
+                ▲               ▲         so a link lives as long as a feed is behind it
+               feed            feed
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.answers import IsWorking, Wake
 
-MAX_WAITING_BYTES: Final = 256 << 20  # of rows that wait for one feed; beyond, it is as if too many changes waited
+MAX_WAITING_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceeding it counts as an overflow
 ALL: Final = 1 << 62
 
 
 class RowChange(Protocol):
-    """One row's change as the state machine tells it; None is no row."""
+    """A row change as the state machine reports it. None means that the row does not exist."""
 
     @property
     def table_id(self) -> int: ...
@@ -35,9 +35,11 @@ class RowChange(Protocol):
 
 
 class SharedChange:
-    """A change as all feeds of a table share it: decoded and printed at most once.
+    """A change shared by all feeds of a table, so that it is decoded and serialized at most once.
 
-    ordinal: which change of its table it is in its log entry. write: a number that the changes of one write share.
+    Attributes:
+        ordinal: Its position among its table's changes in the log entry.
+        write: A number shared by the changes of one write.
     """
 
     __slots__ = ("_index_keys", "_new", "_old", "_text", "key", "log_index", "new_text", "old_text", "ordinal", "write")
@@ -83,16 +85,18 @@ class SharedChange:
 
 
 def pair_text(old: bytes | None, new: bytes | None) -> bytes:
-    """The texts of two versions of a row as a change."""
+    """Builds the JSON text of a change from the texts of the old and new row."""
     return b'{"new_val":%b,"old_val":%b}' % (new or b"null", old or b"null")
 
 
 class Link:
-    """What one log entry changed, and what came after it.
+    """The changes of one log entry, as a node of the channel's list.
 
-    count, size: the changes and the bytes of their rows on the channel, up to and with this link.
-    shown: what projections show of it, for the next reader with the same one. shown_up_to: the same of all links since
-    another one, for the next reader from there.
+    Attributes:
+        count: The cumulative number of changes on the channel, including this link.
+        size: The cumulative size of their rows in bytes.
+        shown: Cached output of this link, by projection.
+        shown_up_to: Cached output of a range of links that ends here, by projection and starting link.
     """
 
     __slots__ = ("changes", "count", "next", "shown", "shown_up_to", "size")
@@ -107,10 +111,11 @@ class Link:
 
 
 class Channel:
-    """The changes of one table, or of one of its rows, and the feeds on it.
+    """The changes of one table or row, and the feeds that subscribe to them.
 
-    bodies: responses that begin at a link and end at the tail, for the next reader who has got as far.
-    polls: how often computed rows may have changed.
+    Attributes:
+        bodies: Cached responses from some link to the tail, for other readers at the same position.
+        polls: How often the rows of system tables may have changed.
     """
 
     __slots__ = (
@@ -128,10 +133,10 @@ class Channel:
     def __init__(self) -> None:
         self.tail = Link([], 0, 0)
         self.feeds: dict[Feed, None] = {}
-        self.waiting: dict[Feed, None] = {}  # whose readers wait
-        self.gathering: set[Feed] = set()  # whose readers want to know when half of their room is used up
+        self.waiting: dict[Feed, None] = {}  # feeds whose readers are waiting
+        self.gathering: set[Feed] = set()  # feeds to notify when their queue is half full
         self.bodies: dict[Any, bytes] = {}
-        self.is_telling = False  # the hub will look at `waiting`
+        self.is_telling = False  # the channel is scheduled for the hub's next round
         self.polls = 0
         self._look_at_count = ALL
         self._look_at_size = MAX_WAITING_BYTES
@@ -152,7 +157,7 @@ class Channel:
             self._give_up_what_is_too_much()
 
     def _give_up_what_is_too_much(self) -> None:
-        """Removes changes that every feed has taken. Looks again long before another feed's room is half used up."""
+        """Drops the backlog of feeds that have overflowed, and schedules the next check for half a queue later."""
         smallest = ALL
         for feed in self.feeds:
             feed.give_up_if_too_much()
@@ -162,7 +167,7 @@ class Channel:
 
 
 class Hub(Protocol):
-    """What a feed needs of `feeds.FeedHub`."""
+    """The part of `hub.FeedHub` that a feed uses."""
 
     @property
     def is_pausing(self) -> bool: ...
@@ -172,9 +177,9 @@ class Hub(Protocol):
 
 
 class Feed:
-    """The place of one reader on a channel.
+    """One reader's position on a channel.
 
-    limit: how many changes may wait; beyond, all of them are dropped and the reader gets their number.
+    `limit` is the queue size. If it is exceeded, all queued changes are dropped and the reader receives their count.
     """
 
     __slots__ = (
@@ -201,18 +206,18 @@ class Feed:
         self.table_id = table_id
         self.row_key = row_key  # None: all rows of the table
         self.limit = limit
-        self.at = channel.tail  # the last link that was taken
+        self.at = channel.tail  # the last link that was read
         self._last: Link | None = None  # where the feed ends, once it has failed
-        self.given_up = 0  # changes that were dropped, and of which the reader has not been told
+        self.given_up = 0  # dropped changes not yet reported to the reader
         self.failure: ReqlError | None = None
-        self.guard: Callable[[], None] | None = None  # raises when the reader may not read any more
-        self.source: Any = None  # the system table that it is about
-        self.look: Callable[[], bool] | None = None  # notes how that has changed; whether there is news
+        self.guard: Callable[[], None] | None = None  # raises if the reader has lost read permission
+        self.source: Any = None  # the system table, for a polled feed
+        self.look: Callable[[], bool] | None = None  # polls that table; returns whether it changed
         self.wake: Wake | None = None
-        self.filling: Callable[[], None] | None = None  # called once when half of the room is used up
+        self.filling: Callable[[], None] | None = None  # called once when the queue is half full
         self.closed = False
 
-    # -- what waits
+    # -- the queue
 
     @property
     def tail(self) -> Link:
@@ -226,12 +231,12 @@ class Feed:
 
     @property
     def waiting_count(self) -> int:
-        """How many changes wait."""
+        """The number of queued changes."""
         return self.tail.count - self.at.count
 
     @property
     def is_too_much(self) -> bool:
-        """Whether more waits than may."""
+        """Whether the queue exceeds its count or size limit."""
         at, tail = self.at, self.tail
         return tail.count - at.count > self.limit or tail.size - at.size > MAX_WAITING_BYTES
 
@@ -246,15 +251,15 @@ class Feed:
             self.at = self.tail
 
     def take_skipped(self) -> int:
-        """How many changes were given up since this was last asked, with all that wait now; 0 if none was."""
+        """Returns and resets the count of dropped changes. After an overflow, all queued changes are dropped."""
         self.give_up_if_too_much()
         skipped, self.given_up = self.given_up, 0
         return skipped
 
     def take_links(self, max_bytes: int = ALL) -> list[Link]:
-        """What waits, of all of it at least one link, or up to so many bytes of rows.
+        """Dequeues links up to about `max_bytes` of rows; at least one if any is queued.
 
-        Raises the feed's failure when nothing is left before it.
+        Raises the feed's failure once the queue is empty.
         """
         link, tail = self.at, self.tail
         if link is tail and self.failure is not None:
@@ -269,18 +274,18 @@ class Feed:
         return links
 
     def take_changes(self) -> list[SharedChange]:
-        """All changes that wait; otherwise as `take_links`."""
+        """Like `take_links`, but returns all queued changes as one list."""
         return [change for link in self.take_links() for change in link.changes]
 
-    # -- who reads
+    # -- the reader
 
     def listen(self, wake: Wake) -> None:
-        """`wake` will be called once, when there is news."""
+        """Registers `wake` to be called once when changes arrive."""
         self.wake = wake
         self.channel.waiting[self] = None
 
     def waits_for_round(self, wake: Wake) -> bool:
-        """Whether the reader has to wait though there is news; then `wake` will be called once, with the others'."""
+        """If the hub is between rounds, registers `wake` for the next round and returns True."""
         if not self._hub.is_pausing:
             return False
         self.listen(wake)
@@ -288,25 +293,25 @@ class Feed:
         return True
 
     def unlisten(self) -> None:
-        """The reader waits no more."""
+        """Cancels the `wake` callback."""
         if self.wake is not None:
             self.wake = None
             self.channel.waiting.pop(self, None)
 
     def wake_reader(self) -> IsWorking | None:
-        """The hub's: wakes the reader if it still waits."""
+        """Called by the hub: wakes the reader if it is still waiting."""
         wake, self.wake = self.wake, None
         return None if wake is None else wake()
 
     def watch_filling(self, filling: Callable[[], None] | None) -> None:
-        """`filling` will be called once, when half of the room is used up; None takes it back."""
+        """Registers `filling` to be called once when the queue is half full. None cancels it."""
         self.filling = filling
         if filling is None:
             self.channel.gathering.discard(self)
         else:
             self.channel.gathering.add(self)
 
-    # -- its end
+    # -- failure and closing
 
     def fail(self, error: ReqlError) -> None:
         """Changes until now can still be read, then the error is raised."""
@@ -316,7 +321,7 @@ class Feed:
             self._hub.wake_one(self)
 
     def recheck(self) -> None:
-        """What users may do has changed: gives up what waits for a reader who may not see it any more."""
+        """Checks permissions again. If the reader has lost them, drops its queue and fails the feed."""
         if self.guard is not None:
             try:
                 self.guard()

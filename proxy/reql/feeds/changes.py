@@ -1,7 +1,7 @@
-"""Feeds that show each change of a row by itself: of a range, and of one row.
+"""Range feeds and point feeds, which report each row change independently of earlier ones.
 
-One rule: what a feed shows of a change is JSON text. It is kept with the change under the feed's projection, so only
-the first of the feeds with the same projection computes it.
+The JSON output for a change is cached under the feed's projection, so only the first of several identical feeds
+computes it.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ from rewinddb.proxy.reql.feeds.streams import FeedOptions, FeedStream, through
 from rewinddb.proxy.reql.row_sources import Operation, Rows, Stream
 from rewinddb.proxy.reql.writing import is_changed
 
-ALL_ROWS: Final = "all rows"  # the projection of feeds that show each change as it is
+ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
 CHUNK_BYTES: Final = 1 << 20
 
 
 class ChangeFeed(FeedStream):
-    """A feed that shows each change by itself, whatever came before.
+    """Base class of feeds whose output for a change does not depend on earlier changes.
 
-    is_literal: its elements are the texts of rows, for which nothing has to be evaluated. projection: feeds
-    of one channel with the same one show the same; None: no other feed does.
+    Args:
+        is_literal: Its elements are built from the stored row texts, without evaluation.
+        projection: Feeds of one channel with equal projections share their output. None disables sharing.
     """
 
     def __init__(self, env: Env, feed: Feed, options: FeedOptions, is_literal: bool, projection: Hashable) -> None:
@@ -74,7 +75,7 @@ class ChangeFeed(FeedStream):
         return [self._literal(change) for change in changes]
 
     def _literal(self, change: Any) -> bytes:
-        """`pair` of a change as text."""
+        """Like `pair`, but builds JSON text directly."""
         parts = [change.text()[:-1]]
         options = self.options
         if options.lineage is not None:
@@ -88,7 +89,7 @@ class ChangeFeed(FeedStream):
         return b"".join(parts)
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
-        """The response with all that waits, b"" if nothing of it is shown; None if that has to be worked out first."""
+        """Returns a response body with all queued changes, b"" if none is visible, or None if evaluation is needed."""
         feed = self.feed
         at, tail = feed.at, feed.tail
         count = tail.count - at.count
@@ -115,7 +116,7 @@ class ChangeFeed(FeedStream):
         return body
 
     def _all_texts(self, at: Link, tail: Link) -> list[bytes] | None:
-        """What the links after one up to another show; None if for some of them that has to be worked out."""
+        """Returns the output of the links after `at` up to `tail`, or None if any of them needs evaluation."""
         texts: list[bytes] = []
         link = at
         while link is not tail:
@@ -131,8 +132,10 @@ class ChangeFeed(FeedStream):
 
 
 class RangeFeed(ChangeFeed):
-    """Changes of the rows of a range. `copies(key, row text or None)` says how often a side of a change is in it, None
-    that all are once: as RethinkDB's, a feed tells of a row as often as its range has it.
+    """A feed of the rows in a range.
+
+    `copies(key, row text or None)` returns how often the range contains a row; None means once for every row. As in
+    RethinkDB, a change is reported that many times.
     """
 
     def __init__(
@@ -185,9 +188,9 @@ class RangeFeed(ChangeFeed):
             self._release_view()
 
     def _shown(self, row: Any) -> Any:
-        """A row as the transformations show it; None if they do not."""
+        """Applies the transformations to a row. Returns None if they filter it out."""
         rows = through(self._env, self._transformations, row)
-        return rows[0] if rows else None  # what is made null of is no more there than what is left out
+        return rows[0] if rows else None  # a row mapped to null counts as filtered out
 
     def elements(self, changes: list[Any]) -> Rows:
         if self._is_literal:

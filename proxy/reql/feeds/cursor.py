@@ -1,11 +1,11 @@
-"""The responses of a query with changefeeds.
+"""The cursor of a changefeed query: builds response batches and waits for changes.
 
-One rule: the first response comes at once, the others when there are changes. A feed never waits; the cursor waits
-for all feeds of its query together.
+The first response is sent immediately, later ones when there are changes. Feeds never block; the cursor waits for all
+feeds of its query together.
 
-There are two ways to wait. `listen` needs no fiber: the hub calls when there are changes, and the body of the
-response may be there already, made for another reader. `next_batch` waits in its fiber. It is for queries that come
-over another server or by HTTP, and for feeds that have to wake at certain times.
+There are two ways to wait. `listen` needs no fiber: the hub calls back when there are changes, and the response body
+may already have been built for another reader. `next_batch` blocks its fiber, and is used for forwarded queries, HTTP,
+and feeds with timers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from rewinddb.proxy.reql.row_sources import Stream
 
 
 class FeedCursor:
-    """The responses of a query with changefeeds. The first comes at once, the others when there are changes."""
+    """Implements `answers.OpenFeed` for a query with changefeeds."""
 
     __slots__ = ("_direct", "_empty_after_s", "_env", "_left", "_limits", "_squash_s", "_stream", "_was_full")
 
@@ -32,7 +32,7 @@ class FeedCursor:
         self._stream = stream
         self._limits = batch_limits(env)
         self._left: list[bytes] = []
-        self._was_full = False  # the last batch: then there may be more at once, or it was the end
+        self._was_full = False  # the last batch was full, so more may be ready or the stream may have ended
         self._empty_after_s = self._limits.max_seconds if returns_empty_batches else None
         self._squash_s = max((feed.options.squash_s or 0.0 for feed in env.feeds), default=0.0)
         self._direct = stream if isinstance(stream, (ChangeFeed, LimitFeed)) and len(env.feeds) == 1 else None
@@ -95,7 +95,7 @@ class FeedCursor:
             feed.close()
 
     def _notes(self) -> list[int]:
-        """Whether there are states is only noted of a feed that is the whole answer (datum_stream_t::set_notes)."""
+        """Returns the response notes. States are noted only if the feed is the root (datum_stream_t::set_notes)."""
         feed: FeedStream = self._env.feeds[0]
         return feed.notes() if feed is self._stream else [feed.note]
 
@@ -122,7 +122,7 @@ class FeedCursor:
         return Answer(PARTIAL, items[:max_rows], self._notes(), cursor=self)
 
     def _wait(self, began_s: float) -> bool:
-        """Waits until a feed has changes and its squash time is over. False: give an empty batch instead."""
+        """Waits until a feed has changes and the squash interval is over. False means: send an empty batch."""
         env = self._env
         if self._squash_s > 0:
             rest_s = max(feed.last_sent_s for feed in env.feeds) + self._squash_s - env.world.now_s()
@@ -142,7 +142,7 @@ class FeedCursor:
         return True
 
     def _let_changes_gather(self, rest_s: float) -> None:
-        """Waits for the squash time to be over, but not longer than there is room for changes."""
+        """Waits out the squash interval, or until a queue is half full."""
         feeds = [feed.feed for feed in self._env.feeds]
 
         def listen(done: Any) -> None:

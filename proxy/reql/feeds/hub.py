@@ -1,20 +1,19 @@
-"""Changefeeds: the hub that every applied change passes through on its way to feeds.
+"""The changefeed hub: dispatches applied changes to feeds and schedules the wakeups of their readers.
 
-One rule: feeds get changes in the order of the log, and only after they can be read. Applying a change costs the same
-however many feeds there are: decoding, transformations and JSON happen when a reader asks, once for all readers.
+Invariant: feeds receive changes in log order, and only after they are readable. The cost of applying a change does not
+depend on the number of feeds: decoding, transformations and serialization happen on demand, once for all readers.
 
-A feed over a range starts at one moment: it subscribes, reads its initial rows from a view of that very moment, then
-goes on with the changes. So no change is missed or reported twice.
+A range feed subscribes and pins a view at the same instant. It reads its initial rows from that view and continues with
+the changes, so no change is missed or duplicated.
 
-Waiting readers are woken in rounds. The first change after a rest is sent at once. While changes keep coming, the
-next round waits for a moment that grows with the number of readers, so that they get several changes in one response.
-A reader that asks in that moment waits for the round, too. Otherwise readers that come back at once would get each
-change in a response of its own.
+Readers are woken in rounds. The first change after an idle period is sent immediately. While changes keep arriving,
+rounds are separated by a pause that grows with the number of readers, so that each response carries several changes. A
+reader that sends CONTINUE during the pause also waits; otherwise fast readers would get one response per change.
 
-As by RethinkDB, a write is answered after the round that reports it: programs close a feed once their write is
-answered, and expect to have its change. The log holds its answers back for that (`when_delivered`). This includes
-readers that had to let others have a turn before they could send the change. So a round does not wait for more changes
-once as many writes wait for it as the last one answered: their clients have nothing else under way.
+As in RethinkDB, a write is acknowledged only after the round that delivers it, because applications close a feed after
+a write and expect to have seen its change. The log delays its responses for this (`when_delivered`), also for readers
+that yielded before sending. A pause ends early once as many writes are waiting as the last round acknowledged, since
+their clients have nothing else in flight.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from rewinddb.proxy.reql.feeds.chain import Channel, Feed, RowChange, SharedChan
 
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
 
-ROUND_S: Final = 0.002  # how long readers are woken before others get a turn
+ROUND_S: Final = 0.002  # time slice for waking readers
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
 
@@ -48,11 +47,15 @@ class _Table:
 
 
 class FeedHub:
-    """All open feeds. `watch(table_id)` and `unwatch(table_id)` tell the state machine whose old rows are wanted.
+    """The registry of all open feeds.
 
-    soon: runs a function after the current entries are applied. later: runs a function after so many seconds, on the
-    monotonic clock `seconds`; without them there are no pauses, and rounds are not cut short. is_shared: whether an
-    entry's changes are a write each.
+    Args:
+        watch: Makes the state machine report the old rows of a table.
+        unwatch: Reverses `watch`.
+        soon: Runs a function after the current entries are applied.
+        later: Runs a function after a delay in seconds. Without it, there are no pauses between rounds.
+        seconds: A monotonic clock. Without it, rounds are not time-sliced.
+        is_shared: Returns whether each change of a log entry is a separate write.
     """
 
     def __init__(
@@ -75,16 +78,16 @@ class FeedHub:
         self._woken: deque[Feed] = deque()
         self._telling: list[Channel] = []
         self._is_round_due = False
-        self._has_begun = False  # the round; its readers are decided
+        self._has_begun = False  # the round has started and its set of readers is fixed
         self._round_count = 0  # readers that this round has woken
         self._next_round_s = 0.0
-        self._pause: object | None = None  # of the round that is due, until it begins
+        self._pause: object | None = None  # identifies the pause before the scheduled round
         self._is_looking = False  # whether `_look_for_writers` is going to be called
-        self._answered = 0  # writes that were answered after the last round
+        self._answered = 0  # writes acknowledged after the last round
         self._newest_index = 0  # the last log entry that feeds have
         self._round_up_to = 0  # the last one when the round began
         self._undelivered: dict[int, list[Callable[[], None]]] = {}  # see `when_delivered`
-        self._working: list[IsWorking] = []  # readers of this round that have not sent their news yet
+        self._working: list[IsWorking] = []  # readers of this round that have not sent their changes yet
 
     # -- for queries
 
@@ -103,14 +106,14 @@ class FeedHub:
         return feed
 
     def subscribe_polled(self, limit: int, source: Any) -> Feed:
-        """A feed of a system table, which looks again when `poll` or `written` calls it."""
+        """Subscribes to a system table, which is reread after `poll` or `written`."""
         feed = Feed(self, self._polled, limit)
         feed.source = source
         self._polled.enter(feed)
         return feed
 
     def leave(self, feed: Feed) -> None:
-        """A feed was closed."""
+        """Unregisters a closed feed."""
         channel = feed.channel
         channel.feeds.pop(feed, None)
         channel.gathering.discard(feed)
@@ -127,11 +130,11 @@ class FeedHub:
 
     @property
     def is_pausing(self) -> bool:
-        """Whether readers with news are to wait for the next round."""
+        """Whether readers with changes must wait for the next round."""
         return self._later is not None and (self._is_round_due or self._seconds() < self._next_round_s)
 
     def wake_waiting(self, channel: Channel) -> None:
-        """Wakes those who wait on a channel, in the next round."""
+        """Schedules a channel's waiting readers for the next round."""
         if channel.waiting and not channel.is_telling:
             channel.is_telling = True
             self._telling.append(channel)
@@ -146,18 +149,18 @@ class FeedHub:
 
     @property
     def when_delivered(self) -> Callable[[int], list[Callable[[], None]] | None]:
-        """Gives, for a log entry that waiting readers do not have yet, the list of what is called once they have it."""
+        """Maps the index of an undelivered log entry to the list of callbacks to run after its delivery."""
         return self._undelivered.get
 
     def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
-        """The state machine's port: what one log entry changed in watched tables."""
+        """Receives from the state machine the changes of one log entry to watched tables."""
         by_table: dict[int, list[SharedChange]] = {}
         is_shared = self.is_shared(log_index)
         for change in changes:
             told = by_table.setdefault(change.table_id, [])
             told.append(SharedChange(log_index, change, len(told), is_shared))
         self._newest_index = log_index
-        is_awaited = bool(self._woken)  # readers that are still to be served in this round get this, too
+        is_awaited = bool(self._woken)  # readers not yet served in this round get this change too
         for table_id, told in by_table.items():
             table = self._tables.get(table_id)
             if table is None:
@@ -180,32 +183,32 @@ class FeedHub:
         self._fail(self._feeds_of(table_id))
 
     def fail_all(self) -> None:
-        """This server can no longer tell changes (it lost the lead or stops)."""
+        """Fails all table feeds, because this server lost leadership or is stopping."""
         for table_id in list(self._tables):
             self._fail(self._feeds_of(table_id))
 
     def recheck(self) -> None:
-        """What users may do has changed."""
+        """Checks the permissions of all table feeds again."""
         for table_id in list(self._tables):
             for feed in self._feeds_of(table_id):
                 feed.recheck()
 
     def poll(self) -> None:
-        """What system tables are made of may have changed: their feeds look again when they are read."""
+        """Marks system tables as possibly changed. Their feeds reread them on the next read."""
         self._polled.polls += 1
         self.wake_waiting(self._polled)
 
     def written(self, table: str | None = None) -> None:
-        """A query has written to a system table (its UUID), or else has changed the catalog: feeds note that step.
+        """Makes feeds record a write to a system table (given by UUID) or, with None, a catalog change.
 
-        To be called in that query's fiber.
+        Must be called in the writing query's fiber.
         """
         for feed in list(self._polled.feeds):
             is_meant = feed.source.uuid == table if table is not None else feed.source.is_of_catalog
             if is_meant and feed.look is not None and feed.look():
                 self.wake_one(feed)
 
-    # -- inside
+    # -- internals
 
     def _feeds_of(self, table_id: int) -> list[Feed]:
         table = self._tables.get(table_id)
@@ -216,7 +219,7 @@ class FeedHub:
             feed.fail(ReqlOpFailedError(UNAVAILABLE))
 
     def _tell(self, channel: Channel, changes: list[SharedChange]) -> bool:
-        """Puts changes on a channel; whether readers wait for them."""
+        """Appends changes to a channel. Returns whether readers are waiting on it."""
         channel.append(changes)
         if channel.gathering:
             for feed in list(channel.gathering):
@@ -227,7 +230,7 @@ class FeedHub:
         return bool(channel.waiting)
 
     def wake_one(self, feed: Feed) -> None:
-        """Something happened to one feed alone."""
+        """Schedules a single feed's reader to be woken."""
         if feed.wake is not None:
             self._woken.append(feed)
             self._round_soon()
@@ -249,14 +252,14 @@ class FeedHub:
             self._round()
 
     def _look_for_writers(self) -> None:
-        """Ends the pause if all who were answered last have written again."""
+        """Ends the pause once as many writes are waiting as the last round acknowledged."""
         self._is_looking = False
         waiting = sum(map(len, self._undelivered.values()))
         if waiting and waiting >= self._answered:
             self._end_pause(self._pause)
 
     def _round(self) -> None:
-        """Wakes those whose news is there; when that takes long, others get a turn in between."""
+        """Wakes the readers that have changes, for one time slice."""
         woken = self._woken
         if not self._has_begun:
             self._has_begun = True
@@ -297,15 +300,17 @@ class FeedHub:
             self._answer_writers(answers, working)
 
     def _take_told(self) -> list[Callable[[], None]]:
-        """The answers to writes that all readers know of: of what was there when the round began, and of the rest, too,
-        if no other round is due."""
+        """Removes and returns the callbacks of delivered writes.
+
+        These are the writes from before the round began, and also later ones if no further round is due.
+        """
         when_delivered = self._undelivered
         up_to = self._round_up_to if self._telling else self._newest_index
         indexes = [log_index for log_index in when_delivered if log_index <= up_to]
         return [answer for log_index in indexes for answer in when_delivered.pop(log_index)]
 
     def _answer_writers(self, answers: list[Callable[[], None]], working: list[IsWorking]) -> None:
-        """Answers as soon as the readers that are still working have sent their news."""
+        """Acknowledges the writes once all busy readers have sent their changes."""
         working = [is_working for is_working in working if is_working()]
         if working:
             self._soon(lambda: self._answer_writers(answers, working))

@@ -1,9 +1,9 @@
-"""Feeds of the first rows in an order: what each change moves into them and out of them.
+"""Changefeeds on `order_by(...).limit(n)`: tracks which rows enter and leave the top n.
 
-One rule: as RethinkDB's, such a feed reports step by step how the first rows changed: a row that comes pushes one
-out, one that goes lets the next one in. A step is about one place of a row; with a multi index a row may have several
-(limit_manager_t and limit_sub_t of changefeed.cc). With `squash` only the outcome counts. In the order of the primary
-keys, the steps lead from before a batch of one write to after it (rdb_batched_replace).
+As in RethinkDB, changes are reported step by step: an entering row pushes one out, and a leaving row lets the next one
+in. A step concerns one index entry; with a multi index a row may have several (limit_manager_t and limit_sub_t in
+changefeed.cc). With `squash`, only the net result is reported. In primary key order, the steps describe the net effect
+of each batch of a write (rdb_batched_replace).
 """
 
 from __future__ import annotations
@@ -27,24 +27,24 @@ from rewinddb.proxy.reql.row_sources import Operation, Rows, slice_stream
 from rewinddb.proxy.reql.stored_tables import IndexScan, TableScan
 from rewinddb.proxy.reql.values import TableSlice
 
-MARGIN: Final = 16  # so many rows that leave need not be replaced by reading
-MAX_STEPS: Final = 1000  # of more changes at once, only the outcome is reported
+MARGIN: Final = 16  # minimum spare entries beyond the limit, so that leaving rows need no reread
+MAX_STEPS: Final = 1000  # for more changes at once, only the net result is reported
 
 Identity = tuple[bytes, int]
-"""Which place of a row it is: the row's primary key bytes, and the position in what a multi index has of it."""
+"""Identifies an index entry: (encoded primary key, position among the row's keys in a multi index)."""
 
 Shown = tuple[int, Any]
-"""A row among the first ones, and where: (offset, row)."""
+"""A row within the limit: (offset, row)."""
 
 Spot = tuple[bytes, Identity]
-"""A place without its row: (key, identity)."""
+"""An index entry without its row: (key, identity)."""
 
 Move = tuple[list["RankedKey"], list["RankedKey"]]
-"""The places that a row had, and that it has after a change."""
+"""A row's entries before and after a change."""
 
 
 class RankedKey(NamedTuple):
-    """A row in the order. `key` sorts as the order does; no other place has the same."""
+    """An index entry with its row. `key` is unique and sorts in index order."""
 
     key: bytes
     identity: Identity
@@ -52,14 +52,14 @@ class RankedKey(NamedTuple):
 
 
 class Beginning(NamedTuple):
-    """All places up to the one with the key `bound`, in the order; None: all that there are."""
+    """A prefix of the order: all entries up to the key `bound`, or all entries if `bound` is None."""
 
     ranked_keys: list[RankedKey]
     bound: bytes | None
 
 
 class Order:
-    """The order of a slice, which places rows have in it, and which rows are the first."""
+    """The sort order of a slice: computes a row's entries and reads the first ones."""
 
     def __init__(self, scan: TableScan | IndexScan, operations: list[Operation], count: int) -> None:
         part: TableSlice = scan.part
@@ -78,7 +78,7 @@ class Order:
             self.index_id = scan.index.index_id
 
     def beginning(self, env: Env, more: int = 0) -> Beginning:
-        """The first places, some more that may follow them, and as many more. It takes reading them all."""
+        """Reads the entries within the limit, plus a margin, plus `more`."""
         if not self.count:
             return Beginning([], b"")
         wanted = self.count + max(MARGIN, self.count // 4) + more
@@ -87,7 +87,7 @@ class Order:
 
     def _first(self, env: Env, wanted: int) -> list[RankedKey]:
         found: list[RankedKey] = []
-        met: dict[bytes, list[tuple[bytes, Identity]]] = {}  # the places of a row that are still to come
+        met: dict[bytes, list[tuple[bytes, Identity]]] = {}  # each row's entries that the scan has yet to reach
         for rows in slice_stream(env, self._part).chunks(env):
             for row in rows:
                 primary_key = primary_key_bytes(row[self._primary_key])
@@ -96,7 +96,7 @@ class Order:
                     keys = [primary_key] if self._keys_of is None else self._keys_of(row)
                     ranked_keys = met[primary_key] = self._within(primary_key, keys)
                 if not ranked_keys:
-                    continue  # the index is another one by now
+                    continue  # the index has changed since
                 key, identity = ranked_keys.pop(0)
                 shown = through(env, self._operations, row)
                 if shown:
@@ -106,7 +106,7 @@ class Order:
         return found
 
     def where(self, change: SharedChange) -> tuple[list[Spot], list[Spot]]:
-        """Where a row's two versions are, whether they are shown or not."""
+        """Returns the entries of a change's old and new row, before transformations."""
         if self._keys_of is None:
             spots = self._within(change.key, [change.key])
             return spots if change.old_text is not None else [], spots if change.new_text is not None else []
@@ -124,18 +124,18 @@ class Order:
         return sorted(found, reverse=self.is_reversed) if len(found) > 1 else found
 
     def batches(self, changes: list[SharedChange]) -> list[list[Any]]:
-        """The changes that are reported together, without rows that came and went among them."""
+        """Groups the changes that are reported together, omitting rows inserted and deleted within a group."""
         if self._keys_of is not None:
             return [[change] for change in changes]
         batches = groupby(changes, key=lambda change: (change.log_index, change.write))
         return [squashed(list(batch)) for _, batch in batches]
 
     def is_within(self, key: bytes, bound: bytes | None) -> bool:
-        """Whether a place is not behind the bound of a beginning."""
+        """Whether a key is at or before the bound of a prefix."""
         return bound is None or (key >= bound if self.is_reversed else key <= bound)
 
     def ranked_keys(self, env: Env, spots: list[Spot], row: Any) -> list[RankedKey]:
-        """What is at the spots of a row, if it is shown."""
+        """Returns a row's entries with the transformed row, or [] if it is filtered out."""
         shown = through(env, self._operations, row) if spots else []
         return [RankedKey(key, identity, shown[0]) for key, identity in spots] if shown else []
 
@@ -147,7 +147,7 @@ def _shown_up_to(link: Link) -> dict[Any, Any]:
 
 
 class News:
-    """What some changes mean for who knows `before`: what is known after them, and the elements that tell it."""
+    """The effect of some changes on the prefix `before`: the new prefix and the feed elements that report it."""
 
     __slots__ = ("_texts", "after", "before", "elements")
 
@@ -164,14 +164,14 @@ class News:
 
 
 class LimitFeed(FeedStream):
-    """Changes of the first rows in an order. projection: feeds with the same one show the same; None: no other does."""
+    """A feed of the first rows in an order. Feeds with equal `projection` share output; None disables that."""
 
     note = ORDER_BY_LIMIT_FEED
 
     def __init__(self, env: Env, feed: Feed, options: FeedOptions, order: Order, projection: Hashable) -> None:
         super().__init__(env, feed, options)
         self._order = order
-        self._lacks_changes = False  # some were given up
+        self._lacks_changes = False  # changes were dropped in an overflow
         self._projection: Hashable = None
         if projection is not None:
             squashes = options.squash_s is not None
@@ -179,7 +179,7 @@ class LimitFeed(FeedStream):
         self._known = self._begins_with(env)
 
     def _begins_with(self, env: Env) -> Beginning:
-        """What there is; others that begin at the same change have the very same object."""
+        """Returns the initial prefix. Identical feeds that start at the same link share one object."""
         if self._projection is None:
             return self._order.beginning(env)
         shown = _shown_up_to(self.feed.at)
@@ -203,7 +203,7 @@ class LimitFeed(FeedStream):
         return self._told(env).elements
 
     def _told(self, env: Env) -> News:
-        """What has happened since the last call. Of the feeds with the same projection only the first computes it."""
+        """Processes the queued changes. Among identical feeds, only the first computes the result."""
         begin = self.feed.at
         changes = self.feed.take_changes()
         shown = None if self._projection is None or self._lacks_changes else _shown_up_to(self.feed.at)
@@ -230,7 +230,7 @@ class LimitFeed(FeedStream):
         self._lacks_changes = True
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
-        """As `ChangeFeed.body`: what another feed with this projection has computed already; else None."""
+        """Like `ChangeFeed.body`, but only if an identical feed has already computed the changes."""
         feed = self.feed
         at, tail = feed.at, feed.tail
         if (
@@ -280,14 +280,14 @@ class LimitFeed(FeedStream):
         return self._steps_and_more(env, batches, moves) if steps is None else steps
 
     def _is_about_what_is_known(self, spots: Iterable[tuple[list[Spot], list[Spot]]]) -> bool:
-        """Most of what happens in a large table is behind it."""
+        """Whether any entry falls within the known prefix. In a large table, most changes do not."""
         bound = self._known.bound
         if not self._order.count:
             return False
         return any(self._order.is_within(key, bound) for old, new in spots for key, _ in (*old, *new))
 
     def _steps_within(self, moves: list[list[Move]]) -> Rows | None:
-        """The steps, worked out from what is known; None if that is not enough, as too many rows have left."""
+        """Computes the steps from the known prefix. Returns None if too many rows left it."""
         ranks, bound = self._order, self._known.bound
         ranking = Ranking(self._known.ranked_keys, ranks)
         steps: Rows = []
@@ -305,42 +305,44 @@ class LimitFeed(FeedStream):
         return steps
 
     def _steps_and_more(self, env: Env, batches: list[list[Any]], moves: list[list[Move]]) -> Rows:
-        """The steps, for which what follows now has to be read."""
+        """Computes the steps after rereading the prefix from the table."""
         before: dict[bytes, list[RankedKey]] = {}
         for change, (old, _) in zip(chain.from_iterable(batches), chain.from_iterable(moves), strict=True):
             before.setdefault(change.key, old)
-        # Whoever is among the first on the way, and does not change, is so few places behind them in the end.
+        # An unchanged row that is within the limit at any step ends up at most this many entries beyond it.
         after = self._order.beginning(env, sum(len(new) for batch in moves for _, new in batch))
         ranking = self._ranking(before, after.ranked_keys)
         self._known = after
         steps = [step for batch in moves for step in self._steps_of_batch(ranking, batch)]
-        return steps + self._outcome(ranking.first(), self._first)  # if more has happened than the changes tell
+        return steps + self._outcome(ranking.first(), self._first)  # covers later changes that the read saw
 
     def _ranking(self, before: dict[bytes, list[RankedKey]], after: list[RankedKey]) -> Ranking:
-        """The places before the changes, as far as they may be among the first on the way. `before` has all that the
-        rows had which changed, by primary key, `after` the first ones now, and some more."""
+        """Reconstructs the entries before the changes, as far as they may come within the limit.
+
+        `before` holds the old entries of the changed rows by primary key; `after` is the current prefix.
+        """
         ranked_keys = list(self._known.ranked_keys)
         has = {ranked.identity for ranked in ranked_keys}
         changed = [ranked for old in before.values() for ranked in old]
         for ranked in [*changed, *(ranked for ranked in after if ranked.identity[0] not in before)]:
-            if ranked.identity not in has:  # else it has changed before that
+            if ranked.identity not in has:  # otherwise it had already changed earlier
                 has.add(ranked.identity)
                 ranked_keys.append(ranked)
         return Ranking(ranked_keys, self._order)
 
     def _steps_of_batch(self, ranking: Ranking, batch: list[Move]) -> Rows:
-        """What leads from the first rows before a batch to those after it."""
+        """Returns the steps for the net effect of a batch on the rows within the limit."""
         if len(batch) == 1:
             return self._steps(ranking, *batch[0])
         before = ranking.first()
-        for old, new in sorted(batch, key=lambda move: not move[1]):  # what comes first, so that there are enough
+        for old, new in sorted(batch, key=lambda move: not move[1]):  # insertions first, to keep enough entries
             ranking.move(old[0] if old else None, new[0] if new else None)
         return self._steps(Ranking(before, self._order), before, ranking.first())
 
     def _steps(self, ranking: Ranking, before: list[RankedKey], after: list[RankedKey]) -> Rows:
-        """What a row's change says: a place that it had and has again, then those it has no more, then new ones.
+        """Returns the steps of one change: kept entries first, then removed ones paired with added ones.
 
-        Of more places than are shown, the others are never among the first nor in steps (limit_manager_t::commit).
+        If a row has more entries than the limit, the excess ones produce no steps (limit_manager_t::commit).
         """
         count, is_reversed = self._order.count, self._order.is_reversed
         left, joined = (sorted(ranked_keys, reverse=is_reversed) for ranked_keys in (before, after))
@@ -364,7 +366,7 @@ class LimitFeed(FeedStream):
         return not order.equal(went[1], came[1]) or (self.options.include_offsets and went[0] != came[0])
 
     def _outcome(self, before: list[RankedKey], after: list[RankedKey]) -> Rows:
-        """What leads from one list to the other: rows that went paired with rows that came."""
+        """Returns the difference between two lists, pairing removed rows with added rows."""
         old = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(before)}
         new = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(after)}
         out = [
@@ -387,7 +389,7 @@ class LimitFeed(FeedStream):
 
 
 class Ranking:
-    """Places in the order, of which the first are shown."""
+    """A sorted set of entries, of which the first `order.count` are visible."""
 
     def __init__(self, ranked_keys: list[RankedKey], order: Order) -> None:
         self._ranked_keys = {ranked.key: ranked for ranked in ranked_keys}
@@ -395,7 +397,7 @@ class Ranking:
         self._keys = sorted(self._ranked_keys)
         self._count = order.count
         self._is_reversed = order.is_reversed
-        self.has_been_short = False  # there were fewer places than are shown
+        self.has_been_short = False  # at some point there were fewer entries than the limit
 
     def first(self) -> list[RankedKey]:
         return [self._at(rank) for rank in range(min(self._count, len(self._keys)))]
@@ -410,8 +412,10 @@ class Ranking:
         return len(self._keys) - 1 - position if self._is_reversed else position
 
     def move(self, old: RankedKey | None, new: RankedKey | None) -> tuple[Shown | None, Shown | None]:
-        """Takes one place out and another in: (offset, row) that was among the first and is no more, and that is now
-        (limit_sub_t::note_change_impl)."""
+        """Removes `old` and inserts `new` (limit_sub_t::note_change_impl).
+
+        Returns the (offset, row) that left the visible entries and the one that entered them.
+        """
         count, keys = self._count, self._keys
         went = came = None
         if old is not None and old.key in self._ranked_keys:
@@ -421,7 +425,7 @@ class Ranking:
             del keys[position]
             if rank < count:
                 went = rank, row
-        if new is not None and new.identity not in self._identities:  # else it has changed again since
+        if new is not None and new.identity not in self._identities:  # otherwise it has changed again since
             position = bisect_left(keys, new.key)
             keys.insert(position, new.key)
             self._ranked_keys[new.key] = new

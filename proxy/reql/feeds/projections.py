@@ -1,7 +1,7 @@
-"""Which changefeeds show the same of the same changes (their projection), so that it is evaluated once for all.
+"""Detects changefeeds with identical output (the same projection), so that a change is evaluated once for all.
 
-One rule: what a feed shows may depend only on its query's shape, on the literals in it and on the change. Where that
-is not certain, a feed has a projection of its own.
+A feed's output can be shared only if it depends on nothing but the query's shape, its literals and the change. When in
+doubt, a feed shares nothing.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.proxy.reql.traits import PASSES_CHANGES
 
 
 def shows_the_same(root: Node) -> bool:
-    """Whether all queries of a compiled shape with equal literals show the same of a change."""
+    """Whether all queries of this shape with equal literals produce the same output for a change."""
     if root.term != Term.CHANGES or not root.arguments:
         return False
     node = root.arguments[0]
@@ -31,7 +31,7 @@ def shows_the_same(root: Node) -> bool:
 
 
 def _is_all_known(node: Node) -> bool:
-    """Whether a node names all that its term was given; some terms keep a part to themselves."""
+    """Whether a node exposes all of its term's arguments and optargs; some terms keep them private."""
     arguments = node.raw[1] if len(node.raw) > 1 else []
     optargs = node.raw[2] if len(node.raw) > 2 else {}
     return len(node.arguments) == len(arguments) > 0 and set(node.optargs) == set(optargs)

@@ -1,11 +1,11 @@
-"""Positions of changefeeds: handed out with every change, and where a feed goes on after a disconnect or a restart.
+"""Resumable changefeeds: position tokens, and replay from the log after a disconnect or restart.
 
-Beyond RethinkDB (rethinkdb#3471): `changes(include_positions=True)` adds `position` to each change, and
-`changes(resume_after=position)` begins with all that came after it. What happened in between is read from the log,
-which is kept for a while; a position that is older is refused, and nothing is left out in silence.
+An extension to RethinkDB (rethinkdb#3471): `changes(include_positions=True)` adds `position` to each change, and
+`changes(resume_after=position)` starts with all later changes. They are read from the retained log. A position older
+than that is rejected, so no change is silently skipped.
 
-One rule: a position names one change of one table in the log of one cluster, `<lineage>:<log index>-<ordinal>`, both
-numbers in hex; the ordinal counts the changes of this table in that entry.
+A position identifies one change of one table in one cluster's log: `<lineage>:<log index>-<ordinal>`, with both numbers
+in hex. The ordinal counts the table's changes within the entry.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from rewinddb.proxy.reql.feeds.chain import SharedChange
 
 POSITION: Final = re.compile(r"([0-9a-f-]+):([0-9a-f]{1,16})-([0-9a-f]{1,8})\Z")
 CHUNK_ENTRIES: Final = 64
-CHUNK_BYTES: Final = 64 << 10  # read and decoded before others have a turn
+CHUNK_BYTES: Final = 64 << 10  # read and decoded between two yields
 BACK_ENTRIES: Final = 512
 
 
@@ -35,7 +35,7 @@ class Position(NamedTuple):
 
 
 class PastChange(NamedTuple):
-    """A change as it is found in the log (the RowChange port)."""
+    """A `RowChange` reconstructed from the log."""
 
     table_id: int
     key: bytes
@@ -48,7 +48,7 @@ def position_text(lineage: str, log_index: int, ordinal: int) -> str:
 
 
 def parse_position(text: str, lineage: str) -> Position:
-    """The position in a text; raises ReqlQueryLogicError for what is none, or is of another cluster's history."""
+    """Parses a position. Raises ReqlQueryLogicError if it is malformed or from another lineage."""
     match = POSITION.match(text)
     if match is None:
         raise ReqlQueryLogicError(
@@ -81,11 +81,11 @@ def check_retained(env: Env, position: Position) -> None:
 
 
 def past_changes(env: Env, table_id: int, after: Position, until: int) -> Iterator[list[SharedChange]]:
-    """The changes of a table after a position, up to the log entry `until`, a list for some entries at a time.
+    """Yields a table's changes after a position and up to log entry `until`, one list per entry.
 
-    A row's earlier version is the one of its change before; for the first change of a row it is what that replaced,
-    which the storage knows of recent entries. For older ones it is looked for in the log before the position, and is
-    none if the log does not reach back to it.
+    A row's old value comes from its previous change. For its first change, the storage engine has the overwritten value
+    if the entry is recent. Otherwise the log is searched backwards from the position, and the old value is None if the
+    retained log does not contain it.
     """
     known_from, replaced = env.data.replaced(table_id, after.log_index)
     rows, unknown = _rows_before(env, table_id, after, min(until, known_from - 1))
@@ -99,7 +99,7 @@ def past_changes(env: Env, table_id: int, after: Position, until: int) -> Iterat
             old = rows[key] if key in rows else _first_replaced(replaced.get((index, key)), versions[key])
             rows[key] = new
             if old == new and key not in unknown:
-                continue  # nothing has changed, so feeds were not told, and did not count it
+                continue  # feeds never saw this no-op, so it has no ordinal
             unknown.discard(key)
             if (index, ordinal) > after and (old is not None or new is not None):
                 changes.append(SharedChange(index, PastChange(table_id, key, old, new), ordinal))
@@ -109,9 +109,10 @@ def past_changes(env: Env, table_id: int, after: Position, until: int) -> Iterat
 
 
 def _first_replaced(replaced: list[bytes] | None, versions: list[bytes | None]) -> bytes | None:
-    """The row that was there before an entry wrote these versions of it, one after the other.
+    """Returns the row as it was before an entry wrote these successive versions.
 
-    Each version but the last was replaced itself, if it was a row. What was replaced beside these was there before.
+    Each version but the last was itself overwritten, unless it was a deletion. Any additional overwritten row is the
+    original.
     """
     if replaced is None or len(replaced) <= len(versions) - 1 - versions[:-1].count(None):
         return None
@@ -119,13 +120,11 @@ def _first_replaced(replaced: list[bytes] | None, versions: list[bytes | None]) 
 
 
 def _rows_before(env: Env, table_id: int, after: Position, until: int) -> tuple[dict[bytes, bytes | None], set[bytes]]:
-    """The rows that change from the position's entry up to the entry `until`, as they were before; None for no row.
+    """Returns the prior values (None for no row) of the rows changed from the position's entry up to `until`.
 
-    Also the keys of those that are not known: there may have been a row.
+    Also returns the keys whose prior value is unknown.
     """
-    told: set[bytes] = (
-        set()
-    )  # by the position's entry, of which nothing is left to tell: what they were is of no matter
+    told: set[bytes] = set()  # keys of the position's entry if it is fully delivered; their old values are not needed
     rows: dict[bytes, bytes | None] = {}
     for index, effects in _entries(env, table_id, after.log_index, until):
         keys = [key for key, _ in effects]

@@ -1,6 +1,6 @@
-"""Changefeeds as streams: what `changes` gives. An empty chunk says that there is nothing yet.
+"""The stream that `changes` returns: its options, its base class, and polled feeds of system tables.
 
-One rule: a feed stream never waits; the cursor waits for all feeds of its query at once.
+A feed stream never blocks; an empty chunk means that there are no changes yet. The cursor does the waiting.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from rewinddb.proxy.reql.row_sources import Operation, Rows, Stream
 
 
 def through(env: Env, operations: list[Operation], row: Any) -> Rows:
-    """What operations leave of a row. As in an index, a row on which one fails is not there."""
+    """Applies operations to one row. As in an index, a row that raises an error is omitted."""
     rows: Rows = [row]
     try:
         for operation in operations:
@@ -29,14 +29,17 @@ def through(env: Env, operations: list[Operation], row: Any) -> Rows:
 
 
 def skipped_element(count: int) -> dict[str, str]:
-    """What a feed tells in place of changes that were given up."""
+    """Builds the element that reports dropped changes."""
     return {"error": f"Changefeed cache over array size limit, skipped {count} elements."}
 
 
 class FeedOptions:
-    """The optargs of `changes`. squash_s: None not to squash, else the shortest time between batches.
+    """The optargs of `changes`.
 
-    lineage: of the positions that go with the changes, None for no positions. resume_after: where to go on.
+    Attributes:
+        squash_s: The minimum time between batches, or None for no squashing.
+        lineage: The lineage for position tokens, or None for no positions.
+        resume_after: The position to resume from.
     """
 
     __slots__ = (
@@ -72,12 +75,12 @@ class FeedOptions:
 
     @property
     def shows(self) -> tuple[bool, bool]:
-        """What of the options changes how an element looks."""
+        """The options that affect an element's format."""
         return self.include_types, self.lineage is not None
 
 
 class FeedStream(Stream):
-    """Base of feeds: states, initial values, then news. `note` is the number in the response's notes."""
+    """Base class of feeds: emits states, initial values, then changes. `note` is its response note."""
 
     note = SEQUENCE_FEED
 
@@ -99,12 +102,12 @@ class FeedStream(Stream):
 
     @property
     def is_ready(self) -> bool:
-        """Whether the next chunk has something in it."""
+        """Whether the next chunk may have elements."""
         return not self._begun or self._initial is not None or self.feed.has_changes
 
     @property
     def is_flowing(self) -> bool:
-        """Whether the next thing to be reported is a change."""
+        """Whether the next element is a change, rather than a state, an initial value or an overflow report."""
         return self._begun and self._initial is None and not self.feed.has_skipped
 
     def source_chunk(self, env: Env) -> Rows | None:
@@ -120,10 +123,10 @@ class FeedStream(Stream):
         return self._new_changes(env)
 
     def _skips(self) -> None:
-        """Changes were given up that nobody had taken."""
+        """Hook called after changes were dropped in an overflow."""
 
     def _begin(self, env: Env) -> Rows:
-        """Starts with the states and the initial values, if they are wanted."""
+        """Emits the first state and starts reading initial values, if requested."""
         out: Rows = []
         options = self.options
         if options.resume_after is not None:
@@ -150,14 +153,14 @@ class FeedStream(Stream):
         return [self._typed(row, "initial") for row in rows]
 
     def _past(self, env: Env, after: Position) -> Iterator[Rows]:
-        """The elements for what happened between a position and the moment the feed was opened."""
+        """Yields the elements for the changes between a position and the opening of the feed."""
         for changes in past_changes(env, self.feed.table_id, after, self._opened_at):
             elements = self.elements(changes)
             if elements:
                 yield elements
 
     def elements(self, changes: list[Any]) -> Rows:
-        """What the feed says of changes."""
+        """Converts changes to feed elements."""
         raise AssertionError("a feed without elements cannot be resumed")
 
     def _end_initial(self) -> Rows:
@@ -184,11 +187,11 @@ class FeedStream(Stream):
 
 
 class PolledFeed(FeedStream):
-    """Changes of a system table: the rows are computed anew and compared. `read(env)` gives identity -> row.
+    """A feed of a system table, which recomputes the rows and diffs them. `read(env)` returns rows by identity.
 
-    Whoever writes to such a table has its feeds look at once (`look`), so that each step is told, however late it is
-    read. All else that rows are made of is looked at when the feed is read, at most once for each `FeedHub.poll`.
-    only_grows: a row that is gone is of no interest.
+    A write to the table triggers a diff immediately (`look`), so every step is reported even to a slow reader. Other
+    changes are detected when the feed is read, at most once per `FeedHub.poll`. With `only_grows`, removed rows are not
+    reported.
     """
 
     def __init__(
@@ -205,7 +208,7 @@ class PolledFeed(FeedStream):
         self._env = env
         self._read = read
         self._reads = 0
-        self._polls = feed.channel.polls  # when the rows were last looked at
+        self._polls = feed.channel.polls  # the poll count at the last read
         self._rows = read(env)
         self._found: Rows = []
         self._skipped = 0
@@ -218,7 +221,7 @@ class PolledFeed(FeedStream):
         return not self._begun or self._initial is not None or bool(self._found) or is_due or self.feed.has_changes
 
     def _look(self) -> bool:
-        """Notes what has changed, for when the feed is read; whether there is anything to report."""
+        """Queues the changes since the last read. Returns whether there is anything to report."""
         if self._polls != self.feed.channel.polls:
             try:
                 self._found += self._differences(self._env)
@@ -241,7 +244,9 @@ class PolledFeed(FeedStream):
         return [*([skipped_element(skipped)] if skipped else []), *found, *later]
 
     def _differences(self, env: Env) -> Rows:
-        """What has changed since the rows were last looked at; nothing if somebody else looks by now, who tells it."""
+        """Rereads the rows and returns the changes. Returns [] if a newer read started meanwhile and will
+        report them.
+        """
         self._reads = number = self._reads + 1
         polls = self.feed.channel.polls
         after = self._read(env)

@@ -1,11 +1,11 @@
-"""Geometries: as data, on the sphere, on an ellipsoid, and in indexes.
+"""Geospatial support: GeoJSON, spherical geometry, geodesics and geospatial indexes.
 
-    geometry  GeoJSON, put together and taken apart       shapes    on the sphere, by S2
-    geodesy   distances, circles and units                karney    geodesics on an ellipsoid, by their series
-    arcs      the sums of each of their distances         batches   many distances at once
-    clip      lines and polygons that meet                edges     the nearest point of a chain
-    shells    plain areas without S2                      measuring the distances of rows from one place
-    index     the cells a geometry is found under         reads     through such an index
+    geometry  building and parsing GeoJSON            shapes     spherical shapes and predicates (S2)
+    geodesy   distances, circles and units            karney     geodesics on an ellipsoid
+    arcs      unrolled series of the inverse problem  batches    vectorized distances
+    clip      clipping lines against polygons         edges      the nearest point on a polyline
+    shells    simple polygons without S2              measuring  distances for generated row code
+    index     index keys from S2 cell coverings       reads      index lookups
 
-One rule: answers agree with RethinkDB's to the last digit it prints.
+Invariant: results agree with RethinkDB's to the last digit that it prints.
 """

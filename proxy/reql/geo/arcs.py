@@ -1,8 +1,8 @@
-"""The inverse problem's sums along an arc, from `series`' terms: what each distance asks for a few times.
+"""Unrolled series evaluations for the inverse geodesic problem, the inner loop of every distance.
 
-One rule: everything is written out in the order of GeographicLib 1.32, which gives the same last bits. Calls, loops and
-tuples would take as long again. The names are those of `karney`; c1 to c6 are the terms of a series, and x and y what
-comes of them at the first and the second place (Clenshaw).
+Operations follow the order of GeographicLib 1.32, which gives bit-identical results. Calls, loops and tuples would
+double the time. Names are those of `karney`; c1 to c6 are series coefficients, and x and y are the Clenshaw recurrences
+at the first and second point.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Guesser = Callable[[float, float, float, float, float, float, float], tuple[floa
 
 
 def guesser(f: float, ep2: float, n: float) -> Guesser:
-    """For one ellipsoid, the function from a first azimuth to where its geodesic is at the second latitude."""
+    """Returns the function that follows a geodesic from an initial azimuth to the second point's latitude."""
     t0, t1, t2, t3, t4, t5 = series.a3_terms(n)
     (p0, p1, p2, p3, p4), (q0, q1, q2, q3), (r0, r1, r2), (s0, s1), (u0,) = series.c3_terms(n)
 
@@ -34,7 +34,7 @@ def guesser(f: float, ep2: float, n: float) -> Guesser:
         is_mirrored = cbet2 == cbet1 and abs(sbet2) == -sbet1
         calp2 = abs(calp1) if is_mirrored else sqrt(comg1 * comg1 + rest) / cbet2
         comg2 = calp2 * cbet2
-        size = sqrt(sbet1 * sbet1 + comg1 * comg1) or hypot(sbet1, comg1)  # the squares of tiny numbers are 0
+        size = sqrt(sbet1 * sbet1 + comg1 * comg1) or hypot(sbet1, comg1)  # the squares may underflow
         ssig1, csig1 = sbet1 / size, comg1 / size
         size = sqrt(sbet2 * sbet2 + comg2 * comg2) or hypot(sbet2, comg2)
         ssig2, csig2 = sbet2 / size, comg2 / size
@@ -88,7 +88,7 @@ def length(arc: Arc) -> float:
 
 
 def reduced_length(arc: Arc, dn: tuple[float, float]) -> float:
-    """By how much geodesics that leave at a small angle are apart at the end, for b = 1 and by that angle."""
+    """Returns the reduced length for b = 1: how far neighboring geodesics diverge per unit of initial azimuth."""
     eps, sig12, ssig1, csig1, ssig2, csig2 = arc
     e = eps * eps
     d3 = e * eps

@@ -1,8 +1,7 @@
-"""The distances of many places from one, all at once in arrays of numbers.
+"""Geodesic distances from one point to many, vectorized with numpy.
 
-One rule: each number is computed by the same steps as in `karney`, so that it is the same to the last bit. What does
-not take the usual way there is left out: None stands for it. Sines and arc tangents are those of `math`, because
-numpy's own round otherwise.
+Invariant: every value is computed by the same steps as in `karney`, so results are bit-identical. Special cases return
+None and are left to the scalar code. Trigonometric functions come from `math` where numpy's round differently.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ from rewinddb.proxy.reql.geo import series
 from rewinddb.proxy.reql.geo.geometry import Position
 from rewinddb.proxy.reql.geo.karney import DEGREE, EPSILON, Geodesics
 
-TRIED: Final = 10_000  # numbers, to see whether numpy rounds as `math` does
-MOST_STEPS: Final = 12  # of Newton's method, which takes three for most pairs of places
+TRIED: Final = 10_000  # sample size for checking that numpy rounds like `math`
+MOST_STEPS: Final = 12  # of Newton's method, which takes three for most pairs of points
 
 np: Final[Any] = numpy  # whose types do not fit what `series` does with arrays
 Numbers = Any  # numpy.ndarray[float], for which `series` has no type
@@ -26,7 +25,7 @@ Pair = tuple[Numbers, Numbers]
 
 
 def _as_in_math(ufunc: Any, function: Callable[..., float]) -> Callable[..., Numbers]:
-    """The function for arrays: numpy's own where that gives what `math` does, which depends on the processor."""
+    """Returns numpy's function if it matches `math` on this processor, else an elementwise wrapper of `math`."""
     tried = [np.linspace(-3.1, 3.1, TRIED), np.linspace(1.9, -2.3, TRIED)][: ufunc.nin]
 
     def one_by_one(*values: Numbers) -> Numbers:
@@ -54,7 +53,7 @@ def _arc(sine: Numbers, cosine: Numbers) -> Numbers:
 
 
 def on_sphere(positions: Sequence[Position]) -> Numbers:
-    """Longitudes and latitudes as they come back from the unit sphere (see `shapes.Point.position`)."""
+    """Returns longitudes and latitudes after a round trip through the unit sphere (see `shapes.Point`)."""
     longitude, latitude = np.array(positions, dtype=float).T
     theta, phi = np.where(longitude == 180.0, -180.0, longitude) * DEGREE, latitude * DEGREE
     cosphi = _cos(phi)
@@ -64,14 +63,14 @@ def on_sphere(positions: Sequence[Position]) -> Numbers:
 
 
 def columns(positions: Sequence[Position]) -> Numbers:
-    """Longitudes and latitudes that come from the unit sphere."""
+    """Returns longitude and latitude arrays for positions that already come from the unit sphere."""
     return np.array(positions, dtype=float).T
 
 
 def distances(earth: Geodesics, places: Numbers, other: Position) -> list[float | None]:
-    """The distance of each of some places from another one; None for those that have to be asked for one by one."""
+    """Returns each point's distance from `other`, or None where the scalar code is needed."""
     out: list[float | None] = [None] * places.shape[1]
-    with np.errstate(all="ignore"):  # what comes of rows that are left out
+    with np.errstate(all="ignore"):  # excluded pairs may produce NaN or overflow
         pairs = _Pairs(earth, places, other)
         for numbers, found in pairs.solve():
             for number, distance in zip(numbers.tolist(), found.tolist(), strict=True):
@@ -80,12 +79,12 @@ def distances(earth: Geodesics, places: Numbers, other: Position) -> list[float 
 
 
 def _column(*rows: tuple[float, ...]) -> Numbers:
-    """Numbers for each term, in the order in which `_Series` takes them, to be used with one number for each pair."""
+    """Transposes coefficients for `_Series`, shaped to broadcast against one value per pair."""
     return np.array(rows, dtype=float).T[:, :, None]
 
 
-# Of the length and the reduced length in `arcs`: each term is a power of eps times (a * e + b) * e + c, by d, where e
-# is eps squared.
+# Coefficients of the length and reduced length in `arcs`. Each term is a power of eps times ((a * e + b) * e + c) / d,
+# where e is eps squared.
 _A, _B, _C, _D = _column(
     (-1, 6, -16, 32), (-9, 64, -128, 2048), (0, 9, -16, 768), (0, 3, -5, 512), (0, 0, -7, 1280), (0, 0, -7, 2048),
     (1, 2, 16, 32), (35, 64, 384, 2048), (0, 15, 80, 768), (0, 7, 35, 512), (0, 0, 63, 1280), (0, 0, 77, 2048),
@@ -94,14 +93,14 @@ _SQUARES: Final = _column((1, 4), (25, 36))  # of a1 and a2
 
 
 class _Series:
-    """The sums of `arcs` for one ellipsoid, those of the same form at once. Terms that one lacks are 0 in it."""
+    """The series of `arcs` for one ellipsoid. Series of the same form are evaluated together, padded with zeros."""
 
     def __init__(self, n: float) -> None:
         polynomials = [series.a3_terms(n), *series.c3_terms(n)]
         self._terms = _column(*((*terms, *[0] * (6 - len(terms))) for terms in polynomials))
 
     def at(self, eps: Numbers) -> tuple[Numbers, Numbers, Numbers]:
-        """a3, the terms of c3, c1 and c2, and a1 and a2 less 1."""
+        """Returns a3, the coefficients of c3, c1 and c2, and (a1 - 1, a2 - 1)."""
         powers = np.multiply.accumulate(np.broadcast_to(eps, (6, len(eps))))
         e = powers[1]
         value = self._terms[5]
@@ -115,7 +114,7 @@ class _Series:
 
 
 def _by_sine(factor: Numbers, terms: Numbers) -> Numbers:
-    """`series.by_sine` for each of several series and places."""
+    """`series.by_sine` for several series and points at once."""
     first, second, third, fourth, fifth, older = terms[:, :, None].swapaxes(0, 1)
     newer = factor * older + fifth
     older = factor * newer - older + fourth
@@ -125,7 +124,7 @@ def _by_sine(factor: Numbers, terms: Numbers) -> Numbers:
 
 
 class _Pairs:
-    """Pairs of places, in the order in which `karney` looks at them. It has the names' meanings."""
+    """Pairs of points in the canonical order of `karney`, which also explains the names."""
 
     def __init__(self, earth: Geodesics, places: Numbers, other: Position) -> None:
         self.earth = earth
@@ -158,7 +157,7 @@ class _Pairs:
         return _unit(self.f1 * _sin(phi), _cos(phi))
 
     def _start(self, sbet1: Numbers, cbet1: Numbers, sbet2: Numbers, cbet2: Numbers, lam12: Numbers) -> Any:
-        """The first guess at the azimuth, and where there is one."""
+        """Returns the initial azimuth guess and a mask of the pairs for which it is valid."""
         sbet12 = sbet2 * cbet1 - cbet2 * sbet1
         sum12 = sbet2 * cbet1 + cbet2 * sbet1
         is_near = (cbet2 * cbet1 + sbet2 * sbet1 >= 0) & (sbet12 < 0.5) & (cbet2 * lam12 < 0.5)
@@ -176,7 +175,7 @@ class _Pairs:
         return *_unit(salp1, calp1), is_usual
 
     def solve(self) -> Any:
-        """Newton's method on the first azimuths: (the numbers of pairs, their distances), as they are found."""
+        """Runs Newton's method on the initial azimuths, and yields (pair indexes, distances) as pairs converge."""
         for _ in range(MOST_STEPS):
             if not len(self.numbers):
                 return
@@ -201,8 +200,7 @@ class _Pairs:
                 self.numbers, self.pairs = self.numbers[goes_on], self.pairs[:, goes_on]
 
     def _guess(self) -> tuple[Numbers, Numbers, Numbers]:
-        """The longitude at which the geodesics get to the second latitude, their lengths, and how the longitude
-        changes with the azimuth."""
+        """Returns each geodesic's longitude at the second latitude, its length, and d(longitude)/d(azimuth)."""
         rest, _, salp1, calp1, _ = self.pairs[6:]
         sbet, cbet, dn = self.pairs[0:2], self.pairs[2:4], self.pairs[4:6]
         salp0, calp0 = salp1 * cbet[0], _length(calp1, salp1 * sbet[0])

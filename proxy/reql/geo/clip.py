@@ -1,9 +1,8 @@
-"""Which pieces of a line are in a polygon, and which are out of it, where its boundary crosses or meets the line.
+"""Clips a line against a polygon boundary, to decide whether any segment lies inside or outside.
 
-RethinkDB asks whether there are such pieces: a line of which some are inside intersects, one with none outside is
-included. A piece is what lies between two crossings, unless they are equal to the last bit; so here, too, the order
-of additions is that of the S2 of 2011, where today's S2 joins what is nearly the same before it answers. One rule:
-it is only asked about lines that reach the boundary, because it is slow.
+In RethinkDB a line intersects a polygon if some segment is inside, and is included if none is outside. A segment lies
+between two crossings that are not bit-identical, so the arithmetic follows the S2 of 2011; current S2 snaps nearby
+points together first. This code is slow and is used only for lines that reach the boundary.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ from rewinddb.proxy.reql.geo.edges import Vector, axis_of, cross, distance2, dot
 from rewinddb.proxy.reql.geo.s2 import s2
 
 Hit = tuple[float, Vector]
-"""Where a boundary crosses an edge: the share of the edge's length before it, and the point."""
+"""A boundary crossing on an edge: (fraction of the edge's length, point)."""
 
 
 def has_piece(line: Sequence[Vector], begins_inside: bool, edges: Sequence[tuple[Vector, Vector]]) -> bool:
-    """Whether clipping leaves anything of the line. `begins_inside`: its first vertex is where pieces are kept."""
+    """Whether clipping leaves any part of the line. `begins_inside`: its first vertex is in the kept region."""
     boundary = [(*edge, s2.S2Point_FromRaw(*edge[0]), s2.S2Point_FromRaw(*edge[1])) for edge in edges]
     inside = begins_inside
     for a, b in pairwise(line):
@@ -44,7 +43,7 @@ def has_piece(line: Sequence[Vector], begins_inside: bool, edges: Sequence[tuple
 
 
 def _crosses_at_vertex(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:
-    """Of two edges that share a vertex, whether a-b is further round it than c-d, counted from a fixed direction."""
+    """For two edges that share a vertex, whether a-b is further around it than c-d, from a fixed direction."""
     if a == b or c == d:
         return False
     if a == d:
@@ -69,7 +68,7 @@ def _crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Hit:
 
 
 def _meeting(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector:
-    """Where two edges meet that cross: on both, even if their great circles are nearly the same."""
+    """Returns the intersection of two crossing edges. It lies on both, even if they are nearly collinear."""
     first, second = scaled_to_unit(axis_of(a, b)), scaled_to_unit(axis_of(c, d))
     place = scaled_to_unit(axis_of(first, second))
     middle = tuple((a[i] + b[i]) + (c[i] + d[i]) for i in range(3))

@@ -1,10 +1,10 @@
-"""The point of a chain of edges that is nearest to a place, in plain double arithmetic.
+"""Finds the nearest point on a chain of edges, in plain double arithmetic.
 
-RethinkDB takes a place to be on a line if the nearest point of the line is exactly that place, to the last bit. So
-near a boundary its answer hangs on the order of additions, and this file keeps to that order (the S2 of 2011);
-today's S2 rounds otherwise. One rule: it is only asked about places that touch a boundary, because it is slow.
+RethinkDB considers a point to be on a line if the line's nearest point is bit-identical to it. Near a boundary the
+result therefore depends on the order of operations, and this module follows that of the S2 of 2011; current S2 rounds
+differently. This code is slow, so predicates use it only for points that touch a boundary.
 
-The ends of an edge may be so close that the square of its axis is 0. Such an edge counts as its ends.
+An edge may be so short that the squared length of its normal is 0. It is then treated as its endpoints.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def cross(a: Vector, b: Vector) -> Vector:
 
 
 def distance2(a: Vector, b: Vector) -> float:
-    """The square of the straight distance."""
+    """The squared Euclidean distance."""
     way = _minus(a, b)
     return dot(way, way)
 
@@ -40,7 +40,7 @@ def scaled_to_unit(a: Vector) -> Vector:
 
 
 def ortho(a: Vector) -> Vector:
-    """A fixed direction at right angles to `a`: that from which S2 counts round a vertex."""
+    """Returns a fixed vector orthogonal to `a`: S2's reference direction around a vertex."""
     largest = max(range(2, -1, -1), key=lambda axis: abs(a[axis]))
     other = [0.012, 0.0053, 0.00457]
     other[largest - 1] = 1.0
@@ -52,7 +52,7 @@ def _turns_left(a: Vector, b: Vector, c: Vector) -> bool:
 
 
 def axis_of(a: Vector, b: Vector) -> Vector:
-    """At right angles to the great circle through a and b; of any length."""
+    """Returns an unnormalized normal of the great circle through a and b."""
     axis = cross((b[0] + a[0], b[1] + a[1], b[2] + a[2]), _minus(b, a))
     return ortho(a) if axis == (0.0, 0.0, 0.0) else axis
 
@@ -63,8 +63,7 @@ def _is_beside(x: Vector, a: Vector, b: Vector, axis: Vector) -> bool:
 
 
 def _distances(x: Vector, edges: Sequence[tuple[Vector, Vector]]) -> list[float]:
-    """Radians from x to each edge: `axis_of`, `_is_beside` and the rest written out, because most of a polygon's
-    distance is spent here."""
+    """Returns the radians from x to each edge. Helpers are inlined, since this dominates polygon distances."""
     x0, x1, x2 = x
     out = []
     for a, b in edges:

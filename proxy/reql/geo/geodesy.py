@@ -1,6 +1,6 @@
-"""Distances and circles on an ellipsoid, and units.
+"""Distances and circles on a reference ellipsoid, and distance units.
 
-One rule: lengths are in metres inside; they are converted where they come in and where they go out.
+Lengths are in metres internally, and are converted on input and output.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.proxy.reql.geo.karney import Geodesics
 from rewinddb.proxy.reql.registry import fail
 
 METRES: Final = {"m": 1.0, "km": 1000.0, "mi": 1609.344, "nm": 1852.0, "ft": 0.3048}
-NO_NUMBER: Final = "Non-finite number: nan"  # what comes of places and ellipsoids at the ends of what doubles can hold
+NO_NUMBER: Final = "Non-finite number: nan"  # the error for extreme coordinates or ellipsoids
 VERTICES_A_BREATH: Final = 32
 INRADIUS_LEEWAY: Final = 1.01
 EXRADIUS_LEEWAY: Final = 0.99
@@ -40,14 +40,14 @@ class Ellipsoid:
             fail(NO_NUMBER)
 
     def distances(self, batches: Any, places: Any, other: geo.Position) -> list[float]:
-        """Metres from one place to many, which are columns of the module `batches`."""
+        """Returns the metres from `other` to each of `places`, an array built by the module `batches`."""
         found: list[float | None] = batches.distances(self._geodesics, places, other)
         return [
             self.distance(tuple(places[:, at].tolist()), other) if one is None else one for at, one in enumerate(found)
         ]
 
     def at(self, start: geo.Position, distance: float, azimuth: float) -> geo.Position:
-        """The place so many metres from `start` in a direction (degrees from north)."""
+        """Returns the point `distance` metres from `start` along an azimuth (degrees from north)."""
         try:
             return self._geodesics.at(*start, azimuth, distance)
         except (ArithmeticError, ValueError):
@@ -64,16 +64,16 @@ def ellipsoid(equator_radius: float, flattening: float) -> Ellipsoid:
 
 
 def metres_in(unit: str) -> float:
-    """How long a unit is; raises RethinkDB's error for an unknown one."""
+    """Returns the metres per unit. Raises RethinkDB's error for an unknown unit."""
     if unit not in METRES:
         fail(f"Unrecognized distance unit `{unit}`.")
     return METRES[unit]
 
 
 def distance(point: shapes.Point, other: shapes.Shape, on: Ellipsoid) -> float:
-    """Metres from a point to the nearest place of a shape.
+    """Returns the metres from a point to the nearest point of a shape.
 
-    As in RethinkDB that place is found on the sphere, and only the way to it is measured on the ellipsoid.
+    As in RethinkDB, the nearest point is found on the sphere, and only the distance is measured on the ellipsoid.
     """
     if isinstance(other, shapes.Point):
         return on.distance(point.position, other.position)
@@ -84,7 +84,7 @@ def distance(point: shapes.Point, other: shapes.Shape, on: Ellipsoid) -> float:
 def circle(
     centre: geo.Position, radius: float, vertices: int, on: Ellipsoid, maybe_yield: Callable[[], object] = lambda: None
 ) -> list[geo.Position]:
-    """A closed line of so many vertices, all `radius` metres from the centre. A vertex may take 50 µs."""
+    """Returns a closed line of vertices that are `radius` metres from the centre. A vertex may take 50 µs."""
     if radius <= 0.0:
         fail("Radius must be positive")
     largest = 0.5 * math.pi * min(on.equator_radius, on.poles_radius)
@@ -102,7 +102,7 @@ def circle(
 
 
 def polygon_around(centre: geo.Position, inradius: float, vertices: int, on: Ellipsoid) -> dict[str, Any]:
-    """A polygon that holds all places up to `inradius` metres from the centre."""
+    """Returns a polygon that contains all points within `inradius` metres of the centre."""
     larger, smaller = max(on.equator_radius, on.poles_radius), min(on.equator_radius, on.poles_radius)
     distortion = larger / smaller if smaller else math.inf
     radius = inradius * INRADIUS_LEEWAY / math.cos(math.pi / vertices) * distortion
@@ -110,7 +110,7 @@ def polygon_around(centre: geo.Position, inradius: float, vertices: int, on: Ell
 
 
 def ring_within(centre: geo.Position, exradius: float, vertices: int, on: Ellipsoid) -> list[Any]:
-    """A ring that holds no place more than `exradius` metres from the centre, as coordinates."""
+    """Returns the coordinates of a ring that lies entirely within `exradius` metres of the centre."""
     inner = geo.polygon_of(circle(centre, exradius * EXRADIUS_LEEWAY, vertices, on))
     ring: list[Any] = inner["coordinates"][0]
     return ring

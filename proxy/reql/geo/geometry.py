@@ -1,6 +1,6 @@
-"""Geometries as data: putting them together, taking coordinates out, and RethinkDB's messages for wrong ones.
+"""Builds and parses GeoJSON geometries, with RethinkDB's error messages.
 
-One rule: everything here is about numbers in GeoJSON; what they mean on a sphere is told in `shapes`.
+This module handles only coordinates; their meaning on the sphere is in `shapes`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ UNSUPPORTED: Final = frozenset(
 
 
 def as_geometry(env: Env, value: Any) -> dict[str, Any]:
-    """A geometry. As in RethinkDB any pseudo-type gets past here; others lack the fields and fail there."""
+    """Converts to a geometry. As in RethinkDB any pseudo-type passes here, and fails later for missing fields."""
     value = datum_of(env, value)
     if not d.is_ptype(value):
         raise ReqlQueryLogicError(f"Not a GEOMETRY pseudotype: `{d.trunc_print(value)}`.")
@@ -33,7 +33,7 @@ def as_geometry(env: Env, value: Any) -> dict[str, Any]:
 
 
 def as_geometry_at(value: Any, at: int) -> dict[str, Any]:
-    """`as_geometry` of a datum; what is none blames argument `at`."""
+    """Like `as_geometry` for a datum, blaming argument `at`."""
     try:
         return as_geometry(NO_ENV, value)
     except ReqlQueryLogicError as error:
@@ -42,11 +42,11 @@ def as_geometry_at(value: Any, at: int) -> dict[str, Any]:
 
 
 def exact(value: float) -> str:
-    """A number as RethinkDB prints it where every bit counts."""
+    """Formats a number as RethinkDB does at full precision."""
     return f"{value:.20g}"
 
 
-# ---- putting together ------------------------------------------------------------------------------------------
+# ---- construction ----------------------------------------------------------------------------------------------
 
 
 def _geometry(type_name: str, coordinates: list[Any]) -> dict[str, Any]:
@@ -66,14 +66,14 @@ def line_of(positions: Sequence[Position]) -> dict[str, Any]:
 
 
 def polygon_of(shell: Sequence[Position]) -> dict[str, Any]:
-    """The polygon within a line, which is closed if it is not."""
+    """Builds a polygon from a line, closing it if needed."""
     ring = [_pair(position) for position in shell]
     if ring and ring[0] != ring[-1]:
         ring.append(ring[0])
     return _geometry("Polygon", [ring])
 
 
-# ---- taking apart ----------------------------------------------------------------------------------------------
+# ---- parsing ---------------------------------------------------------------------------------------------------
 
 
 def field(geometry: Any, name: str) -> Any:
@@ -85,7 +85,7 @@ def field(geometry: Any, name: str) -> Any:
 
 
 def type_of(geometry: Any) -> str:
-    """`Point`, `LineString`, `Polygon` or what else is written there."""
+    """Returns the `type` field, without checking that it is a known type."""
     name = field(geometry, "type")
     d.expect(name, "STRING")
     return name  # type: ignore[no-any-return]
@@ -105,7 +105,7 @@ _NUMBERS: Final = frozenset((int, float))
 
 
 def position(coordinates: Any) -> Position:
-    """A GeoJSON position, of which the range is not looked at."""
+    """Parses a GeoJSON position without checking its range."""
     if type(coordinates) is list and len(coordinates) == 2:
         longitude, latitude = coordinates
         if type(longitude) in _NUMBERS and type(latitude) in _NUMBERS:
@@ -121,7 +121,7 @@ def position(coordinates: Any) -> Position:
 
 
 def place(coordinates: Any) -> Position:
-    """A GeoJSON position that is somewhere on the globe."""
+    """Parses a GeoJSON position and checks its range."""
     longitude, latitude = position(coordinates)
     if not -180.0 <= longitude <= 180.0:
         fail(f"Longitude must be between -180 and 180.  Got {exact(longitude)}.")
@@ -131,7 +131,7 @@ def place(coordinates: Any) -> Position:
 
 
 def expect_type(geometry: Any, wanted: str) -> Any:
-    """The coordinates of a geometry of the wanted type."""
+    """Checks a geometry's type and returns its coordinates."""
     name = type_of(geometry)
     coordinates = field(geometry, "coordinates")
     if name != wanted:
@@ -140,7 +140,7 @@ def expect_type(geometry: Any, wanted: str) -> Any:
 
 
 def point_argument(datum: Any) -> Position:
-    """A place given as a point or as an array of two numbers; its range is not looked at."""
+    """Parses a point geometry or an array of two numbers, without checking the range."""
     if d.is_ptype(datum, d.GEOMETRY):
         return position(expect_type(datum, "Point"))
     count = len(items(datum))
@@ -154,7 +154,7 @@ def line_positions(geometry: Any) -> list[Position]:
 
 
 def expect_default_coordinates(geojson: Any) -> None:
-    """Raises an error for a coordinate reference system that is named."""
+    """Rejects GeoJSON with a non-default coordinate reference system."""
     d.expect(geojson, "OBJECT")
     if geojson.get("crs") is not None:
         fail(

@@ -1,8 +1,8 @@
-"""Geospatial indexes: a geometry is indexed under the cells of S2's grid that cover it.
+"""Geospatial index keys: a geometry is indexed under the S2 cells that cover it.
 
-A key is the letter G, the cell's number, so that a cell's own parts are the range of numbers around it, and 0 if it
-is the geometry's only cell, else 1. One rule: keys only narrow the search down. Whoever looks something up tests the
-rows that are found, so that coverings may differ from one version of S2 to another.
+A key is the letter G, the cell ID, and a byte that is 0 if it is the geometry's only cell and 1 otherwise. A cell's
+descendants form a contiguous ID range around it. Keys only narrow the search: lookups test every candidate row, so
+coverings may differ between S2 versions.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ INDEX_CELLS: Final = 8
 QUERY_CELLS: Final = 16
 ALONE: Final = b"\x00"
 SHARED: Final = b"\x01"
-FACE_BIT: Final = 1 << 60  # the lowest bit of the six largest cells
+FACE_BIT: Final = 1 << 60  # the lowest set bit in the IDs of the six face cells
 
 KeyRange = tuple[bytes, bytes]
 
 
 def index_keys_of(values: Iterable[Any]) -> list[bytes]:
-    """The keys of a row by its indexed values: what is no geometry is left out, a wrong geometry hides the row."""
+    """Returns a row's keys. Non-geometries are skipped; an invalid geometry excludes the whole row."""
     try:
         coverings = [
             _covering(shapes.shape_of(value), INDEX_CELLS) for value in values if d.is_ptype(value, d.GEOMETRY)
@@ -44,10 +44,10 @@ def shapes_of(values: Iterable[Any]) -> list[shapes.Shape]:
 
 
 def ranges_of(shape: shapes.Shape) -> list[KeyRange]:
-    """[low, high) of the keys of all cells that have a place in common with a covering of the shape, in order.
+    """Returns the sorted [low, high) key ranges of all cells that intersect a covering of the shape.
 
-    Those are the parts of a covering cell and the cells that it is a part of. A cell's lowest bit that is set tells
-    its level: the cell is in the middle of its parts' numbers, four times as many with each level.
+    These are the descendants and ancestors of the covering cells. An ID's lowest set bit gives the cell's level, and
+    the ID is in the middle of its descendants' range, which grows fourfold per level.
     """
     ranges = set()
     above = set()
@@ -71,7 +71,7 @@ def _key(number: int) -> bytes:
 
 
 def _covering(shape: shapes.Shape, cells: int) -> list[int]:
-    """The numbers of at most so many cells (a few more at the corners of the grid); of one for a point."""
+    """Returns the IDs of at most `cells` covering cells (a few more at face corners); one for a point."""
     if isinstance(shape, shapes.Point):
         return [s2.S2CellId(shape.point).id()]
     coverer = s2.S2RegionCoverer()

@@ -1,10 +1,11 @@
-"""Geodesics on an oblate ellipsoid: Karney's solutions of the direct and of the inverse problem.
+"""Geodesics on an oblate ellipsoid: Karney's solutions of the direct and inverse problems.
 
-Written after C. F. F. Karney, Algorithms for geodesics, J. Geodesy 87 (2013). One rule: the numbers are those of
-GeographicLib 1.32 to the last bit, which RethinkDB has; today's GeographicLib, by which the tests check this file,
-rounds otherwise. Angles are in degrees outside and pairs of sine and cosine inside: alpha azimuth, beta reduced
-latitude, sigma arc and omega longitude on the auxiliary sphere, lambda longitude. `max(0.0, x)` makes 0 of -0, which
-`max(x, 0.0)` would keep, and the arc tangent of -0 is on the other side of the sphere.
+Follows C. F. F. Karney, Algorithms for geodesics, J. Geodesy 87 (2013). Results are bit-identical to GeographicLib
+1.32, which RethinkDB uses; current GeographicLib, which the tests compare against, rounds differently.
+
+Angles are degrees in the interface and (sine, cosine) pairs internally: alpha is the azimuth, beta the reduced
+latitude, lambda the longitude, and sigma and omega the arc and longitude on the auxiliary sphere. `max(0.0, x)` turns
+-0 into 0, unlike `max(x, 0.0)`; the arc tangent of -0 would be on the other side of the sphere.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ Pair = tuple[float, float]
 
 
 def _unit(sine: float, cosine: float) -> Pair:
-    length = math.sqrt(sine * sine + cosine * cosine) or math.hypot(sine, cosine)  # the squares of tiny numbers are 0
+    length = math.sqrt(sine * sine + cosine * cosine) or math.hypot(sine, cosine)  # the squares may underflow
     return sine / length, cosine / length
 
 
@@ -36,12 +37,12 @@ def _length(x: float, y: float) -> float:
 
 
 def _normal(degrees: float) -> float:
-    """In [-180, 180), from [-540, 540)."""
+    """Normalizes an angle from [-540, 540) to [-180, 180)."""
     return degrees - 360 if degrees >= 180 else degrees + 360 if degrees < -180 else degrees
 
 
 def _rounded(degrees: float) -> float:
-    """Without what is too small to tell from 0 beside 1/16."""
+    """Rounds a small angle to the precision available at 1/16, so that tiny values become 0."""
     size = abs(degrees)
     if size < 0.0625:
         size = 0.0625 - (0.0625 - size)
@@ -49,7 +50,7 @@ def _rounded(degrees: float) -> float:
 
 
 def _difference(x: float, y: float) -> float:
-    """y - x in [-180, 180], without the error of the sum."""
+    """Returns y - x in [-180, 180], compensating for the rounding error of the subtraction."""
     total = y - x
     up = total - y
     rest = -((up + x) + ((total - up) - y))
@@ -88,7 +89,7 @@ class Geodesics:
     # ---- direct ------------------------------------------------------------------------------------------------
 
     def at(self, longitude: float, latitude: float, azimuth: float, distance: float) -> tuple[float, float]:
-        """The longitude and latitude so far away in a direction, in degrees from north."""
+        """Returns the longitude and latitude at a distance along an azimuth (degrees from north)."""
         azimuth = _rounded(_normal(azimuth))
         longitude = _normal(longitude)
         alp1 = azimuth * DEGREE
@@ -138,7 +139,7 @@ class Geodesics:
     # ---- inverse -----------------------------------------------------------------------------------------------
 
     def distance(self, longitude1: float, latitude1: float, longitude2: float, latitude2: float) -> float:
-        """The length of the shortest way between two places."""
+        """Returns the length of the shortest geodesic between two points."""
         lon12 = abs(_rounded(_difference(_normal(longitude1), _normal(longitude2))))
         latitudes = _rounded(latitude1), _rounded(latitude2)
         lat1, lat2 = latitudes if abs(latitudes[0]) >= abs(latitudes[1]) else latitudes[::-1]
@@ -168,7 +169,7 @@ class Geodesics:
 
 
 class _Places:
-    """Two places brought into order: the first is in the south, and the further from the equator."""
+    """Two points in canonical order: the first is in the southern hemisphere and is further from the equator."""
 
     __slots__ = (
         "cbet1", "cbet2", "dn", "earth", "ep2", "f", "f1", "lam12", "n", "sbet1", "sbet2", "short_arc", "slam12",
@@ -192,7 +193,7 @@ class _Places:
         self.slam12 = 0.0 if lon12 == 180 else math.sin(self.lam12)
 
     def along_meridian(self) -> float | None:
-        """The distance for b = 1, None where the meridian is not the shortest way."""
+        """Returns the distance for b = 1, or None if the meridian is not the shortest path."""
         ssig1, csig1 = self.sbet1, math.cos(self.lam12) * self.cbet1
         ssig2, csig2 = self.sbet2, self.cbet2
         sig12 = math.atan2(max(0.0, csig1 * ssig2 - ssig1 * csig2), csig1 * csig2 + ssig1 * ssig2)
@@ -239,7 +240,7 @@ class _Places:
         return arcs.length(arc)
 
     def _slope(self, calp2: float, arc: arcs.Arc) -> float:
-        """By how much the longitude grows with the azimuth."""
+        """Returns the derivative of the longitude with respect to the azimuth."""
         if calp2 == 0:
             return -2 * self.f1 * self.dn[0] / self.sbet1
         return arcs.reduced_length(arc, self.dn) * (self.f1 / (calp2 * self.cbet2))
@@ -272,7 +273,7 @@ class _Places:
         return (None, *_unit(salp1, calp1)) if salp1 > 0 else (None, 1.0, 0.0)
 
     def _start_near_antipode(self, sum12: float) -> Pair:
-        """There, the geodesics' envelope is an astroid."""
+        """Returns the initial azimuth for nearly antipodal points, where the geodesics' envelope is an astroid."""
         sbet1, cbet1 = self.sbet1, self.cbet1
         scale = self.f * cbet1 * self.earth.a3(self.earth_eps(sbet1)) * math.pi
         x = (self.lam12 - math.pi) / scale

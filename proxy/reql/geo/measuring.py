@@ -1,6 +1,6 @@
-"""The distances of many geometries from one, for the code of functions of rows.
+"""Batch distances from one point to many geometries, for generated row code.
 
-One rule: it only makes faster what `geodesy.distance` does; None stands for what is left to that.
+This is a fast path of `geodesy.distance`. A result of None falls back to that function.
 """
 
 from __future__ import annotations
@@ -15,26 +15,26 @@ from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.reql.geo import geodesy, shapes
 from rewinddb.proxy.reql.geo import geometry as geo
 
-WORTH_A_BATCH: Final = 32  # places: for fewer, making the arrays takes longer than it spares
+WORTH_A_BATCH: Final = 32  # for fewer points, building the arrays costs more than it saves
 
 MEASURED: Final = frozenset({"Point", "LineString", "Polygon"})
 
 
 @cache
 def _batches() -> Any:
-    """The module for batches of places; None where there is no numpy, so that places are measured one by one."""
+    """Imports the vectorized module. Returns None without numpy; points are then measured one by one."""
     return None if find_spec("numpy") is None else import_module("rewinddb.proxy.reql.geo.batches")
 
 
 def _loaded_batches(env: Env) -> Any:
-    """The same. To import numpy takes a fifth of a second, in which others have turns."""
+    """Like `_batches`, but does the first import in a thread, since importing numpy takes 0.2 s."""
     if _batches.cache_info().currsize or env.world.threads is None:
         return _batches()
     return env.world.threads.run(env, _batches)
 
 
 class FromOnePlace:
-    """Measures how far it is to one place."""
+    """Measures distances from a fixed point."""
 
     __slots__ = ("_on", "_point", "_unit")
 
@@ -44,8 +44,10 @@ class FromOnePlace:
         self._unit = 1.0 / unit
 
     def to_each(self, env: Env, values: list[Any], is_certain: bool) -> list[int | float | None]:
-        """The distances of the values if all are points. Of lines and areas, which take longer, only if every distance
-        is certain to be needed."""
+        """Returns the distance to each value. Lines and polygons are slower, and are measured only if `is_certain`.
+
+        `is_certain` means that every distance will be needed.
+        """
         if self._point is None or not values:
             return [None] * len(values)
         here = self._point.position
@@ -65,7 +67,7 @@ class FromOnePlace:
         return [d.number(one) if one.is_integer() else one for one in found]
 
     def _to_nearest(self, batches: Any, places: list[geo.Position | None]) -> list[float]:
-        """Metres to the nearest places of shapes; None is here."""
+        """Returns the metres to each nearest point. None stands for the origin itself."""
         assert self._point is not None
         here = self._point.position
         away = [place for place in places if place is not None]
@@ -85,7 +87,7 @@ def _kind(value: Any) -> Any:
 
 
 def _nearest(env: Env, point: shapes.Point, value: Any) -> geo.Position | None:
-    """The place of a geometry that is nearest to the point; None if it is the point itself."""
+    """Returns the point of a geometry nearest to `point`, or None if that is `point` itself."""
     env.fibers.maybe_yield()
     shape = shapes.shape_of(value)
     return shape.position if isinstance(shape, shapes.Point) else shapes.nearest(point, shape)

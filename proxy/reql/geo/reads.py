@@ -1,6 +1,6 @@
-"""Reading through a geospatial index: the rows that meet a geometry, and those nearest to a place.
+"""Geospatial index lookups: `get_intersecting` and `get_nearest`.
 
-One rule: a row found by its cells is read once, and what the index function gives for it now decides.
+Each candidate row is read once and tested against the current value of the index function.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from rewinddb.proxy.reql.index_functions import compile_function, index_values
 from rewinddb.proxy.reql.row_sources import MAX_CHUNK, Rows, Stream
 from rewinddb.proxy.reql.stored_tables import StoredTable
 
-FIRST_RADIUS: Final = 10.0 / 6378137.0  # of get_nearest, in radii of the equator: 10 m on Earth
+FIRST_RADIUS: Final = 10.0 / 6378137.0  # of get_nearest, in equatorial radii: 10 m on Earth
 GROWTH: Final = 2.0
-GOAL: Final = 100.0  # rows that get_nearest would like to find in one round
-CORNERS: Final = 8  # of the polygon that stands for the circle of a round
+GOAL: Final = 100.0  # target number of rows per round of get_nearest
+CORNERS: Final = 8  # of the polygon that approximates a round's circle
 
 OVER_LIMIT: Final = "Array size limit exceeded during geospatial index traversal."
 
 
 def row_shapes(index: Index) -> Callable[[Any], list[shapes.Shape]]:
-    """The function from a row to the shapes under which the index has it."""
+    """Returns the function from a row to its indexed shapes."""
     function = compile_function(index.definition["function"])
     multi = bool(index.definition.get("multi"))
     return lambda row: shapes_of(index_values(function, multi, row))
 
 
 class _Candidates:
-    """Rows by ranges of cells, each of them once however many cells it has.
+    """Reads the rows in ranges of cells, without duplicates.
 
-    once: the ranges that are asked for do not overlap, so that a row with one cell needs no remembering.
+    `once` means that the requested ranges do not overlap, so single-cell rows need not be tracked.
     """
 
     __slots__ = ("_index_id", "_once", "_seen", "_source")
@@ -64,7 +64,7 @@ class _Candidates:
                 low = entries[-1] + b"\x00"
 
     def _fresh(self, entries: list[bytes], keys: list[bytes]) -> list[bytes]:
-        """The keys that were not given yet."""
+        """Returns the keys that have not been seen yet."""
         out = []
         seen = self._seen
         for entry, key in zip(entries, keys, strict=True):
@@ -77,7 +77,7 @@ class _Candidates:
 
 
 class IntersectingRows(Stream):
-    """get_intersecting: a row comes as often as it has shapes that meet the geometry."""
+    """The stream of `get_intersecting`. A row appears once for each of its shapes that intersects the geometry."""
 
     __slots__ = ("_chunks", "_found", "geometry", "index", "source")
     is_stored = True
@@ -107,7 +107,7 @@ class IntersectingRows(Stream):
             yield [row for row in rows for _ in range(copies(row))]
 
     def matcher(self) -> tuple[Callable[[Any], int], shapes.Shape]:
-        """A function that counts a row's shapes that meet the geometry, and the geometry's shape."""
+        """Returns a function that counts a row's intersecting shapes, and the query geometry's shape."""
         try:
             shape = shapes.shape_of(self.geometry)
         except ReqlError as error:
@@ -118,7 +118,7 @@ class IntersectingRows(Stream):
 
 
 class NearestSearch:
-    """get_nearest: rounds of growing circles about the centre, until there are enough rows or the last one is done."""
+    """The search of `get_nearest`: scans growing circles until it has enough rows or reaches the maximum distance."""
 
     def __init__(
         self,
@@ -135,13 +135,13 @@ class NearestSearch:
         self._max_distance = max_distance
         self._max_results = max_results
         self._ellipsoid = ellipsoid
-        self._done = 0.0  # metres up to which everything was found
+        self._done = 0.0  # radius in metres that has been fully searched
         self._radius = min(max_distance, FIRST_RADIUS * ellipsoid.equator_radius)
 
     def run(self, env: Env) -> list[tuple[float, Any]]:
-        """(metres, row) by distance; a row comes as often as it has shapes that are near enough."""
+        """Returns (metres, row) pairs by distance. A row appears once for each of its shapes in range."""
         found: list[tuple[float, Any]] = []
-        waiting: list[tuple[float, int, Any]] = []  # rows that were read but are further away than the circle
+        waiting: list[tuple[float, int, Any]] = []  # heap of rows already read that lie outside the circle
         point = shapes.Point(list(self._centre))
         read = 0
         while True:
@@ -161,7 +161,7 @@ class NearestSearch:
                 return found[: self._max_results]
 
     def _grow(self, new: int) -> bool:
-        """Widens the circle to where as many further rows as we would like should be. False: it was the last."""
+        """Grows the radius to cover about GOAL more rows. Returns False if it was already at the maximum."""
         if self._radius >= self._max_distance:
             return False
         area = math.pi * (self._radius * self._radius - self._done * self._done)
@@ -174,7 +174,7 @@ class NearestSearch:
         return True
 
     def _ring(self) -> shapes.Shape:
-        """All that is within the circle, but for what was searched before."""
+        """Returns the current circle minus the area already searched."""
         try:
             outer = geodesy.polygon_around(self._centre, self._radius, CORNERS, self._ellipsoid)
             if self._done > 0.0:

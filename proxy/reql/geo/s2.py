@@ -1,6 +1,6 @@
-"""Google's S2, from the one of its two builds for Python that this machine has (pyproject.toml).
+"""Imports Google's S2 from whichever of its two Python builds is installed (pyproject.toml).
 
-One rule: both are the same bindings of the same library, and nothing else is asked of them than what both have.
+Both are the same bindings of the same library. Only features that both provide may be used.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The series of Karney's geodesic algorithms (Algorithms for geodesics, J. Geodesy 87, 2013), to the sixth order.
+"""The series of Karney's geodesic algorithms (Algorithms for geodesics, J. Geodesy 87, 2013), to sixth order.
 
-One rule: each sum is added up in the order in which GeographicLib of 2013 does it, whose last digits RethinkDB's
-answers have. `eps` is the small parameter of a geodesic, `n` the third flattening of the ellipsoid.
+Each sum is evaluated in the same order as in the GeographicLib of 2013, to match RethinkDB's last digits. `eps` is the
+expansion parameter of a geodesic, and `n` the third flattening of the ellipsoid.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ def sine_sum(sine: float, cosine: float, coefficients: Sequence[float]) -> float
 
 
 def by_sine(factor: float, coefficients: Sequence[float]) -> float:
-    """The same divided by sin(2 x), from 2 cos(2 x) (Clenshaw)."""
+    """Returns `sine_sum` divided by sin(2 x), given 2 cos(2 x), by Clenshaw summation."""
     if len(coefficients) == 6:
         first, second, third, fourth, fifth, older = coefficients
         newer = factor * older + fifth
@@ -44,7 +44,7 @@ def _powers(eps: float) -> tuple[float, float, float, float, float, float, float
 
 
 def c1(eps: float) -> list[float]:
-    """For the distance along a geodesic from the arc on the auxiliary sphere."""
+    """Coefficients for the distance along a geodesic, from the arc on the auxiliary sphere."""
     e, d1, d2, d3, d4, d5, d6 = _powers(eps)
     return [
         d1 * ((6 - e) * e - 16) / 32,
@@ -57,7 +57,7 @@ def c1(eps: float) -> list[float]:
 
 
 def c1_reverted(eps: float) -> list[float]:
-    """For the arc from the distance."""
+    """Coefficients for the arc, from the distance."""
     e, d1, d2, d3, d4, d5, d6 = _powers(eps)
     return [
         d1 * (e * (205 * e - 432) + 768) / 1536,
@@ -70,12 +70,12 @@ def c1_reverted(eps: float) -> list[float]:
 
 
 def a3_terms(n: float) -> list[float]:
-    """What `horner` makes A3 of: the factor of the longitude."""
+    """The polynomial in eps for A3, the longitude factor; evaluated by `horner`."""
     return [1, (n - 1) / 2, (n * (3 * n - 1) - 2) / 8, ((-n - 3) * n - 1) / 16, (-2 * n - 3) / 64, -3 / 128]
 
 
 def c3_terms(n: float) -> list[list[float]]:
-    """What `c3` makes its coefficients of."""
+    """The polynomials in eps for the coefficients of `c3`."""
     return [
         [(1 - n) / 4, (1 - n * n) / 8, ((3 - n) * n + 3) / 64, (2 * n + 5) / 128, 3 / 128],
         [((n - 3) * n + 2) / 32, ((-3 * n - 2) * n + 3) / 64, (n + 3) / 128, 5 / 256],
@@ -93,7 +93,7 @@ def horner(terms: Sequence[float], eps: float) -> float:
 
 
 def c3(terms: Sequence[Sequence[float]], eps: float) -> tuple[float, float, float, float, float]:
-    """For the longitude from the arc."""
+    """Coefficients for the longitude, from the arc."""
     (a0, a1, a2, a3, a4), (b0, b1, b2, b3), (c0, c1, c2), (d0, d1), (e0,) = terms
     eps2 = eps * eps
     eps3 = eps2 * eps

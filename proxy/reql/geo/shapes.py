@@ -1,7 +1,6 @@
-"""Geometries on the sphere, where edges are great circles: Google's S2, which RethinkDB uses too.
+"""Points, lines and polygons on the sphere, and their predicates. Built on Google's S2, as in RethinkDB.
 
-One rule: S2 is named here and in `index` only, and every shape that leaves `shape_of` is valid. How S2's
-answers are turned into RethinkDB's is told at each predicate.
+Edges are great circle arcs. Every shape that `shape_of` returns is valid.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from rewinddb.proxy.reql.geo.s2 import s2
 from rewinddb.proxy.reql.geo.shells import Raw, Shell, raw_of, shell_of
 from rewinddb.proxy.reql.registry import fail
 
-TOUCHING: Final = 1e-14  # what is nearer than so much of the sphere's radius may be the same place
+TOUCHING: Final = 1e-14  # points closer than this fraction of the radius may be identical
 MOST_KEPT: Final = 32
-MANY_EDGES: Final = 1000  # for more of them, the nearest place is not worked out to the last bit
+MANY_EDGES: Final = 1000  # with more edges, the nearest point comes from S2 and is not bit-exact
 
 
 class Point:
-    """A place. `raw` is it on the unit sphere, by which places are compared; `position` what that is in degrees."""
+    """A point. `raw` is its unit vector, used for comparisons; `position` is that vector in degrees."""
 
     __slots__ = ("position", "raw")
 
@@ -34,7 +33,7 @@ class Point:
 
     @property
     def point(self) -> Any:
-        """For S2."""
+        """The S2 point."""
         return s2.S2Point_FromRaw(*self.raw)
 
 
@@ -60,7 +59,7 @@ class Line:
 
 
 class Polygon:
-    """A shell with holes; without any ring, nothing at all. A plain shell becomes S2's polygon only if it has to."""
+    """A shell with holes, or empty if it has no rings. A simple shell is converted to S2 only on demand."""
 
     __slots__ = ("_outlines", "_polygon", "_shell")
 
@@ -77,7 +76,7 @@ class Polygon:
 
     @property
     def polygon(self) -> Any:
-        """For S2."""
+        """The S2 polygon."""
         if self._polygon is None:
             assert self._shell is not None
             self._polygon = s2.S2Polygon(_loop(self._shell.vertices))
@@ -88,7 +87,7 @@ class Polygon:
         return self._shell is None and bool(self.polygon.num_vertices() == 0)
 
     def surely_contains(self, point: Point) -> bool | None:
-        """None where that takes S2: near an edge, or if the polygon is more than a plain shell."""
+        """Tests containment without S2. Returns None near an edge, or if the polygon is not a simple shell."""
         return None if self._shell is None else self._shell.contains(point.raw)
 
     def contains(self, point: Point) -> bool:
@@ -111,7 +110,7 @@ class Polygon:
         return self._outlines
 
     def edges(self) -> list[tuple[Raw, Raw]]:
-        """In the order in which RethinkDB looks at them: a shell from its second vertex on, a hole from its last."""
+        """Returns the edges in RethinkDB's order: a shell starts at its second vertex, a hole at its last."""
         if self._shell is not None:
             vertices = self._shell.vertices
             return list(pairwise([*vertices[1:], *vertices[:2]]))
@@ -125,11 +124,11 @@ class Polygon:
 
 Shape = Point | Line | Polygon
 
-_KEPT: dict[int, tuple[Any, Shape]] = {}  # by the identity of the geometry, which is kept so that it stays its own
+_KEPT: dict[int, tuple[Any, Shape]] = {}  # by id(); holds the geometry so that its id is not reused
 
 
 def shape_of(geometry: Any) -> Shape:
-    """The shape of a geometry or GeoJSON object; raises RethinkDB's errors for what does not make one."""
+    """Parses a geometry or GeoJSON object. Raises RethinkDB's errors if it is invalid."""
     name = geo.type_of(geometry)
     coordinates = geo.field(geometry, "coordinates")
     if name == "Point":
@@ -146,7 +145,7 @@ def shape_of(geometry: Any) -> Shape:
 
 
 def kept_shape_of(geometry: Any) -> Shape:
-    """`shape_of` for a geometry that is likely to be asked for again, such as a constant of a query: kept a while."""
+    """Like `shape_of` with a small cache, for geometries that are reused, such as query constants."""
     kept = _KEPT.get(id(geometry))
     if kept is not None and kept[0] is geometry:
         return kept[1]
@@ -159,12 +158,12 @@ def kept_shape_of(geometry: Any) -> Shape:
 
 
 def polygon_of(geometry: Any) -> Polygon:
-    """The shape of what must be a polygon."""
+    """Parses a geometry that must be a polygon."""
     return Polygon(geo.expect_type(geometry, "Polygon"))
 
 
 def point_of(geometry: Any) -> Point:
-    """The shape of what must be a point."""
+    """Parses a geometry that must be a point."""
     return Point(geo.expect_type(geometry, "Point"))
 
 
@@ -192,7 +191,7 @@ def _refuse_rectangle(coordinates: Any) -> NoReturn:
 
 
 def _ring(ring: Any) -> list[Raw]:
-    """The vertices of a ring, the first of them once."""
+    """Returns the vertices of a ring, without the closing duplicate."""
     positions = geo.items(ring)
     if len(positions) < 4:
         fail("GeoJSON LinearRing must have at least four positions.")
@@ -208,7 +207,7 @@ def _nested_or_joined(loops: list[Any]) -> Any:
 
 
 def _loop(ring: list[Raw]) -> Any:
-    """The loop of a ring, with its inside on the left whichever way round it was given."""
+    """Builds an S2 loop with its interior on the left, regardless of the ring's orientation."""
     loop = s2.S2Loop([s2.S2Point_FromRaw(*vertex) for vertex in ring])
     if not loop.IsValid():
         fail("Invalid LinearRing.  Are there antipodal or duplicate vertices? Is it self-intersecting?")
@@ -231,10 +230,10 @@ def _assembled(loops: list[Any]) -> Any:
 
 
 def _joined(loops: list[Any]) -> list[Any]:
-    """Loops anew from the edges of a shell and its holes, which run the other way round.
+    """Reassembles loops from the edges of a shell and its reversed holes.
 
-    An edge of a hole on an edge of the shell cancels it: the hole becomes a notch. At a vertex with several ways
-    out the leftmost is taken, so that loops that touch stay apart.
+    A hole's edge cancels a coincident shell edge, which turns the hole into a notch. At a vertex with several outgoing
+    edges the leftmost is taken, so that touching loops stay separate.
     """
     points: dict[Raw, Any] = {}
     ways: dict[Raw, list[Raw]] = {}
@@ -260,7 +259,7 @@ def _joined(loops: list[Any]) -> list[Any]:
 
 
 def _walk(points: dict[Raw, Any], ways: dict[Raw, list[Raw]], start: Raw) -> list[Raw]:
-    """The first loop that comes up on a walk from `start`; its edges are taken away."""
+    """Returns the first cycle on a walk from `start`, and removes its edges."""
     path = [start, ways[start][0]]
     while path[-1] not in path[:-1]:
         before, here = path[-2:]
@@ -280,7 +279,7 @@ def _walk(points: dict[Raw, Any], ways: dict[Raw, list[Raw]], start: Raw) -> lis
 
 
 def intersects(first: Shape, second: Shape) -> bool:
-    """Whether two shapes have a place in common."""
+    """Whether two shapes have a point in common."""
     if isinstance(first, Point):
         return _touches(first, second)
     if isinstance(second, Point):
@@ -295,7 +294,7 @@ def intersects(first: Shape, second: Shape) -> bool:
 
 
 def _touches(point: Point, other: Shape) -> bool:
-    """A point is on or in what its nearest point in is itself."""
+    """Whether the point is on or in the shape, that is, equal to the shape's nearest point."""
     if isinstance(other, Point):
         return bool(point.raw == other.raw)
     if isinstance(other, Polygon):
@@ -309,7 +308,7 @@ def _touches(point: Point, other: Shape) -> bool:
 
 
 def _pieces(line: Line, polygon: Polygon, inside: bool) -> bool:
-    """Whether any piece of the line is inside (or else outside) the polygon."""
+    """Whether any segment of the line is inside the polygon, or outside if not `inside`."""
     begins = bool(polygon.polygon.Contains(line.line.vertex(0))) is inside
     if not any(ring.Intersects(line.line) for ring in polygon.outlines()):
         return begins
@@ -326,7 +325,7 @@ def includes(polygon: Polygon, other: Shape) -> bool:
 
 
 def nearest(point: Point, other: Line | Polygon) -> geo.Position | None:
-    """The place on a line or polygon that is nearest on the sphere, in degrees; None if it is the point itself."""
+    """Returns the nearest point of a line or polygon on the sphere, in degrees; None if it is `point` itself."""
     if isinstance(other, Polygon) and other.contains(point):
         return None
     edges = other.edges()
@@ -337,5 +336,5 @@ def nearest(point: Point, other: Line | Polygon) -> geo.Position | None:
 
 
 def _projected(point: Point, other: Line | Polygon) -> Any:
-    """S2's own nearest point, which it finds fast among any number of edges."""
+    """Returns S2's nearest point, which is fast for any number of edges."""
     return other.line.Project(point.point)[0] if isinstance(other, Line) else other.polygon.Project(point.point)

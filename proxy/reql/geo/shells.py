@@ -1,7 +1,7 @@
-"""Plain areas without S2, which takes long to make a polygon: rings that go round their middle once.
+"""Fast validity and containment tests for star-shaped rings, which avoid building a slow S2 polygon.
 
-One rule: what is too close to call is left to S2 (None). Seen from the globe's centre on a plane beside it, great
-circles are straight lines, so whether a ring is valid and what is inside it are questions of plane geometry.
+A gnomonic projection maps great circles to straight lines, so both tests reduce to plane geometry. Borderline cases
+return None and are left to S2.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from typing import Final
 from rewinddb.proxy.reql.geo.geometry import Position
 
 Raw = tuple[float, float, float]
-"""A point of the unit sphere as numbers, which can be compared and looked up."""
+"""A unit vector as a comparable, hashable tuple."""
 
 _RADIANS: Final = math.pi / 180
-FACING: Final = 0.3  # of a place's coordinates, at least, the one towards the plane: no further than 73 degrees away
-CERTAIN: Final = 1e-14  # the least area of a triangle, for a ring of size 1, whose sign is beyond rounding
-BESIDE: Final = 1e-12  # further from an edge than this, a place is not on it
+FACING: Final = 0.3  # minimum coordinate along the projection axis: at most 73 degrees away from it
+CERTAIN: Final = 1e-14  # smallest triangle area, for a ring of size 1, whose sign is unaffected by rounding
+BESIDE: Final = 1e-12  # a point further than this from an edge is not on it
 
 
 def raw_of(position: Position) -> Raw:
-    """The point of the unit sphere at a longitude and latitude; 180 degrees west and east are one place."""
+    """Returns the unit vector of a longitude and latitude. Longitudes 180 and -180 give the same vector."""
     longitude, latitude = position
     theta, phi = (-180.0 if longitude == 180.0 else longitude) * _RADIANS, latitude * _RADIANS
     across = math.cos(phi)
@@ -30,7 +30,7 @@ def raw_of(position: Position) -> Raw:
 
 
 class Shell:
-    """A ring of places on the unit sphere. vertices: with the inside on their left, without the first one again."""
+    """A ring on the unit sphere. `vertices` have the interior on their left, without the closing duplicate."""
 
     __slots__ = ("_across", "_axis", "_up", "vertices")
 
@@ -41,7 +41,7 @@ class Shell:
         self._up = up
 
     def contains(self, place: Raw) -> bool | None:
-        """None: it is on an edge or at the height of a vertex, or nearly so."""
+        """Tests containment. Returns None if the point is on or near an edge, or level with a vertex."""
         axis = self._axis
         towards = place[axis]
         if towards * self.vertices[0][axis] <= 0:
@@ -63,7 +63,7 @@ class Shell:
 
 
 def shell_of(vertices: Sequence[Raw]) -> Shell | None:
-    """The ring through some places if it is surely valid: each edge leads on round the middle, all of them once."""
+    """Returns a Shell if the ring is certainly valid: its edges circle the centroid once, in one direction."""
     first = vertices[0]
     sizes = [abs(first[0]), abs(first[1]), abs(first[2])]
     axis = sizes.index(max(sizes))
