@@ -1,11 +1,11 @@
-"""Fills a new storage folder with sorted rows: for restores, and for snapshots of other servers.
+"""Bulk-loads sorted rows into a new storage directory, for restores and for snapshots from other servers.
 
-One rule: the folder gets its name only when it is complete. Until then everything is in `<name>.loading`, which the
-next attempt removes.
+Invariant: the directory gets its final name only when it is complete. Until then everything is in `<name>.loading`,
+which the next attempt removes.
 
-Rows go into sorted table files that the engine takes in as they are. The files are compressed with LZ4 or not at all,
-since speed counts here: on two busy cores 200,000 rows of 1 KB take 0.4 s of processor time without, 1.2 s with LZ4,
-2.7 s with the engine's Zstandard. Other processes may make the files (`write_sorted`).
+Rows are written to SST files that the engine ingests unchanged; other processes may write them (`write_sorted`). For
+speed they use LZ4 or no compression: on two busy cores, 200,000 rows of 1 KB take 0.4 s of CPU time uncompressed, 1.2 s
+with LZ4 and 2.7 s with the engine's Zstandard.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from rewinddb.storage.rocks import RocksEngine, fault
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings, database_options
 
 FILE_BYTES: Final = 64 << 20
-CHECK_ROWS: Final = 1000  # between two checks of the file's size
+CHECK_ROWS: Final = 1000  # rows between checks of the file size
 
 
 class SortedFile(NamedTuple):
-    """A table file with rows of one table in key order; keys as the engine has them."""
+    """An SST file with rows of one table. The keys include the table prefix."""
 
     path: Path
     table_id: int
@@ -47,8 +47,10 @@ def write_sorted(
     settings: RocksSettings = DEFAULT_SETTINGS,
     is_packed: bool = True,
 ) -> SortedFile | None:
-    """Writes (keys, rows) of one table, in key order, into a file for `adopt`; None if there are no rows. Raises
-    Corrupt if the order is broken."""
+    """Writes sorted (keys, rows) batches of one table to an SST file for `BulkLoad.adopt`.
+
+    Returns None if there are no rows. Raises Corrupt if the keys are out of order.
+    """
     prefix = table_prefix(table_id)
     writer: Any = None
     count = 0
@@ -70,7 +72,7 @@ def write_sorted(
 
 
 def file_options(settings: RocksSettings, is_packed: bool) -> Options:
-    """The options of table files that are made here. RocksDB packs them as it packs its lowest level."""
+    """Options for SST files. RocksDB applies its bottommost compression setting to them."""
     options = database_options(settings)
     packing = DBCompressionType.lz4() if is_packed else DBCompressionType.none()
     options.set_compression_type(packing)
@@ -82,7 +84,7 @@ def _put(writer: Any, table_id: int, prefix: bytes, keys: Sequence[bytes], rows:
     try:
         for key, row in zip(keys, rows, strict=True):
             writer[prefix + key] = row
-    except Exception as error:  # rocksdict knows no narrower class
+    except Exception as error:  # rocksdict raises plain Exception
         raise _refusal(error, table_id) from error
 
 
@@ -94,7 +96,7 @@ def _finish(writer: Any) -> None:
 
 
 class BulkLoad:
-    """Collects rows table by table, each in key order. At the end call `finish` or `cancel`."""
+    """Loads rows one table at a time, each in key order. Must end with `finish` or `cancel`."""
 
     def __init__(self, folder: Path, settings: RocksSettings = DEFAULT_SETTINGS, is_packed: bool = True) -> None:
         if folder.exists():
@@ -108,12 +110,12 @@ class BulkLoad:
         self._options = file_options(settings, is_packed)
         self._files: list[Path] = []
         self._numbers = 0
-        self._writer: Any = None  # the stub does not know raw mode, where keys and values are bytes
+        self._writer: Any = None  # the type stub does not cover raw mode (bytes keys and values)
         self._last_key = b""
         self.counts: dict[int, int] = {}
 
     def add(self, table_id: int, keys: Sequence[bytes], rows: Sequence[bytes]) -> None:
-        """Adds rows behind those that the table has. Raises Corrupt if the order is broken."""
+        """Appends rows to a table. Raises Corrupt if the keys are out of order."""
         if not keys:
             self.counts.setdefault(table_id, 0)
             return
@@ -128,13 +130,13 @@ class BulkLoad:
         self._last_key = prefix + keys[-1]
 
     def new_file(self) -> Path:
-        """The path for the next file that another process makes."""
+        """Allocates the path of the next SST file, which another process may write."""
         path = self._files_folder / f"{self._numbers:06d}.sst"
         self._numbers += 1
         return path
 
     def adopt(self, file: SortedFile) -> None:
-        """Adds the rows of a file that `write_sorted` made, behind those that the table has. Raises Corrupt."""
+        """Appends the rows of a file made by `write_sorted`. Raises Corrupt if the keys are out of order."""
         self._end_file()
         self._check_order(file.table_id, file.first_key)
         self.counts[file.table_id] = self.counts.get(file.table_id, 0) + file.rows
@@ -148,7 +150,7 @@ class BulkLoad:
         if first_key <= self._last_key:
             if is_same_table:
                 raise Corrupt(f"the rows of table {table_id} do not come in key order")
-            self._end_file()  # within a file keys only grow; the engine takes files in any order
+            self._end_file()  # keys must ascend within a file, but files may come in any order
 
     def _begin_file(self) -> Any:
         path = self.new_file()
@@ -163,8 +165,7 @@ class BulkLoad:
             self._writer = None
 
     def finish(self, catalog: Catalog, applied_index: int) -> None:
-        """Completes the folder and makes it durable: rows, counts, catalog and applied index. Indexes are built
-        later."""
+        """Durably completes the directory with rows, counts, catalog and applied index. Indexes are built later."""
         self._end_file()
         engine = RocksEngine(self._loading / "engine", self._settings)
         if self._files:

@@ -1,15 +1,15 @@
-"""A cache outside Python's heap: a buffer that overwrites its oldest entries, and a hash table that finds them.
+"""An off-heap cache: a ring buffer that overwrites its oldest entries, indexed by a fixed-size hash table.
 
-One rule: a value that is found was put under that very key, and not discarded since. Each entry begins with its key,
-which is compared.
+Invariant: a returned value was stored under exactly that key and has not been discarded since. Each entry starts with
+its full key, which lookups compare.
 
-    slot (8 bytes)        position of the entry, in units of 64 bytes | bytes of the value | of the key | tag
-    fingerprint (1 byte)  of the key that took the slot last, also after it was overwritten
-    buffer                key value, key value, ... each entry begins a new unit
+    slot (8 bytes)        position of the entry, in units of 64 bytes | value length | key length | tag
+    fingerprint (1 byte)  of the last key stored in the slot; kept after its entry is overwritten
+    buffer                key value, key value, ... each entry starts at a unit boundary
 
-A dict of bytes would take twice the memory for small values. It would free the oldest one by one, and stop everything
-for a tenth of a second when it grows to millions. Here nothing is freed and nothing grows. A value is found in 0.5 µs,
-in 1 µs among millions. The fingerprints of a key's slots lie side by side, so a missing key is noticed in 0.2 µs.
+A dict of bytes would take twice the memory for small values, free old entries one by one, and pause for 0.1 s when it
+resizes at millions of entries. This cache never frees or grows. A hit takes 0.5 µs, or 1 µs among millions of entries.
+The fingerprints of a key's slots are adjacent, so a miss takes 0.2 µs.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Final
 
 UNIT_BITS: Final = 6
 UNIT_BYTES: Final = 1 << UNIT_BITS
-TAG: Final = 0xF  # four bits of the hash: they tell most keys of one slot apart without reading the buffer
+TAG: Final = 0xF  # four hash bits, which rule out most other keys without reading the buffer
 TAG_SHIFT: Final = 59  # far from the bits that choose the slot
 FINGERPRINT: Final = 0xFF  # eight other bits of the hash
 FINGERPRINT_SHIFT: Final = 48
@@ -30,16 +30,16 @@ VALUE_SHIFT: Final = 12
 MAX_VALUE_BYTES: Final = 0x3FFFF
 POSITION_SHIFT: Final = 30
 BEGIN_SHIFT: Final = POSITION_SHIFT - UNIT_BITS  # from a slot to the offset in the buffer
-LAST_POSITION: Final = 1 << (64 - POSITION_SHIFT)  # after 1 TB of entries the cache starts empty again
+LAST_POSITION: Final = 1 << (64 - POSITION_SHIFT)  # after 1 TB of entries the cache is reset
 BYTES_PER_SLOT: Final = 128
 MIN_BYTES: Final = 4096
-NEIGHBOURS: Final = (0, 1, 2, 3)  # a key may be in four slots, in one line of the processor's cache
-MAX_ENTRY_SHARE: Final = 64  # an entry may take one in so many of the buffer's bytes
-RENEWED_SHARE: Final = 4  # what is read from the oldest quarter of the buffer is written again at its end
+NEIGHBOURS: Final = (0, 1, 2, 3)  # a key has four candidate slots, in one CPU cache line
+MAX_ENTRY_SHARE: Final = 64  # an entry may take at most 1/N of the buffer
+RENEWED_SHARE: Final = 4  # entries read from the oldest quarter of the buffer are reinserted
 
 
 def _memory(size: int) -> mmap.mmap:
-    """Zeros, in ordinary pages. The kernel clears a whole huge page on its first use, which takes up to 5 ms."""
+    """Maps zeroed memory without huge pages. Clearing a huge page on first use can take 5 ms."""
     memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
     if hasattr(mmap, "MADV_NOHUGEPAGE"):
         with suppress(OSError):  # a kernel that has no huge pages
@@ -48,9 +48,9 @@ def _memory(size: int) -> mmap.mmap:
 
 
 class CacheBuffer:
-    """At most `limit_bytes` of keys and values, rounded down to a power of two, and a sixteenth more for the slots.
+    """Holds `limit_bytes` of keys and values, rounded down to a power of two, plus a sixteenth for the slots.
 
-    The system gives the memory as it is used. One thread.
+    The operating system allocates the memory on first use. Not thread-safe.
     """
 
     __slots__ = (
@@ -70,7 +70,7 @@ class CacheBuffer:
         self.clear(limit_bytes)
 
     def clear(self, limit_bytes: int) -> None:
-        """Empties the cache, and has it take so much from now on."""
+        """Empties the cache and sets its size."""
         size = 1 << max(limit_bytes, MIN_BYTES).bit_length() - 1
         self._data = _memory(size)
         self._offset_mask = size - UNIT_BYTES  # from a position to an offset in the buffer
@@ -81,7 +81,7 @@ class CacheBuffer:
         self._reset()
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; None if it is not here."""
+        """Returns the cached value, or None."""
         hashed = hash(key)
         slot = self._slots[hashed & self._slot_mask]
         if slot >= self._renewed_below and slot & TAG == hashed >> TAG_SHIFT & TAG:
@@ -100,7 +100,7 @@ class CacheBuffer:
         return value
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Keeps a value, unless it is too large. The value of a key that is here has to be the same."""
+        """Stores a value unless it is too large. If the key is already cached, its value must be the same."""
         hashed = hash(key)
         is_large = len(key) > MAX_KEY_BYTES or len(key) + len(value) > self._max_entry_bytes
         if is_large or self._find(key, hashed) >= 0:
@@ -111,13 +111,13 @@ class CacheBuffer:
         self._write(at, key, value)
 
     def discard(self, key: bytes) -> None:
-        """To be called when the value of a key has changed or was deleted."""
+        """Invalidates a key whose value was changed or deleted."""
         at = self._find(key, hash(key))
         if at >= 0:
             self._slots[at] = 0
 
     def replace(self, key: bytes, value: bytes) -> None:
-        """To be called with the new value of a key. It is kept only if the old one is here."""
+        """Updates the value of a key if it is cached."""
         at = self._find(key, hash(key))
         if at >= 0:
             self._slots[at] = 0
@@ -129,7 +129,7 @@ class CacheBuffer:
         self._advance(self._next_unit + (self._offset_mask >> UNIT_BITS) + 1)
 
     def _find(self, key: bytes, hashed: int) -> int:
-        """The slot of a key; -1 if it has none."""
+        """The slot of a key, or -1."""
         group = hashed & self._group_mask
         if hashed >> FINGERPRINT_SHIFT & FINGERPRINT not in self._fingerprints[group : group + 4]:
             return -1
@@ -153,7 +153,7 @@ class CacheBuffer:
         position = self._next_unit
         self._data[begin : begin + len(entry)] = entry
         self._advance(position + units)
-        if position < self._next_unit:  # else the cache was just reset
+        if position < self._next_unit:  # false if the cache was just reset
             hashed = hash(key)
             self._fingerprints[at] = hashed >> FINGERPRINT_SHIFT & FINGERPRINT
             self._slots[at] = (
@@ -164,7 +164,7 @@ class CacheBuffer:
             )
 
     def _advance(self, next_unit: int) -> None:
-        """The next entry goes to this position. Entries that were there, one round ago, are gone."""
+        """Moves the write position, which invalidates the entries of the previous lap up to there."""
         if next_unit >= LAST_POSITION:
             self._reset()
             return
@@ -176,5 +176,5 @@ class CacheBuffer:
     def _reset(self) -> None:
         self._slots = memoryview(_memory((self._slot_mask + 1) * 8)).cast("Q")
         self._next_unit = 0
-        # An unused slot is 0, and so older than the oldest.
+        # Start above one lap, so that an unused slot (0) counts as expired.
         self._advance((self._offset_mask >> UNIT_BITS) + 2)

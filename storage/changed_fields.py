@@ -1,7 +1,7 @@
-"""Finds the fields that a change of a row touches, so that indexes on other fields need not be computed.
+"""Detects which fields differ between two versions of a row, so that unaffected indexes need not be recomputed.
 
-One rule: fields with equal text are equal, and nothing else is concluded. Fields with different texts count as changed,
-and so do fields that cannot be compared.
+The comparison is conservative: a field is unchanged only if its JSON text is identical. Fields that cannot be compared
+count as changed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.model.undecodable import UNDECODABLE
 
 Differing = Callable[[bytes, bytes], Collection[str]]
-"""(text of a row, another text of it) -> the fields in which they may differ"""
+"""(old row text, new row text) -> the fields that may differ"""
 
 _plain: Final = re.compile(r"[ !#-\[\]-~]+").fullmatch  # msgspec allows no other names for a struct's fields
 
@@ -29,7 +29,7 @@ def can_be_compared(fields: Fields) -> bool:
 
 @lru_cache(maxsize=512)
 def differing(fields: Fields) -> Differing:
-    """A function that compares these fields of two rows. It takes 2 µs for rows of 1.4 KB."""
+    """Returns a function that compares `fields` in two rows. It takes 2 µs for rows of 1.4 KB."""
     names = sorted(fields)
     places = [f"field{number}" for number in range(len(names))]
     shape = msgspec.defstruct("shape", [(place, *_raw(name)) for place, name in zip(places, names, strict=True)])
@@ -49,7 +49,7 @@ def differing(fields: Fields) -> Differing:
 
 
 def union(sets: Iterable[Fields | None]) -> Fields:
-    """The fields of all sets that are known."""
+    """The union of the sets that are not None."""
     return frozenset().union(*(fields for fields in sets if fields is not None))
 
 

@@ -1,9 +1,9 @@
-"""Gives compactions the processor time that others leave: queries, flushes, and child processes for which somebody
-waits. A restore can hold them back altogether.
+"""Runs RocksDB compactions at low CPU priority, and lets a restore pause them.
 
-RocksDB has one thread for the compactions of all engines of a process, so there is one `COMPACTIONS` as well.
+Queries, flushes and child processes that a user is waiting for take precedence. RocksDB has one compaction thread for
+all engines of a process, so `COMPACTIONS` is a singleton.
 
-One rule: who holds compactions back releases them. An engine that stalls or is closed does not wait for that.
+Whoever pauses compactions must resume them. An engine that stalls or closes resumes them itself.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ NICENESS: Final = 10
 
 
 class Compactions:
-    """The compactions of this process. All methods are called on the thread that writes."""
+    """Pauses and resumes this process's compactions. Call only from the thread that writes to the engine."""
 
     def __init__(self) -> None:
         self._env = Env()
         self.are_held = False
 
     def hold(self) -> None:
-        """Starts no compaction from now on; a running one goes on. Files of level 0 pile up meanwhile.
+        """Stops new compactions from starting; a running one continues. Level 0 files accumulate meanwhile.
 
-        To compact a restore's rows takes a fifth of the processor time of the whole restore, and can wait.
+        Compaction accounts for a fifth of the CPU time of a restore, and can be postponed.
         """
         self.are_held = True
         self._env.set_low_priority_background_threads(0)
 
     def let_go(self) -> None:
-        """Allows compactions again."""
+        """Resumes compactions."""
         if self.are_held:
             self.are_held = False
             self._env.set_low_priority_background_threads(THREADS)
@@ -44,13 +44,12 @@ class Compactions:
 
 
 def yield_to_others() -> None:
-    """Lowers the priority of compactions. To be called when RocksDB has started its threads.
+    """Lowers the priority of the compaction thread. Call after RocksDB has started its threads.
 
-    With this niceness they have a tenth of a core while others want all of it. That is enough for 20,000 rows of 1 KB
-    per second.
+    At this niceness it gets a tenth of a fully contended core, enough for 20,000 rows of 1 KB per second.
     """
     for task in Path("/proc/self/task").glob("*"):
-        with suppress(OSError):  # a thread may have ended, and other systems have no such folder
+        with suppress(OSError):  # a thread may have exited, and other systems have no /proc
             if (task / "comm").read_text().strip() == THREAD:
                 os.setpriority(os.PRIO_PROCESS, int(task.name), NICENESS)
 

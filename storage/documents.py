@@ -1,7 +1,7 @@
-"""The catalog in the engine: one document per database, table, secondary index and system document.
+"""Persists the catalog in the engine: one document per database, table, secondary index and system document.
 
-One rule: a document is the list of catalog effects, in MessagePack, that make its object as it is. Loading applies
-them in key order, and documents do not grow with history.
+A document is the MessagePack list of catalog effects that recreate the object's current state, so it does not grow with
+history. Loading applies the documents in key order.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def _sindex_effects(table_id: int, index: Index) -> list[Effect]:
 
 
 def save_database(changes: WriteSet, catalog: Catalog, uuid: str) -> None:
-    """Writes a database's document as the catalog has it, or deletes it if the database is gone."""
+    """Stages a database's document, or its deletion if the database no longer exists."""
     database = catalog.databases_by_uuid.get(uuid)
     if database is None:
         changes.delete(database_key(uuid))
@@ -67,13 +67,13 @@ def save_database(changes: WriteSet, catalog: Catalog, uuid: str) -> None:
 
 
 def save_table(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
-    """Writes a table's document as the catalog has it. The table has to exist."""
+    """Stages the document of an existing table."""
     changes.put(table_key(table_id), _ENCODER.encode(_table_effects(catalog.tables[table_id])))
     save_next_id(changes, catalog)
 
 
 def save_sindex(changes: WriteSet, catalog: Catalog, table_id: int, index_id: int) -> None:
-    """Writes a secondary index's document as the catalog has it, or deletes it if the index is gone."""
+    """Stages a secondary index's document, or its deletion if the index no longer exists."""
     table = catalog.tables.get(table_id)
     index = None
     if table is not None:
@@ -86,7 +86,7 @@ def save_sindex(changes: WriteSet, catalog: Catalog, table_id: int, index_id: in
 
 
 def save_system(changes: WriteSet, catalog: Catalog, collection: str, key: str) -> None:
-    """Writes a system document as the catalog has it, or deletes it."""
+    """Stages a system document, or its deletion."""
     document = catalog.documents(collection).get(key)
     if document is None:
         changes.delete(system_key(collection, key))
@@ -96,7 +96,7 @@ def save_system(changes: WriteSet, catalog: Catalog, collection: str, key: str) 
 
 
 def save_changed(changes: WriteSet, catalog: Catalog, effect: Effect) -> None:
-    """Writes the document that a catalog effect has changed. That of a dropped table is deleted with its rows."""
+    """Stages the document changed by a catalog effect. A dropped table's document is deleted with its rows."""
     kind = effect[0]
     if kind in (Kind.CREATE_DATABASE, Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
         save_database(changes, catalog, effect[1])
@@ -109,12 +109,12 @@ def save_changed(changes: WriteSet, catalog: Catalog, effect: Effect) -> None:
 
 
 def save_next_id(changes: WriteSet, catalog: Catalog) -> None:
-    """Writes the next free number. It must not fall back when the newest table is dropped."""
+    """Stages the next free ID, which must not decrease when the newest table is dropped."""
     changes.put(NEXT_ID_KEY, catalog.next_id.to_bytes(8, "big"))
 
 
 def creation_effects(catalog: Catalog) -> list[Effect]:
-    """The effects that turn an empty catalog into an equal one, without `next_id`."""
+    """The effects that rebuild `catalog` from an empty one, except for `next_id`."""
     effects: list[Effect] = [(Kind.CREATE_DATABASE, uuid, d.name) for uuid, d in catalog.databases_by_uuid.items()]
     for table_id in sorted(catalog.tables):
         table = catalog.tables[table_id]
@@ -127,7 +127,7 @@ def creation_effects(catalog: Catalog) -> list[Effect]:
 
 
 def copy_catalog(catalog: Catalog) -> Catalog:
-    """A copy that does not change with the original. They share documents, which are never changed."""
+    """An independent copy of `catalog`. System documents are shared, since they are never mutated."""
     copied = Catalog()
     for effect in creation_effects(catalog):
         copied.apply(effect)
@@ -151,7 +151,7 @@ def save_catalog(changes: WriteSet, catalog: Catalog) -> None:
 
 
 def load_catalog(reader: Reader, catalog: Catalog) -> None:
-    """Reads `catalog` from its documents, whatever it held before. Raises Corrupt if one cannot be read."""
+    """Replaces the contents of `catalog` with the stored documents. Raises Corrupt if one is unreadable."""
     names: tuple[dict[Any, Any], ...] = (
         catalog.databases,
         catalog.databases_by_uuid,
@@ -176,7 +176,7 @@ def load_catalog(reader: Reader, catalog: Catalog) -> None:
 
 
 def is_obsolete(catalog: Catalog, effect: Effect) -> bool:
-    """Whether the object of a catalog effect is gone, or exists already. Raises Corrupt for an unknown kind."""
+    """Whether a catalog effect's object is gone or already exists. Raises Corrupt for an unknown kind."""
     try:
         kind = Kind(effect[0])
     except ValueError as error:

@@ -1,9 +1,9 @@
-"""The port to an ordered key-value store.
+"""The interface of the storage engine, an ordered key-value store.
 
-One rule: an engine holds bytes under bytes and one number, the applied index; a `WriteSet` and the
-applied index that goes with it become visible together and survive a crash together, or not at all.
-Durability is not the engine's: between two flushes a crash takes it back to the last one, and the log
-brings it forward again.
+An engine maps bytes to bytes and stores the applied index. Invariant: a `WriteSet` and its applied index become visible
+atomically, and survive a crash together or not at all.
+
+Writes are durable only after a flush. A crash reverts the engine to its last flush, and the log is replayed from there.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
-SCAN_ROWS: Final = 512  # rows per chunk of `scan`: enough to make up for the seek, few enough for the processor's cache
+SCAN_ROWS: Final = 512  # rows per chunk of `scan`: amortizes the seek and still fits in the CPU cache
 
 
 class StoredFile(NamedTuple):
-    """A file of an engine, with the range of its keys, both inclusive."""
+    """An engine file and its inclusive key range."""
 
     first_key: bytes
     last_key: bytes
@@ -25,8 +25,7 @@ class StoredFile(NamedTuple):
 
 
 class WriteSet:
-    """Changes that are written together. Ranges are deleted first. Then each key of `rows` gets its new value; None
-    deletes it."""
+    """An atomic batch of changes. `ranges` are deleted first, then `rows` are written; None deletes a key."""
 
     __slots__ = ("ranges", "rows")
 
@@ -41,64 +40,63 @@ class WriteSet:
         self.rows[key] = None
 
     def delete_range(self, low: bytes, high: bytes) -> None:
-        """Deletes [low, high), with what this set has put there so far."""
+        """Deletes [low, high), including keys already in this batch."""
         for key in [key for key in self.rows if low <= key < high]:
             del self.rows[key]
         self.ranges.append((low, high))
 
 
 class Reader(Protocol):
-    """What can be read of a store, as it is or as it was. Keys are compared as bytes."""
+    """Read access to a live store or a snapshot. Keys are ordered bytewise."""
 
     applied_index: int
 
     def get(self, key: bytes) -> bytes | None: ...
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The values in the order of the keys; None where there is none."""
+        """The values in the order of `keys`, with None for missing keys."""
 
     def scan_chunk(
         self, low: bytes, high: bytes, limit: int, reverse: bool = False, skip: int = 0
     ) -> tuple[list[bytes], list[bytes]]:
-        """At most `limit` (keys, values) of [low, high), the lowest first, or the highest first in reverse.
+        """Returns up to `limit` (keys, values) of [low, high), ascending or in reverse.
 
-        Each key comes without its first `skip` bytes. To go on, the caller passes the last whole key + b"\\0" as
-        `low`, or in reverse the last whole key as `high`.
-        Fewer than `limit` rows means that the range holds no more.
+        The first `skip` bytes of each key are removed. To continue, pass the last full key + b"\\0" as `low`, or in
+        reverse the last full key as `high`. Fewer than `limit` rows means that the range is exhausted.
         """
 
     def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
-        """As `scan_chunk`, without the keys: the values, and the last whole key if there may be more, else b""."""
+        """Like `scan_chunk`, but returns (values, last full key). The key is empty if the range is exhausted."""
 
 
 class View(Reader, Protocol):
-    """The store as it was at one moment. It keeps memory and files in use until it is closed."""
+    """A point-in-time snapshot of the store. It pins memory and files until it is closed."""
 
     def close(self) -> None: ...
 
 
 class Engine(Reader, Protocol):
-    """A store. One thread reads and writes it; `flush` and `checkpoint` may run on another."""
+    """A writable store, used from one thread. `flush` and `checkpoint` may run on another."""
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
-        """Makes the changes and sets the applied index, all or nothing.
+        """Atomically writes the changes and the applied index.
 
-        Raises Overloaded (nothing was written; try again after a moment), DiskFull or Corrupt.
+        Raises Overloaded (nothing was written; retry shortly), DiskFull or Corrupt.
         """
 
     def view(self) -> View: ...
 
     def flush(self) -> int:
-        """Makes durable what was written before the call. Gives its applied index. Blocks."""
+        """Makes all earlier writes durable and returns their applied index. Blocks."""
 
     def checkpoint(self, folder: Path) -> int:
-        """Writes a consistent image into `folder`, which must not exist yet. Gives its applied index.
+        """Writes a consistent checkpoint to `folder`, which must not exist, and returns its applied index.
 
-        Raises Overloaded if writes that belong together (`whole`) take too long.
+        Raises Overloaded if a `whole` block takes too long.
         """
 
     def whole(self) -> AbstractContextManager[object]:
-        """A context for writes that belong together: no checkpoint is taken between them."""
+        """A context manager that blocks checkpoints while a group of related writes is made."""
 
     def sizes(self) -> dict[str, int]:
         """Bytes and counters for statistics; the keys depend on the engine."""
@@ -107,7 +105,7 @@ class Engine(Reader, Protocol):
 
 
 def scan(reader: Reader, low: bytes, high: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-    """All (key, value) of [low, high) in order. They are read in chunks, so later writes in chunks to come are seen."""
+    """Iterates over the (key, value) pairs of [low, high). Reads in chunks, so later chunks see later writes."""
     while True:
         keys, values = reader.scan_chunk(low, high, SCAN_ROWS, reverse)
         yield from zip(keys, values, strict=True)

@@ -1,6 +1,6 @@
-"""The caches of one engine: blocks of files in RocksDB, rows that were read lately, and lookups in secondary indexes.
+"""Coordinates an engine's caches: the RocksDB block cache, the row cache and the index lookup cache.
 
-One rule: all of them together take what `RocksSettings.cache_bytes` says, also after that has changed.
+Together they use `RocksSettings.cache_bytes`, including after that budget is reduced.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from rewinddb.storage.index_lookups import IndexLookupCache, Scan
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.row_cache import RowCache
 
-STEP_BYTES: Final = 64 << 20  # of blocks that are freed at once, which takes 5 ms
+STEP_BYTES: Final = 64 << 20  # block cache bytes freed per step, which takes 5 ms
 
 
 class EngineCaches:
-    """read, read_many, scan: how the engine is read without these caches."""
+    """The caches of one engine. `read`, `read_many` and `scan` are its uncached read functions."""
 
     def __init__(
         self,
@@ -35,20 +35,21 @@ class EngineCaches:
         self.lookups = IndexLookupCache(scan, self._buffer)
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """To be called with the new values of keys, before anybody reads."""
+        """Updates the caches after a write. Must be called before the next read."""
         self.rows.written(rows)
         self.lookups.written(rows)
 
     def forget(self) -> None:
-        """Anything may have changed."""
+        """Invalidates the row and lookup caches."""
         self._buffer.forget()
         self.rows.forget()
         self.lookups.forget()
 
     def shrink(self, settings: RocksSettings) -> Iterator[int]:
-        """Takes less from now on. What was read last stays.
+        """Reduces the cache sizes, keeping the most recently read data.
 
-        Blocks are freed in steps: each item is what is left to free, and others may have a turn before the next one.
+        Returns an iterator that frees blocks in steps and yields the bytes left to free, so that the caller can yield
+        to the event loop between steps.
         """
         self._buffer.clear(settings.buffer_bytes)
         self.lookups.forget()

@@ -1,7 +1,7 @@
-"""A checkpoint as a stream, for base images, snapshots, exports and verification.
+"""Reads a checkpoint as a stream of row blocks, for base backups, snapshots, exports and verification.
 
-One rule: an image is of one log index and needs only its folder, so any process may read it while the server goes on
-writing. The folder consists of hard links at first; it uses disk space until it is deleted.
+A checkpoint is a self-contained directory at one log index, so any process may read it while the server keeps writing.
+It consists of hard links, which retain disk space until the directory is deleted.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
 BLOCK_BYTES: Final = 1 << 20
-FIRST_ROWS: Final = 16  # their sizes tell how many rows to read at a time
+FIRST_ROWS: Final = 16  # size of the first read, whose row sizes determine the later reads
 CHUNK_ROWS: Final = 512
 READAHEAD_BYTES: Final = 2 << 20
 
@@ -33,7 +33,7 @@ class Block(NamedTuple):
 
 
 class Image:
-    """An open checkpoint folder, for reading. Raises Corrupt if it cannot be read."""
+    """A checkpoint directory opened for reading. Raises Corrupt if it is unreadable."""
 
     def __init__(self, folder: Path, cache_bytes: int = 32 << 20) -> None:
         self._reader = RocksReader(folder, RocksSettings(cache_bytes=cache_bytes))
@@ -60,9 +60,9 @@ class Image:
     def blocks(
         self, table_id: int, low: bytes = b"", block_bytes: int = BLOCK_BYTES, high: bytes = b""
     ) -> Iterator[Block]:
-        """A table's rows in key order, from the key `low` up to `high` (without it), if they are given.
+        """Yields a table's rows in key order, optionally restricted to [low, high).
 
-        Each block has `block_bytes` bytes or a little more. How many rows are read at a time follows from their sizes.
+        Each block holds about `block_bytes`. The number of rows per read adapts to the row size.
         """
         prefix = table_prefix(table_id)
         take = self._reader.row_reader(prefix + low, prefix + high if high else after(prefix))

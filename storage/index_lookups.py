@@ -1,8 +1,8 @@
-"""A cache of lookups in secondary indexes: for an index key, the list of its entries.
+"""Caches secondary index lookups: maps an index key to the list of its entries.
 
-One rule: a list is what a scan of the engine would give. All writes of entries are reported here before the next read,
-and remove the lists that they may change. The lengths of the looked-up keys are noted for each index, to find these
-lists: keys of numbers have one length, those of texts a few.
+Invariant: a cached list equals the result of an engine scan. Every write of an index entry is reported here before the
+next read and invalidates the lists that it may affect. To find those lists, the lengths of the looked-up keys are
+recorded per index: numbers have one length, strings a few.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Final
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.layout import PREFIX_BYTES
 
-NAME: Final = b"\0"  # begins the keys of lookups in the buffer; those of the engine begin with letters
-MAX_LENGTHS: Final = 16  # of one index: each write of an entry has to look for a list of each length
+NAME: Final = b"\0"  # prefix of lookup keys in the buffer; engine keys start with a letter
+MAX_LENGTHS: Final = 16  # per index; every entry write probes the cache once for each length
 
 Scan = Callable[[bytes, bytes, int], tuple[list[bytes], bytes]]
 
@@ -26,9 +26,9 @@ def is_lookup(low: bytes, high: bytes) -> bool:
 
 
 class IndexLookupCache:
-    """Looks entries up through `scan`, which gives the values of [low, high), and the last key if there may be more.
+    """A read-through cache over `scan`, which returns the values of [low, high) and the last key if there may be more.
 
-    The lists are kept in `buffer`, which removes the oldest by itself.
+    The lists are stored in `buffer`, which evicts the oldest automatically.
     """
 
     __slots__ = ("_buffer", "_lengths", "_scan")
@@ -36,13 +36,13 @@ class IndexLookupCache:
     def __init__(self, scan: Scan, buffer: CacheBuffer) -> None:
         self._scan = scan
         self._buffer = buffer
-        self._lengths: dict[bytes, set[int]] = {}  # of what was looked up, by the index's prefix
+        self._lengths: dict[bytes, set[int]] = {}  # lengths of the looked-up keys, by index prefix
 
     def values(self, low: bytes, high: bytes, limit: int) -> tuple[list[bytes], bytes]:
-        """What `scan` gives for a range that `is_lookup`."""
+        """The result of `scan` for a range that satisfies `is_lookup`."""
         kept = self._buffer.get(NAME + low)
         if kept is not None:
-            values: list[bytes] = marshal.loads(kept)  # written here and in this process: nobody else's bytes
+            values: list[bytes] = marshal.loads(kept)  # trusted: written by this process
             if len(values) < limit:
                 return values, b""
         values, last = self._scan(low, high, limit)
@@ -54,7 +54,7 @@ class IndexLookupCache:
         return values, last
 
     def written(self, keys: Iterable[bytes]) -> None:
-        """These keys of the engine have other values, or none any more."""
+        """Invalidates the lookups affected by writes or deletions of `keys`."""
         if self._lengths:
             lengths_of, discard = self._lengths.get, self._buffer.discard
             last = b""
@@ -63,10 +63,10 @@ class IndexLookupCache:
                 if lengths is not None:
                     for length in lengths:
                         low = key[:length]
-                        if low != last:  # rows of a load often come in the order of some index
+                        if low != last:  # bulk-inserted rows often arrive in the order of some index
                             discard(NAME + low)
                             last = low
 
     def forget(self) -> None:
-        """Anything may have changed, and the buffer is empty."""
+        """Resets the cache. The caller must have emptied the buffer."""
         self._lengths.clear()

@@ -1,19 +1,19 @@
-"""Where everything lies in the engine: one letter, then big-endian numbers, then what orders the rest.
+"""The engine's key layout: one letter, then big-endian numbers, then the remaining sort key.
 
     c1 uuid                      catalog: a database            (storage/documents)
     c2 table_id                  catalog: a table
     c3 table_id index_id         catalog: a secondary index
     c4 collection 0 key          catalog: a system document
-    c9                           catalog: the next free number
+    c9                           catalog: the next free ID
     i index_id  key pk tag       secondary index entry -> primary key bytes
-    m ...                        the engine's own: applied index, format
+    m ...                        engine metadata: applied index, format
     n table_id                   row count, 8 bytes
     r table_id  pk               row: the JSON text
-    x index_id                   of an earlier build: an index whose entries had the tag before the primary key
+    x index_id                   from an earlier build: an index whose entries had the tag before the primary key
     y index_id                   present when the secondary index is complete on this replica
 
-One rule: a table's rows, and a secondary index's entries, are one contiguous range, so that a drop is
-one range delete. Numbers are 4 bytes; they are never used again after a drop.
+The rows of a table and the entries of a secondary index each form one contiguous range, so a drop is a single range
+delete. IDs are 4 bytes and are never reused.
 """
 
 from __future__ import annotations
@@ -30,17 +30,15 @@ PREFIX_BYTES: Final = 5  # of rows and of secondary index entries
 
 
 def table_prefix(table_id: int) -> bytes:
-    """What the engine keys of a table's rows begin with."""
     return b"r" + table_id.to_bytes(4, "big")
 
 
 def sindex_prefix(index_id: int) -> bytes:
-    """What the engine keys of a secondary index's entries begin with."""
     return b"i" + index_id.to_bytes(4, "big")
 
 
 def after(prefix: bytes) -> bytes:
-    """The first key behind all keys that begin with a table's or a secondary index's prefix."""
+    """The exclusive upper bound of the keys with a table's or secondary index's prefix."""
     return prefix[:1] + (int.from_bytes(prefix[1:], "big") + 1).to_bytes(4, "big")
 
 
@@ -53,5 +51,5 @@ def ready_key(index_id: int) -> bytes:
 
 
 def number_in(key: bytes) -> int:
-    """The number behind a key's first letter."""
+    """The table or index ID in a key."""
     return int.from_bytes(key[1:5], "big")

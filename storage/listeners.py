@@ -1,4 +1,4 @@
-"""What the state machine tells of the entries that it applies, and whom."""
+"""Callbacks through which the state machine reports row changes, catalog changes and finished indexes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rewinddb.model.effect import Effect
 
 
 class Change(NamedTuple):
-    """What an entry did to one row of a watched table; None is no row."""
+    """A change to one row of a watched table. None means that the row is absent."""
 
     table_id: int
     key: bytes
@@ -18,7 +18,7 @@ class Change(NamedTuple):
 
 
 class Listeners(NamedTuple):
-    """Who hears of what is applied, on the machine's thread."""
+    """All callbacks run on the state machine's thread."""
 
     on_changes: Callable[[int, int, list[Change]], None] | None = None  # (log_index, time_ms, changes)
     on_catalog: Callable[[Effect], None] | None = None

@@ -1,9 +1,11 @@
-"""Index keys that are too long for the engine, which keeps the first and the last key of each of its files in a list.
+"""Stores secondary index keys that exceed the key size limit, by truncating them and keeping the full key in the value.
+
+The limit exists because RocksDB lists the first and last key of every file in its manifest.
 
     stored key   the first bytes of the index key | primary key | tag
-    its value    FF | two bytes, the length of the primary key | primary key | the whole key, as any other entry has it
+    its value    FF | length of the primary key, 2 bytes | primary key | the full entry key
 
-One rule: who reads an index gets whole keys in their order. Entries whose keys begin alike are sorted for that.
+Invariant: index readers see full keys in order. Entries with the same truncated key are sorted on read.
 """
 
 from __future__ import annotations
@@ -14,17 +16,17 @@ from typing import Final
 
 from rewinddb.model.keys import after_prefix
 
-MAX_KEY_BYTES: Final = 1024  # of an index key that is stored as it is
-TAGS: Final = 1 << 16  # at most so many keys of a row that begin alike get an entry each
+MAX_KEY_BYTES: Final = 1024  # longest index key stored untruncated
+TAGS: Final = 1 << 16  # maximum entries per row with the same truncated key
 READ_ENTRIES: Final = 256
 _IS_LONG: Final = 0xFF  # no primary key begins with this byte
 
 Chunk = Callable[[bytes, bytes | None, int, bool], tuple[list[bytes], list[bytes]]]
-"""(low, high, limit, reverse) -> the stored keys and values of an index, low to high, None: to its end"""
+"""(low, high, limit, reverse) -> the stored keys and values of an index. A `high` of None is unbounded."""
 
 
 def long_entries(whole_keys: Iterable[bytes], primary_key: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(stored key, value) of a row's entries that are too long, of which the whole keys are given."""
+    """Yields (stored key, value) for a row's over-long entries, given their full keys."""
     head = b"%c%b%b" % (_IS_LONG, len(primary_key).to_bytes(2, "big"), primary_key)
     alike: Counter[bytes] = Counter()
     for whole_key in whole_keys:
@@ -38,11 +40,11 @@ def long_entries(whole_keys: Iterable[bytes], primary_key: bytes) -> Iterator[tu
 def entries(
     chunk: Chunk, low: bytes | None, high: bytes | None, reverse: bool = False
 ) -> Iterator[tuple[bytes, bytes]]:
-    """(whole key, primary key) of an index that may have long keys, in order."""
+    """Yields (full key, primary key) in order, for an index that may have long keys."""
     low = low or b""
     first = low[:MAX_KEY_BYTES]
     end = high if high is None or len(high) <= MAX_KEY_BYTES else after_prefix(high[:MAX_KEY_BYTES])
-    beginning = b""  # that the last long keys had
+    beginning = b""  # the truncated key handled last
     while end is None or first < end:
         keys, values = chunk(first, end, READ_ENTRIES, reverse)
         for key, value in zip(keys, values, strict=True):
@@ -65,7 +67,7 @@ def entries(
 
 
 def _alike(chunk: Chunk, beginning: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(whole key, primary key) of all long keys that begin alike."""
+    """Yields (full key, primary key) of all long keys with the truncated key `beginning`."""
     first, end = beginning, after_prefix(beginning)
     while True:
         keys, values = chunk(first, end, READ_ENTRIES, False)

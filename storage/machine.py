@@ -1,17 +1,16 @@
-"""The state machine: puts log entries into the engine, in order, each exactly once.
+"""The replicated state machine: applies log entries to the storage engine, in order and exactly once.
 
-One rule: the state after entry N is a function of the entries up to N alone. Rows, counts, the catalog's
-documents, secondary index entries and the applied index of one entry become durable together; a crash goes
-back to an earlier entry, and applying the log from there comes to the same state again.
+Invariant: the state after entry N depends only on the entries up to N. An entry's rows, counts, catalog documents,
+secondary index entries and applied index become durable together. A crash reverts to an earlier entry, and replaying
+the log from there reproduces the same state.
 
-An entry is worked out in memory against the engine and what is not written yet, and written in parts of
-about 1000 rows. A part that ends inside an entry carries the applied index of the entry before: applying
-that entry again over its own first part changes nothing twice, since counts and index entries are worked
-out from the rows that are there. `engine.whole()` keeps checkpoints out of such an entry.
+An entry is staged in memory, on top of the engine and any unwritten changes, and written in parts of about 1000 rows. A
+part that ends inside an entry carries the previous entry's index. Replaying the entry over that part is idempotent,
+because counts and index entries are derived from the stored rows. `engine.whole()` blocks checkpoints meanwhile.
 
-When the engine stalls, `apply` raises Overloaded and keeps what it worked out: call it again, with the same
-entries or with later ones too. Packed rows are written in pieces of `turn_s` seconds: after one it raises Unfinished,
-which means the same.
+If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
+optionally followed by later ones. While writing packed rows, it raises Unfinished after each time slice of `turn_s`
+seconds, to be handled in the same way.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ from rewinddb.storage.sindex import IndexedTable, Sindex, SindexBuilder
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
-MANY_EFFECTS: Final = 8  # in an entry whose old rows are read together
+MANY_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 
 
 __all__ = ["Change", "Listeners", "Machine"]
@@ -61,18 +60,20 @@ _Made = tuple[int, list[Effect]]
 
 
 class _Part(NamedTuple):
-    """One write to the engine. counts: of the tables that it touches; None for dropped tables."""
+    """One engine write. `counts` has the row counts of the affected tables, with None for dropped tables."""
 
     changes: WriteSet
     applied_index: int
     counts: dict[int, int | None]
-    is_of_packed: bool  # whether others may have a turn after it
+    is_of_packed: bool  # holds packed rows, so `apply` may yield after it
 
 
 class Machine:
-    """Applies entries to one engine. All calls on one thread, but for `flush` and `checkpoint`.
+    """Applies entries to one engine. Only `flush` and `checkpoint` may be called from another thread.
 
-    watched: the tables whose changes are told. turn_s: how long packed rows are written in one go; None: until all are.
+    Args:
+        watched: The tables whose row changes are reported to listeners.
+        turn_s: The time slice for writing packed rows, or None for no limit.
     """
 
     def __init__(
@@ -88,7 +89,7 @@ class Machine:
         self.on_changes, self.on_catalog, self.before_catalog, self.on_index_ready = listeners or Listeners()
         self.watched: set[int] = set() if watched is None else watched
         self.index_function = index_function
-        self.between_steps: Callable[[], object] | None = None  # called between steps of half a millisecond
+        self.between_steps: Callable[[], object] | None = None  # called about every half millisecond
         self.turn_s = turn_s
         self.catalog = Catalog()
         self._clock = clock
@@ -102,7 +103,7 @@ class Machine:
         self._load(engine)
 
     def _load(self, engine: Engine) -> None:
-        """Reads the state of an engine, and forgets the state before. The dicts stay the same objects."""
+        """Replaces the in-memory state with that of `engine`. The shared dicts are updated in place."""
         documents.load_catalog(engine, self.catalog)
         self._counts = {number_in(k): int.from_bytes(v, "big") for k, v in scan(engine, COUNTS_LOW, COUNTS_HIGH)}
         self._visible_counts.clear()
@@ -120,15 +121,15 @@ class Machine:
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
         self._parts: list[_Part] = []  # to be written
         self._whole: AbstractContextManager[object] | None = None  # open while an entry is written in parts
-        self._has_unpacked = False  # the last step has unpacked rows, which takes longer than a turn
+        self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
         self._events: list[Callable[[], None]] = []  # reports to listeners, once the parts are written
         self._worked_index = engine.applied_index
         self.replaced.restart(engine.applied_index + 1)
 
     def switch(self, engine: Engine) -> Engine:
-        """Goes on with another engine, such as that of a snapshot. Gives the old one, which the caller closes.
+        """Switches to another engine, such as a snapshot's. Returns the old one, which the caller must close.
 
-        `store` and `catalog` stay the same objects. Listeners are not told of the differences.
+        `store` and `catalog` remain the same objects. Listeners are not notified of the differences.
         """
         old, self.engine = self.engine, engine
         self._let_checkpoints_in()
@@ -144,20 +145,20 @@ class Machine:
 
     @property
     def is_amid_entries(self) -> bool:
-        """Whether `apply` was stopped before all that it was given was written."""
+        """Whether `apply` was interrupted with parts still to be written."""
         return bool(self._parts)
 
     # --- applying
 
     def note_proposed(self, log_index: int, payload: bytes, made: _Made) -> None:
-        """Saves decoding a payload of this server when it is applied. To be called in the order of the log.
+        """Caches the decoded form of a payload proposed by this server. Must be called in log order.
 
-        It counts only if the same object comes back at that index. What another leader wrote there, or what was read
-        from the disk, is decoded.
+        The cached form is used only if the identical object is applied at that index. A payload from another leader or
+        from disk is decoded.
         """
         proposed = self._proposed
         while proposed and proposed[-1][0] >= log_index:
-            proposed.pop()  # another leader's entries have replaced them, or will
+            proposed.pop()  # superseded by another leader's entries
         proposed.append((log_index, payload, made))
 
     def _decoded(self, log_index: int, payload: bytes) -> _Made:
@@ -169,10 +170,10 @@ class Machine:
         return decode_stored(payload)
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
-        """Applies (log_index, payload) in order. Skips those that were applied before; b"" changes nothing.
+        """Applies (log_index, payload) pairs in order, skipping those already applied. An empty payload is a no-op.
 
-        Raises Overloaded when the engine stalls: nothing is lost, call again. Every entry must be synced in this
-        server's own log, since the engine may flush at any moment and must not get ahead of the log.
+        Raises Overloaded if the engine stalls; nothing is lost and the call can be repeated. Every entry must already
+        be synced in the local log, because the engine may flush at any time and must not get ahead of the log.
         """
         if self._parts:
             self._write_parts()
@@ -193,7 +194,7 @@ class Machine:
             self._write_parts()
 
     def _work_out(self, log_index: int, payload: bytes) -> None:
-        """Stages the changes of one entry. Seals parts of them if it is large."""
+        """Stages the changes of one entry, sealing parts along the way if it is large."""
         between_steps = self.between_steps
         if between_steps is not None:
             between_steps()
@@ -229,7 +230,7 @@ class Machine:
             if key in rows:
                 old = rows[key]
             elif key in ahead:
-                old = ahead.pop(key)  # once: the entry may change the row again, in a part that is sealed by then
+                old = ahead.pop(key)  # use once: the entry may change the row again in a later part
             elif parts or ranges:
                 old = stored(key)
             else:
@@ -260,7 +261,7 @@ class Machine:
             self._events.append(partial(self._report_changes, log_index, time_ms, changes))
 
     def _put_new_rows(self, log_index: int, effect: Effect) -> bool:
-        """Seals parts for packed rows that replace nothing and that no listener watches; else gives False."""
+        """Fast path for packed rows that replace nothing and have no index or watcher. False if it does not apply."""
         table_id = effect[1]
         table = self._tables.get(table_id)
         if table is None:
@@ -287,15 +288,14 @@ class Machine:
         return True
 
     def _is_vacant(self, first: bytes, last: bytes) -> bool:
-        """Whether there is no row from the first key to the second, in the engine and in what is staged."""
+        """Whether neither the engine nor the staged changes have a key in [first, last]."""
         for changes in (self._staged, *(part.changes for part in self._parts)):
             if any(first <= key <= last for key in changes.rows):
                 return False
         return not self.engine.scan_chunk(first, last + b"\0", 1)[0]
 
     def _read_ahead(self, effects: list[Effect]) -> dict[bytes, bytes | None]:
-        """Reads the rows that a large entry replaces all at once, but for those that are staged. Where there are none,
-        this takes a third of the time."""
+        """Prefetches the unstaged rows that a large entry replaces. Three times faster if they are absent."""
         tables, staged = self._tables, self._staged.rows
         found = (effect for effect in effects if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in tables)
         keys = [key for _, table_id, row, *_ in found if (key := tables[table_id].prefix + row) not in staged]
@@ -319,7 +319,7 @@ class Machine:
         table.keep_up(self._staged.rows, touched, primary_key, old, new)
 
     def _build_again(self, table: IndexedTable) -> None:
-        """Rows of a table changed while there were no index functions: its indexes have to be built again."""
+        """Schedules a rebuild of a table's indexes, because its rows changed while no index functions were set."""
         for sindex in table.sindexes:
             if sindex.is_ready:
                 sindex.is_ready = False
@@ -328,7 +328,7 @@ class Machine:
                 self._staged.delete(ready_key(sindex.index_id))
 
     def _seal(self, applied_index: int, is_of_packed: bool = False) -> None:
-        """Ends the staged part. It will be written with this applied index and the present counts."""
+        """Closes the staged part, to be written with `applied_index` and the current counts."""
         part = self._staged
         counts = {table_id: self._counts.get(table_id) for table_id in self._touched}
         for table_id, count in counts.items():
@@ -339,7 +339,7 @@ class Machine:
         self._touched = set()
 
     def _write_parts(self) -> None:
-        """Writes the sealed parts, then tells the listeners. Raises Overloaded and keeps the rest if it stalls."""
+        """Writes the sealed parts, then notifies listeners. On a stall, raises Overloaded and keeps the rest."""
         parts = self._parts
         until: float | None = None
         if self._has_unpacked:
@@ -442,7 +442,7 @@ class Machine:
         self._staged.delete(ready_key(index_id))
 
     def _wiring(self, sindex: Sindex) -> bool:
-        """Gets a secondary index's function from the port. False if there is no port."""
+        """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
         if self.index_function is None:
             return False
         table = self.catalog.tables[sindex.table_id]
@@ -451,9 +451,9 @@ class Machine:
         return True
 
     def build_step(self, budget_s: float = 0.002) -> bool:
-        """Builds secondary indexes for about `budget_s` seconds. Gives whether there is more to do.
+        """Builds secondary indexes for about `budget_s` seconds. Returns whether work remains.
 
-        To be called between applies, on their thread. Does nothing while there are no index functions.
+        Call between applies, on the same thread. Does nothing while no index functions are set.
         """
         if self._parts:
             return True
@@ -474,11 +474,11 @@ class Machine:
     # --- durability
 
     def flush(self) -> int:
-        """Makes the applied state durable in the engine. Gives its log index. Blocks: run it in a thread."""
+        """Makes the applied state durable and returns its log index. Blocks, so run it in a thread."""
         return self.engine.flush()
 
     def checkpoint(self, folder: Path) -> int:
-        """Writes a consistent image of the applied state into a new folder. Gives its log index. For a thread."""
+        """Writes a checkpoint to a new directory and returns its log index. Blocks, so run it in a thread."""
         if self._parts:
             raise Overloaded("storage has entries to write before a checkpoint can be taken")
         return self.engine.checkpoint(folder)

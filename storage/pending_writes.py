@@ -1,20 +1,18 @@
-"""The state that new writes are based on: the applied state, plus the effects that are in the log but not applied
-yet.
+"""The leader's overlay of unapplied writes: new writes see the applied state plus the effects already in the log.
 
-One rule: only the leader fills it, in log order, and it is dropped as a whole when leadership is lost, since those
-effects may never be applied. Removing applied effects costs one step for each.
+Only the leader fills it, in log order. It is discarded when leadership is lost, since those effects may never be
+applied. Removing applied effects takes one step per effect.
 
-Whoever asks for a row by its key before it is applied asks here. The same bytes lie in four places, as each answers
-another question:
+An unapplied row is referenced from four places, each with its own purpose:
 
-    `batched`              the row as the next entry will leave it. That entry has no log index yet and may be refused
-                            as a whole; then what `_rows` has of the row counts again, so neither can replace the other
-    `_rows`                 the row as the entries in the log leave it, and the last of them that touches it
-    `WriteBatch.effects`    what the next entry consists of, in the order of its writes: a row may be in it twice
-    `Machine._proposed`     what an entry in the log consists of, so that it need not be decoded to be applied. The
-                            machine drops it where another leader's entry has taken that index
+    `batched`               The row after the next entry. That entry has no log index yet and may be rejected as a
+                            whole, in which case the version in `_rows` applies again.
+    `_rows`                 The row after all entries in the log, and the last entry that changes it.
+    `WriteBatch.effects`    The next entry's effects in write order, in which a row may occur twice.
+    `Machine._proposed`     The effects of an entry in the log, so that it can be applied without decoding. Dropped
+                            if another leader's entry takes that index.
 
-Packed rows are unpacked only if somebody asks for a row of their table before they are applied.
+Packed rows are unpacked only if their table is accessed before they are applied.
 """
 
 from __future__ import annotations
@@ -37,10 +35,10 @@ _NOT_BATCHED: Final[Any] = object()
 
 
 class PendingWrites:
-    """The state that new writes see. One thread.
+    """The state that new writes see. Not thread-safe.
 
-    batched: rows of the entry that will be appended next. The replica adds them, and removes them before that entry is
-    staged, or when it is refused.
+    `batched` holds the rows of the entry being assembled. The replica adds them, and removes them before that entry is
+    staged or when it is rejected.
     """
 
     def __init__(self, store: Store) -> None:
@@ -51,7 +49,7 @@ class PendingWrites:
         self._dropped: dict[int, int] = {}  # table_id -> log_index
         self._catalog_effects: list[tuple[int, Effect]] = []
         self._catalog: Catalog | None = None
-        self._catalog_of: tuple[int, int, int] = (0, 0, 0)  # the state of both when `_catalog` was made
+        self._catalog_of: tuple[int, int, int] = (0, 0, 0)  # cache key of `_catalog`
         self._batches: deque[tuple[int, list[RowName], list[int]]] = deque()
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
@@ -95,7 +93,7 @@ class PendingWrites:
         return max(self._rows.get((table_id, key), _NOT_STAGED)[0], self._dropped.get(table_id, 0))
 
     def stage(self, log_index: int, effects: Sequence[Effect]) -> None:
-        """Adds the effects of an entry that the leader has appended. Log indexes grow."""
+        """Adds the effects of an entry that the leader has appended. Log indexes must increase."""
         names: list[RowName] = []
         dropped: list[int] = []
         for effect in effects:
@@ -124,7 +122,7 @@ class PendingWrites:
         self._batches.append((log_index, names, dropped))
 
     def _unpack(self, table_id: int) -> None:
-        """Stages packed rows one by one. They are newer than what is staged of the table."""
+        """Stages a table's packed rows individually. They are newer than its rows already staged."""
         for log_index, names, packed in self._packed.pop(table_id):
             for key, row in zip(*unpack_rows(packed), strict=True):
                 name = (table_id, key)
@@ -132,7 +130,7 @@ class PendingWrites:
                 names.append(name)
 
     def settle(self, applied_index: int) -> None:
-        """Forgets the entries up to this index, which are applied."""
+        """Removes the effects of the entries up to `applied_index`."""
         batches = self._batches
         while batches and batches[0][0] <= applied_index:
             log_index, names, dropped = batches.popleft()
@@ -157,7 +155,7 @@ class PendingWrites:
                 del self._packed[table_id]
 
     def drop(self) -> None:
-        """Forgets everything, since leadership is lost."""
+        """Discards everything after a loss of leadership."""
         self.batched.clear()
         self._rows.clear()
         self._packed.clear()
@@ -168,7 +166,7 @@ class PendingWrites:
 
     @property
     def catalog(self) -> Catalog:
-        """The catalog as it will be when the whole log is applied. Not to be changed."""
+        """The catalog as it will be once the whole log is applied. Must not be modified."""
         if not self._catalog_effects:
             return self._store.catalog
         made_of = (self._store.catalog.revision, self._catalog_effects[-1][0], len(self._catalog_effects))

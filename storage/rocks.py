@@ -1,23 +1,22 @@
-"""The engine on disk: RocksDB through rocksdict, in raw bytes mode, its own log switched off.
+"""The on-disk storage engine: RocksDB through rocksdict, in raw bytes mode, with RocksDB's own WAL disabled.
 
-One rule: what rocksdict gets wrong is dealt with here and nowhere else. Found in 0.3.29, each with a test:
+All workarounds for rocksdict belong in this module. These were found in 0.3.29, and each has a test:
 
-- `Snapshot.items/keys/iter` read the live data (only `Snapshot[key]` is fixed), so a view is held by an
-  iterator made when the view was taken.
-- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound, so it is never called; scans in reverse cut
-  what lies below the range.
-- The upper bound is passed to C++ as a pointer into the Python bytes: they must outlive the iterator.
-- `items()` ends on a read error as if the range had ended, so whoever comes to an end asks `status()` why.
-- A write stall holds the GIL, so writes carry `no_slowdown` and fail instead; a failed batch is used up.
-- `create_checkpoint` holds the GIL while it flushes, so a flush (which does not) comes first.
-- With no thread for compactions, which are held then, a database that wants one does not close.
+- `Snapshot.items/keys/iter` read live data (only `Snapshot[key]` is fixed), so a view is implemented by an iterator
+  created when the view is taken.
+- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound and is never called; reverse scans trim their results.
+- The upper bound is passed to C++ as a pointer into the Python bytes, which must outlive the iterator.
+- `items()` ends on a read error as if the range had ended, so `status()` is checked at the end of a range.
+- A write stall holds the GIL, so writes set `no_slowdown` and fail instead. A failed batch cannot be reused.
+- `create_checkpoint` holds the GIL while it flushes, so a flush (which releases the GIL) comes first.
+- While compactions are paused, a database with a compaction pending does not close.
 - Never fork with an open database: its threads do not exist in the child.
-- A database that is there already is opened with the options it was made with, and RocksDB's own block cache of
-  8 MB, unless they are given a second time, as those of its column family.
+- An existing database opens with its original options and RocksDB's default 8 MB block cache, unless the options are
+  also passed for its column family.
 
-Measured (2 busy cores, 150,000 rows of 230 bytes): get 3.3-4.5 µs, miss 0.65 µs thanks to the bloom filters of
-memtable and files (2.9 µs in the memtable without), range rows by `items` 0.42-0.49 µs, by an iterator's
-valid/key/value/next 0.61-0.67 µs; an `items` call 2.4 µs, an iterator with one row and its status 3.8 µs.
+Measured (2 busy cores, 150,000 rows of 230 bytes): get 3.3-4.5 µs; miss 0.65 µs with the memtable and file bloom
+filters (2.9 µs without the memtable's); per range row 0.42-0.49 µs by `items`, 0.61-0.67 µs by an iterator's
+valid/key/value/next; an `items` call 2.4 µs; an iterator with one row and its status 3.8 µs.
 """
 
 from __future__ import annotations
@@ -59,11 +58,11 @@ log = logging.getLogger("rewinddb.storage")
 FORMAT_VERSION: Final = 1
 APPLIED_KEY: Final = b"m applied"
 FORMAT_KEY: Final = b"m format"
-STEPPED_ROWS: Final = 64  # shorter ranges are read step by step, since an iterator's status tells of errors
+STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
 WHOLE_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
-SLOW_SCAN_S: Final = 150e-6  # a slower scan may have passed many deleted keys
-SLOW_ROW_S: Final = 5e-6  # beyond that, for each row
+SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
+SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 
 PROPERTIES: Final = {
@@ -82,11 +81,11 @@ PROPERTIES: Final = {
 
 
 def fault(error: Exception) -> RewindError:
-    """The error for what RocksDB reports. rocksdict raises plain `Exception`s whose text begins with the status."""
+    """Converts a RocksDB error. rocksdict raises plain `Exception`s whose text starts with the status."""
     text = str(error)
     if "Write stall" in text:
         return Overloaded("the storage engine is behind with its compactions")
-    if "No space left" in text:  # RocksDB keeps its memtables, checks for space every few seconds, and then goes on
+    if "No space left" in text:  # RocksDB keeps its memtables, polls for space every few seconds, and resumes
         return NoSpace(f"the storage engine cannot write: {text}", "Free disk space, then start the server again.")
     if "Read-only file system" in text or "quota" in text:
         return DiskFull(f"the storage engine cannot write: {text}", "Free disk space, then start the server again.")
@@ -97,12 +96,12 @@ def fault(error: Exception) -> RewindError:
 
 def _open(folder: Path, settings: RocksSettings, access: AccessType | None = None, cache: Cache | None = None) -> Rdict:
     options = database_options(settings, cache)
-    families = {"default": options}  # see the module's rule: without, `settings` would only count for a new folder
+    families = {"default": options}  # otherwise `settings` would apply only to a new database
     try:
         if access is None:
             return Rdict(str(folder), options, families)
         return Rdict(str(folder), options, families, access)
-    except Exception as error:  # rocksdict knows no narrower class
+    except Exception as error:  # rocksdict raises plain Exception
         raise fault(error) from error
 
 
@@ -110,7 +109,7 @@ Row = tuple[bytes, bytes]
 
 
 def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
-    """Up to `limit` (key, value) of [low, high) by an iterator's single steps; raises Corrupt on a read error."""
+    """Reads up to `limit` (key, value) pairs of [low, high) with an iterator. Raises Corrupt on a read error."""
     rows: list[Row] = []
     add, valid, key_of, value_of = rows.append, cursor.valid, cursor.key, cursor.value
     if reverse:
@@ -137,7 +136,7 @@ def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool)
 
 
 def _walk_values(cursor: RdictIter, low: bytes, limit: int) -> tuple[list[bytes], bytes]:
-    """As `_walk` from `low` up to the iterator's own bound, but the values, and the last key if there are `limit`."""
+    """Like `_walk` up to the iterator's own bound. Returns the values, and the last key if `limit` was reached."""
     values: list[bytes] = []
     add, valid, value_of, step = values.append, cursor.valid, cursor.value, cursor.next
     cursor.seek(low)
@@ -166,15 +165,15 @@ def _columns(rows: list[Row], skip: int) -> tuple[list[bytes], list[bytes]]:
 
 
 class RocksReader:
-    """Reads of an open database; by itself, of a checkpoint that nobody writes (opens in about 6 ms)."""
+    """The read operations of a database. Used directly, it opens a checkpoint read-only (in about 6 ms)."""
 
-    readahead_bytes = 0  # more is for long scans of files that nobody has read yet
+    readahead_bytes = 0  # raise for long scans of uncached files
 
     def __init__(self, folder: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
         self._adopt(_open(folder, settings, AccessType.read_only()), folder)
 
     def _adopt(self, db: Rdict, folder: Path) -> None:
-        self._db: Any = db  # the stub does not know raw mode, where keys and values are bytes
+        self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
         self._get: Callable[[bytes], bytes | None] = db.get
         self.folder = folder
         self.applied_index = int.from_bytes(self.get(APPLIED_KEY) or b"", "big")
@@ -189,7 +188,7 @@ class RocksReader:
     def get(self, key: bytes) -> bytes | None:
         try:
             return self._get(key)
-        except Exception as error:  # rocksdict knows no narrower class
+        except Exception as error:  # rocksdict raises plain Exception
             raise fault(error) from error
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
@@ -215,18 +214,18 @@ class RocksReader:
         return _walk_values(self._db.iter(options), low, limit)
 
     def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
-        """The rows of a chunk: 4 µs to begin, then 0.5 µs a row, 0.7 in short chunks.
+        """Reads a chunk of rows: 4 µs of setup, then 0.5 µs per row (0.7 µs in short chunks).
 
-        Where a range may well be short (an index lookup), single steps of one iterator find its end and whether
-        that is an error. A longer chunk comes by `items`, which makes its tuples in C; only if it comes to an end
-        before the limit, an iterator goes on from there to find out why.
+        A short range, such as an index lookup, uses one iterator, which can distinguish the end from an error. A longer
+        chunk uses `items`, which builds its tuples in C. If `items` ends before the limit, an iterator continues from
+        there to check for an error.
         """
         if low >= high or limit <= 0:
             return []
         options = ReadOptions()
         if self.readahead_bytes:
             options.set_readahead_size(self.readahead_bytes)
-        options.set_iterate_upper_bound(high)  # `high` stays alive in this frame: see the module's rule
+        options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
         if limit <= STEPPED_ROWS:
             return _walk(self._db.iter(options), low, high, limit, reverse)
         if not reverse:
@@ -245,15 +244,15 @@ class RocksReader:
         return rows
 
     def row_reader(self, low: bytes, high: bytes) -> Callable[[int], list[Row]]:
-        """A function that gives the next so many rows of [low, high); fewer are the last ones. Raises Corrupt.
+        """Returns a function that reads the next n rows of [low, high), or fewer at the end. Raises Corrupt.
 
-        One iterator for all of a long range: none of what it read ahead is read again, as for a scan in chunks.
+        It keeps one iterator for the whole range, so read-ahead data is not read twice as in a chunked scan.
         """
         options: Any = ReadOptions()  # the stub lacks the argument of `fill_cache`
         if self.readahead_bytes:
             options.set_readahead_size(self.readahead_bytes)
-        options.fill_cache(False)  # each block is read once: to keep it costs a tenth of the time
-        options.set_iterate_upper_bound(high)  # `high` stays alive in the closure: see the module's rule
+        options.fill_cache(False)  # each block is read once, and caching it would add a tenth to the time
+        options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; the closure keeps it alive
         following = self._db.items(False, low, options) if low < high else iter(())
         start = low
 
@@ -278,7 +277,7 @@ def _closed(key: bytes) -> bytes | None:
 
 
 class RocksView:
-    """A fixed point-in-time read: one iterator, made now. It pins the memtables and files of this moment."""
+    """A point-in-time view backed by one iterator, which pins the current memtables and files."""
 
     def __init__(self, cursor: RdictIter, applied_index: int) -> None:
         self._cursor: RdictIter | None = cursor
@@ -321,7 +320,7 @@ class RocksView:
 
 
 class RocksEngine(RocksReader):
-    """A database open for writing. `pause` waits between the attempts of a stalled write (seconds)."""
+    """A database open for writing. `pause(seconds)` sleeps between the attempts of a stalled write."""
 
     def __init__(
         self,
@@ -335,13 +334,13 @@ class RocksEngine(RocksReader):
         self._caches = EngineCaches(settings, super().get, super().get_many, self._scan_values)
         self.shrink_caches = self._caches.shrink
         self._tombstones = TombstoneRanges()
-        self.get = self._caches.rows.get  # type: ignore[method-assign]  # every read of a row: one call fewer
+        self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read
         self._pause = pause
         self._is_open = True
         folder.mkdir(parents=True, exist_ok=True)
         db = _open(folder, settings, cache=self._caches.blocks)
         write_options: Any = WriteOptions()
-        write_options.disable_wal = True  # a property, whatever the type stub says
+        write_options.disable_wal = True  # a property, contrary to the type stub
         write_options.no_slowdown = True
         db.set_write_options(write_options)
         yield_to_others()
@@ -386,12 +385,12 @@ class RocksEngine(RocksReader):
         return rows
 
     def _find_gaps(self, low: bytes, high: bytes, limit: int, reverse: bool) -> None:
-        """Goes the way of a slow scan again, for at most so many rows."""
+        """Repeats a slow scan, for at most `limit` rows, to find ranges of tombstones."""
         options = ReadOptions()
-        options.set_iterate_upper_bound(high)  # `high` stays alive in this frame: see the module's rule
+        options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
         try:
             self._tombstones.find(self._db.iter(options), low, high, min(limit, STEPPED_ROWS), reverse)
-        except Exception as error:  # rocksdict knows no narrower class
+        except Exception as error:  # rocksdict raises plain Exception
             raise fault(error) from error
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
@@ -400,7 +399,7 @@ class RocksEngine(RocksReader):
                 return self._write(changes, applied_index)
             except Overloaded:
                 self._pause(pause_s)
-        COMPACTIONS.let_go()  # it may be them that the stall waits for
+        COMPACTIONS.let_go()  # paused compactions may be the cause of the stall
         return self._write(changes, applied_index)
 
     def _write(self, changes: WriteSet, applied_index: int) -> None:
@@ -433,7 +432,7 @@ class RocksEngine(RocksReader):
 
     @property
     def has_views(self) -> bool:
-        """Whether somebody may still read from a view."""
+        """Whether any view is still open."""
         return any(view.is_open for view in self._views)
 
     def flush(self) -> int:
@@ -447,7 +446,7 @@ class RocksEngine(RocksReader):
         return covered
 
     def ingest(self, files: Sequence[Path]) -> None:
-        """Takes in sorted files (storage/bulk), which it moves away. Their keys must not be in the engine."""
+        """Ingests SST files (storage/bulk) by moving them. Their keys must not already exist."""
         options = IngestExternalFileOptions()
         options.set_move_files(True)
         try:
@@ -461,12 +460,13 @@ class RocksEngine(RocksReader):
         self._tombstones.forget()
 
     def checkpoint(self, folder: Path) -> int:
-        self.flush()  # off the GIL; what is written from here on is little, and flushed by the checkpoint itself
+        self.flush()  # releases the GIL; the checkpoint itself flushes the little that is written later
         if not self._lock.acquire(timeout=WHOLE_WAIT_S):
             raise Overloaded("an entry is being applied part by part")
         try:
             if int(self._db.property_value("rocksdb.num-files-at-level0") or 0) + 1 >= SLOWDOWN_FILES:
-                raise Overloaded("the storage engine is behind with its compactions")  # else it waits, with the GIL
+                # or it would block holding the GIL
+                raise Overloaded("the storage engine is behind with its compactions")
             with self._closing:
                 Checkpoint(self._db).create_checkpoint(str(folder))
             return self.applied_index
@@ -487,7 +487,7 @@ class RocksEngine(RocksReader):
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}
 
     def close(self) -> None:
-        COMPACTIONS.let_go()  # RocksDB waits for those that it has asked for
+        COMPACTIONS.let_go()  # RocksDB waits for scheduled compactions
         with self._closing:
             if self._is_open:
                 self._is_open = False
@@ -496,5 +496,5 @@ class RocksEngine(RocksReader):
                     view.close()
                 try:
                     super().close()
-                except Exception as error:  # it writes what is in memory; the log has that, too
+                except Exception as error:  # closing flushes the memtables, whose data is also in the log
                     log.warning("the rows could not be written at the end: %s", fault(error))

@@ -1,6 +1,6 @@
-"""How RocksDB is set up: its sizes, and the form of its files and memtables.
+"""RocksDB tuning: memory budgets and the options for files and memtables.
 
-One rule: what is here changes how fast an engine is, never what is in it.
+These settings affect performance only, never the engine's contents.
 """
 
 from __future__ import annotations
@@ -13,30 +13,29 @@ from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, Writ
 from rewinddb.open_files import most_row_files
 
 ZSTD_LEVEL: Final = 1
-SLOWDOWN_FILES: Final = 30  # of level 0: from there on writes slow down, and a flush waits until there are fewer
-RECENT_SHARE: Final = 4  # one in so many of the cache's bytes is for recently read rows
+SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
+RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
-BUFFER_SHARE: Final = 4  # one in so many is for `cache_buffer` in a large cache, where it also holds rows
-LOOKUPS_SHARE: Final = 16  # one in so many in a small cache, where it holds only lookups in secondary indexes
-BUFFER_SLOTS_SHARE: Final = 16  # `cache_buffer` takes one in so many more bytes for its hash table
+BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows
+LOOKUPS_SHARE: Final = 16  # 1/N of a small cache is for `cache_buffer`, which then holds only index lookups
+BUFFER_SLOTS_SHARE: Final = 16  # the hash table of `cache_buffer` adds 1/N to its size
 
 
 @dataclass(frozen=True, slots=True)
 class RocksSettings:
-    """Sizes of one engine. The block cache decides how fast a get is: 4 µs if the rows fit, 8 µs and more if not.
+    """The sizes of one engine. A get takes 4 µs if the rows fit in the block cache, and 8 µs or more otherwise.
 
-    `recent_bytes` of the cache are for rows as Python objects: another get of one takes 0.2 µs. `buffer_bytes` are for
-    index lookups, and in a large cache also for rows (storage/cache_buffer): 0.5 to 1 µs. At most half of the cache is
-    for memtables.
+    `recent_bytes` of the cache hold rows as Python objects (0.2 µs per hit). `buffer_bytes` hold index lookups and, in
+    a large cache, rows (storage/cache_buffer; 0.5 to 1 µs per hit). Memtables take at most half of the cache.
     """
 
     cache_bytes: int = 512 << 20
     memtable_bytes: int = 64 << 20
     memtables: int = 4
     background_jobs: int = 2
-    compression: str = "lz4"  # or zstd, which is for the lowest level, where nearly all is
+    compression: str = "lz4"  # or zstd, used for the bottommost level, which holds nearly all data
     compacts: bool = True  # False for a copy that is soon replaced by a newer one
-    is_main: bool = False  # the server's own rows, which may have more files open
+    is_main: bool = False  # the server's main engine, which may keep more files open
 
     @property
     def recent_bytes(self) -> int:
@@ -55,12 +54,12 @@ class RocksSettings:
 
     @property
     def block_cache_bytes(self) -> int:
-        """What is left."""
+        """The remainder of the cache budget."""
         return self.cache_bytes - self.recent_bytes - self.buffer_bytes - self.buffer_bytes // BUFFER_SLOTS_SHARE
 
     @property
     def write_buffer_bytes(self) -> int:
-        """Of one memtable."""
+        """The size of one memtable."""
         return min(self.memtable_bytes, self.cache_bytes // (2 * self.memtables))
 
 
@@ -68,36 +67,36 @@ DEFAULT_SETTINGS: Final = RocksSettings()
 
 
 def database_options(settings: RocksSettings, cache: Cache | None = None) -> Options:
-    """How files and memtables are made; bulk loading makes its files alike. cache: for blocks, instead of a new one.
+    """The RocksDB options, also used for bulk loading. `cache` is an existing block cache to use.
 
-    Measured without gain: blocks of 8 KB (only the first index reads get cheaper), `prepopulate_block_cache` (loads
-    cost a tenth more), memtables of 16 or 128 MB (ranges or loads get dearer), a first level of 1 GB, merges of eight
-    new files at once, a hash index in blocks, the hyper-clock cache.
+    Measured without gain: 8 KB blocks (only the first index reads get cheaper), `prepopulate_block_cache` (loads cost a
+    tenth more), memtables of 16 or 128 MB (ranges or loads get slower), a first level of 1 GB, compacting eight new
+    files at once, a hash index in blocks, the hyper-clock cache.
     """
     blocks = BlockBasedOptions()
     cache = cache or Cache(settings.block_cache_bytes)
     blocks.set_block_cache(cache)
     blocks.set_block_size(16 << 10)  # as fast as 4 KB for cached gets, and 60 % of the size with zstd
-    # Within a block, rows between two restarts are passed one by one: 4 make a get of 1 KB 0.3 µs faster than
-    # RocksDB's 16, and files 0.5 % larger.
+    # Rows between two restart points are scanned linearly. Compared with RocksDB's default of 16, an interval of 4
+    # makes a 1 KB get 0.3 µs faster and files 0.5% larger.
     blocks.set_block_restart_interval(4)
     blocks.set_bloom_filter(10, False)
     options = Options(raw_mode=True)
-    # Memtables count as a part of the cache, which gives way: with a million rows of 1 KB that is 30 MB less.
+    # Charge memtables to the block cache, which saves 30 MB with a million rows of 1 KB.
     most_bytes = settings.write_buffer_bytes * settings.memtables
     options.set_write_buffer_manager(WriteBufferManager.new_write_buffer_manager_with_cache(most_bytes, False, cache))
     options.create_if_missing(True)
     options.set_block_based_table_factory(blocks)
     options.set_compression_type(DBCompressionType.lz4())
-    # What a memtable becomes is soon written anew: to pack it costs a third of the flush (1.2 µs of a row of 1 KB).
+    # Level 0 files are soon rewritten, and compressing them costs a third of a flush (1.2 µs per 1 KB row).
     options.set_compression_per_level([DBCompressionType.none()] + [DBCompressionType.lz4()] * 6)
     if settings.compression == "zstd":
         options.set_bottommost_compression_type(DBCompressionType.zstd())
-        # Level 1 takes 1.06 s of compaction where RocksDB's 3 takes 1.65 (300,000 rows of 1 KB), in as many bytes.
+        # Compaction takes 1.06 s at level 1 and 1.65 s at the default 3, for equal size (300,000 rows of 1 KB).
         options.set_bottommost_compression_options(-14, ZSTD_LEVEL, 0, 0, True)
     options.set_write_buffer_size(settings.write_buffer_bytes)
     options.set_max_write_buffer_number(settings.memtables)
-    # An insert looks for the old row first: with this filter the search of the memtable takes 0.65 µs, not 2.9.
+    # An insert first looks up the old row. This filter cuts the memtable search from 2.9 µs to 0.65 µs.
     options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_memtable_whole_key_filtering(True)
     options.set_max_background_jobs(settings.background_jobs)

@@ -1,19 +1,17 @@
-"""A cache of values that were read lately: a row that is read, changed and applied is read from the engine once.
+"""A cache of recently read rows, so that a row that is read, changed and applied is fetched from the engine once.
 
-One rule: it holds only what the engine holds. Whatever writes to the engine reports it here before anybody reads.
+Invariant: the cache matches the engine. Every engine write is reported here before the next read.
 
-There are two generations. A value that is read goes into the young one. A full young generation becomes the old one,
-whose values return when they are read again. So a read costs one step in a dict, and no ages are kept. Old values are
-freed a few at a time, since freeing a whole generation at once takes milliseconds.
+There are two generations. A value that is read enters the young one. When that is full it becomes the old one, whose
+values are promoted when read again. A hit thus costs one dict lookup and no ages are tracked. Evicted values are freed
+a few at a time, since freeing a whole generation takes milliseconds.
 
-Keys without a value are kept separately. An insert looks for its row when it is decided and again when it is written:
-the second time the answer is here.
+Absent keys are cached separately, because an insert looks up its row when it is evaluated and again when it is applied.
 
-Where there is a buffer (`storage/cache_buffer`), evicted values go there. It is larger, and slower to read. Rows that
-are read rarely stay in the buffer, since moving each of them into the dicts would cost more than finding it there.
-
-Small rows go to the buffer at once. As objects they would share memory with short-lived objects and leave holes
-there: after many reads, everything that Python did took a third longer.
+If there is a buffer (`storage/cache_buffer`), which is larger but slower, evicted values move there. Rarely read rows
+stay in the buffer, since promoting them would cost more than finding them there. Small rows go straight to the buffer:
+as objects they would fragment the memory pools of short-lived objects, which slowed all Python code by a third after
+many reads.
 """
 
 from __future__ import annotations
@@ -23,18 +21,20 @@ from typing import Final
 
 from rewinddb.storage.cache_buffer import CacheBuffer
 
-OVERHEAD_BYTES: Final = 200  # of a value in memory: two objects' heads, and its place in a dict
-MAX_VALUE_SHARE: Final = 64  # a value may take one in so many of the bytes
+OVERHEAD_BYTES: Final = 200  # memory per value: two object headers and a dict slot
+MAX_VALUE_SHARE: Final = 64  # a value may take at most 1/N of the cache
 SMALL_BYTES: Final = 480  # objects of up to 512 bytes share Python's pools
-MAX_ABSENT: Final = 10_000  # keys without a value
-LOOKUP_KEYS: Final = 64  # a read of more keys is a scan, whose rows may never be read again
-ENTRY: Final = ord("i")  # begins the keys of index entries, which are scanned and not kept here
+MAX_ABSENT: Final = 10_000  # cached absent keys
+LOOKUP_KEYS: Final = 64  # a read of more keys counts as a scan and is not cached
+ENTRY: Final = ord("i")  # first byte of index entry keys, which are not cached here
 
 
 class RowCache:
-    """Reads through `read`, and keeps at most about `limit_bytes` of values. One thread.
+    """A read-through cache of about `limit_bytes`. Not thread-safe.
 
-    read_many: as `read`, for many keys at once. buffer: holds small values and evicted ones, if there is one.
+    Args:
+        read, read_many: The uncached reads of one key and of many.
+        buffer: Optional second tier for small and evicted values.
     """
 
     __slots__ = (
@@ -69,13 +69,12 @@ class RowCache:
         self._filled_buffer: CacheBuffer | None = None  # the buffer, once something was put into it
 
     def shrink(self, limit_bytes: int, buffer: CacheBuffer | None) -> None:
-        """Keeps less from now on. buffer: an empty one, or none. What is too much is freed as other rows are read."""
+        """Lowers the limit. `buffer` must be empty or None. The excess is freed as other rows are read."""
         self._limit_bytes = limit_bytes // 2  # of one generation
         self._largest_bytes = limit_bytes // MAX_VALUE_SHARE
         self._buffer = self._filled_buffer = buffer
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, as `read` gives it."""
         value = self._young.get(key)
         if value is not None:
             return value
@@ -111,7 +110,7 @@ class RowCache:
         return found
 
     def _get_uncached(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Reads values without keeping them. Notes which keys have none."""
+        """Reads values without caching them, but records which keys are absent."""
         if self._absent.issuperset(keys):
             return [None] * len(keys)
         found = self._read_many(keys)
@@ -120,7 +119,7 @@ class RowCache:
         return found
 
     def _read_missing(self, keys: Sequence[bytes], found: list[bytes | None]) -> None:
-        """Reads the values that are missing in `found`, and keeps them."""
+        """Fills in the values missing from `found`, and caches them."""
         places: list[int] = []
         for at, value in enumerate(found):
             if value is None:
@@ -139,7 +138,7 @@ class RowCache:
                 self._keep(key, value)
 
     def _read_missing_into_buffer(self, buffer: CacheBuffer, keys: Sequence[bytes], found: list[bytes | None]) -> None:
-        """Reads the values that are missing in `found`, and puts them into the buffer."""
+        """Fills in the values missing from `found`, and caches them in the buffer."""
         young, old, put = self._young, self._old, buffer.put
         places: list[int] = []
         for at, value in enumerate(found):
@@ -158,7 +157,7 @@ class RowCache:
     def _read_engine(
         self, keys: Sequence[bytes], found: list[bytes | None], places: Sequence[int]
     ) -> list[tuple[bytes, bytes]]:
-        """Reads the values for some places from the engine. Gives the (key, value) pairs that there are."""
+        """Fills the positions `places` of `found` from the engine. Returns the (key, value) pairs that exist."""
         places = [at for at in places if keys[at] not in self._absent]
         if not places:
             return []
@@ -174,17 +173,17 @@ class RowCache:
         return present
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """To be called with the new values of keys.
+        """Updates the cache after a write.
 
-        Only keys that were read before get their new value here: a load would push out everything else, and few rows
-        are read right after they were inserted.
+        Only keys that are already cached get their new value. Otherwise a bulk load would evict everything else, and
+        few rows are read right after insertion.
         """
         young, old, evicted, absent = self._young, self._old, self._evicted, self._absent
         keys = {key for key in rows if key not in absent and key[0] != ENTRY}
         absent.difference_update(rows)
         if not keys:
             return
-        # Remove all old values first, since keeping one may evict others.
+        # Remove all old values first, since caching one may evict others.
         known = keys & young.keys()
         for key in known:
             self._young_bytes -= _size(key, young.pop(key))
@@ -206,7 +205,7 @@ class RowCache:
                 self._keep(key, value)
 
     def forget(self) -> None:
-        """Forgets everything; the buffer has to be emptied as well."""
+        """Empties the cache. The caller must also empty the buffer."""
         self._young = {}
         self._young_bytes = 0
         self._old = {}
@@ -215,7 +214,6 @@ class RowCache:
         self._filled_buffer = None
 
     def _note_absent(self, keys: Sequence[bytes]) -> None:
-        """Notes that these keys have no value."""
         if len(self._absent) + len(keys) > MAX_ABSENT:
             self._absent.clear()
         self._absent.update([key for key in keys if key[0] != ENTRY])
@@ -227,7 +225,7 @@ class RowCache:
             self._filled_buffer = self._buffer
             self._filled_buffer.put(key, value)
             return
-        size = OVERHEAD_BYTES + len(key) + len(value)  # as `_size`, which would be another call
+        size = OVERHEAD_BYTES + len(key) + len(value)  # `_size`, inlined
         if size > self._largest_bytes:
             return
         if self._young_bytes + size > self._limit_bytes:

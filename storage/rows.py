@@ -1,7 +1,7 @@
-"""Reads of the applied state: rows by table and key, secondary index entries, counts, the catalog.
+"""Read access to the applied state: rows, secondary index entries, row counts and the catalog.
 
-One rule: a `Store` never writes. Only `storage/machine` does, and it shares its dicts with the `Store`. Keys are
-bytes that sort as the data do (`model/order`); rows are the JSON text that drivers get.
+A `Store` never writes; `storage/machine` does, and shares its dicts with the `Store`. Keys are order-preserving bytes
+(`model/order`), and rows are the JSON text sent to drivers.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ HASH_MODULUS: Final = 1 << 256
 
 
 class _Prefixes(dict[int, bytes]):
-    """Key prefixes by the number of their table or index. `make` is called once for each."""
+    """Memoizes key prefixes by table or index ID."""
 
     def __init__(self, make: Callable[[int], bytes]) -> None:
         self._make = make
@@ -40,7 +40,7 @@ _INDEX_PREFIXES: Final = _Prefixes(sindex_prefix)
 
 
 def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
-    """The sum of a digest of each row. Modulo HASH_MODULUS it is a table's hash, whatever the order of its rows."""
+    """The sum of the rows' digests. Modulo HASH_MODULUS, this is an order-independent hash of a table."""
     blake2b, as_number = hashlib.blake2b, int.from_bytes
     total = 0
     for key, row in zip(keys, rows, strict=True):
@@ -52,7 +52,7 @@ def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
 
 
 class Store(ABC):
-    """The applied state. Ranges are [low, high); None means open; iteration may go in reverse."""
+    """The applied state. Ranges are [low, high), and a bound of None is open."""
 
     def __init__(
         self, reader: Reader, catalog: Catalog, counts: Mapping[int, int], sindexes: Mapping[int, Sindex]
@@ -65,7 +65,7 @@ class Store(ABC):
 
     @property
     def applied_index(self) -> int:
-        """The last log entry whose effects are complete. There are none of later ones."""
+        """The last fully applied log entry. No later entry is visible."""
         return self._reader.applied_index
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
@@ -73,24 +73,24 @@ class Store(ABC):
         return self._read(_PREFIXES[table_id] + key)
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The rows in the order of the keys; None where there is none."""
+        """The rows in the order of `keys`, with None for missing rows."""
         prefix = _PREFIXES[table_id]
         return self._reader.get_many([prefix + key for key in keys])
 
     def scan_chunk(
         self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
-        """At most `limit` (keys, rows), the lowest first, or the highest first in reverse.
+        """Returns up to `limit` (keys, rows), ascending or in reverse.
 
-        To go on, pass the last key + b"\\0" as `low`, or in reverse the last key as `high`. Fewer than
-        `limit` rows means that there are no more.
+        To continue, pass the last key + b"\\0" as `low`, or in reverse the last key as `high`. Fewer than `limit` rows
+        means that the range is exhausted.
         """
         return self._chunk(_PREFIXES[table_id], low, high, limit, reverse)
 
     def scan_rows(
         self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], bytes]:
-        """As `scan_chunk`, but only with the last key, which is enough to go on; b"" if there are no more rows."""
+        """Like `scan_chunk`, but returns (rows, last key). The key is empty if the range is exhausted."""
         prefix = _PREFIXES[table_id]
         rows, last = self._reader.scan_values(
             prefix if low is None else prefix + low,
@@ -110,7 +110,7 @@ class Store(ABC):
     def scan_index_chunk(
         self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
-        """At most `limit` (index keys with their suffix, primary keys); goes on as `scan_chunk` does."""
+        """Returns up to `limit` (index keys with their suffix, primary keys). Continue as with `scan_chunk`."""
         if self._has_long_keys(index_id):
             found = list(islice(self._index_entries(index_id, low, high, reverse), limit))
             return [key for key, _ in found], [primary_key for _, primary_key in found]
@@ -119,8 +119,7 @@ class Store(ABC):
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], int, bytes]:
-        """The rows of at most `limit` index entries, the number of these entries, and the last index key if there may
-        be more."""
+        """Reads up to `limit` index entries. Returns (rows, entry count, last index key if there may be more)."""
         if self._has_long_keys(index_id):
             index_keys, keys = self.scan_index_chunk(index_id, low, high, limit, reverse)
             last = index_keys[-1] if 0 < len(keys) == limit else b""
@@ -183,7 +182,7 @@ class Store(ABC):
         return sindex is not None and sindex.is_ready
 
     def index_progress(self, index_id: int) -> float:
-        """The share of the table's rows that are in a secondary index, 0.0 to 1.0."""
+        """The fraction of the table's rows that a secondary index covers, from 0.0 to 1.0."""
         sindex = self._sindexes.get(index_id)
         if sindex is None:
             return 0.0
@@ -191,11 +190,11 @@ class Store(ABC):
 
     @abstractmethod
     def view(self) -> StoreView:
-        """The state at this moment, for reading. It keeps memory and files in use until it is closed."""
+        """Takes a read-only snapshot, which pins memory and files until it is closed."""
 
 
 class StoreView(Store):
-    """A `Store` that does not change."""
+    """An immutable snapshot of a `Store`."""
 
     def __init__(self, view: View, catalog: Catalog, counts: Mapping[int, int], sindexes: Mapping[int, Sindex]) -> None:
         super().__init__(view, catalog, counts, sindexes)
@@ -209,7 +208,7 @@ class StoreView(Store):
 
 
 class LiveStore(Store):
-    """The `Store` over the engine itself. It gives views. replaced: see `storage.replaced`."""
+    """The `Store` over the live engine. For `replaced`, see `storage.replaced`."""
 
     def __init__(
         self,
@@ -225,7 +224,7 @@ class LiveStore(Store):
         self._copy: Catalog | None = None
 
     def switch(self, engine: Engine) -> None:
-        """Reads another engine from now on. Views of the old one close with it."""
+        """Switches to another engine. Views of the old one are closed when it is."""
         self._reader = self._engine = engine
         self._read = engine.get
 

@@ -1,18 +1,17 @@
-"""Secondary indexes on this replica: entry keys, upkeep with every row change, construction in slices.
+"""Secondary indexes on this replica: entry keys, maintenance on row changes, and incremental builds.
 
-An entry is `i` index_id | index key | primary key | tag -> primary key; for long keys see `long_keys`. The tag counts a
-row's equal index keys, so that a multi index holds a row once for each: nothing for the first, two bytes from 1 on for
-the others. As in RethinkDB, rows with equal index keys come in the order of their primary keys, each with all its
-entries.
+An entry is `i` index_id | index key | primary key | tag -> primary key; for long keys see `long_keys`. The tag
+distinguishes equal index keys of one row, so that a multi index has an entry for each. It is empty for the first and a
+two-byte counter from 1 for the others. As in RethinkDB, rows with equal index keys are ordered by primary key, with all
+entries of a row adjacent.
 
     created ──step──► swept ──step…──► ready          drop: forgotten, entries deleted as one range
        ▲                                 │
        └── restart, or rows written while there were no index functions ◄──┘ (only if not ready at the restart)
 
-One rule: until an index is ready, its entries are exactly those of the rows with keys up to `cursor`. A row
-change keeps that true at once; the builder moves the cursor, those of several indexes together where they are
-equal. Both run on the same thread, and an index that is not ready when the process ends begins again: nothing
-about its construction is ever in the log.
+Invariant: until an index is ready, it has entries for exactly the rows with keys up to `cursor`. Row changes maintain
+this immediately, and the builder advances the cursor, for several indexes together if their cursors are equal. Both run
+on the same thread. Builds are not logged, so an unfinished one starts over after a restart.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import PREFIX_BYTES, after, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries
 
-SLICE_ROWS: Final = 256  # rows read at once during construction
-PIECE_ROWS: Final = 16  # rows between two looks at the clock
-ROW_S: Final = 2e-6  # how long a row takes at least, to plan a step,
-ENTRY_S: Final = 3e-6  # and how much longer for each index
-WRITE_ENTRIES: Final = 1000  # entries per write at most, as the engine's rules ask
+SLICE_ROWS: Final = 256  # rows per read during a build
+PIECE_ROWS: Final = 16  # rows between clock checks
+ROW_S: Final = 2e-6  # minimum time per row, used to size a step
+ENTRY_S: Final = 3e-6  # additional time per row for each index
+WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
 WHOLE_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
-"""The mark of a ready index: it was made when keys had no limit; all keys are within it; some are not (`long_keys`)."""
-CATCH_UP_ROWS: Final = 20_000  # an index with at most so many rows waits for those that were created after it
+"""Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
+CATCH_UP_ROWS: Final = 20_000  # an index built up to at most this many rows waits for newer ones to catch up
 
 
 class Sindex:
@@ -46,7 +45,7 @@ class Sindex:
     )  # fmt: skip
 
     def __init__(self, table_id: int, index_id: int, mark: bytes | None = None) -> None:
-        """mark: of an index that is ready."""
+        """`mark` is the stored marker of a ready index, or None if the index must be built."""
         self.table_id = table_id
         self.index_id = index_id
         self.prefix = sindex_prefix(index_id)
@@ -58,20 +57,20 @@ class Sindex:
         self.restart()
 
     def restart(self) -> None:
-        """Begins the construction again. The caller sets `is_ready` and its mark in the engine."""
+        """Restarts the build. The caller updates `is_ready` and the stored marker."""
         if not self.is_ready:
             self.has_whole_keys = False
         self.cursor = b""  # the primary key of the last row that was indexed
-        self.is_swept = False  # whether the entries of an earlier construction are deleted
+        self.is_swept = False  # whether the entries of an earlier build have been deleted
         self.rows_done = 0
 
     @property
     def mark(self) -> bytes:
-        """What the engine has of the index once it is ready."""
+        """The marker to store once the index is ready."""
         return LONG_KEYS if self.has_long_keys else SHORT_KEYS
 
     def entries(self, index_keys: list[bytes], primary_key: bytes) -> dict[bytes, bytes]:
-        """What the engine holds for a row with these index keys."""
+        """The engine keys and values for a row with these index keys."""
         prefix = self.prefix
         if self.has_whole_keys or not index_keys or max(map(len, index_keys)) <= MAX_KEY_BYTES:
             return dict.fromkeys(entry_keys(prefix, index_keys, primary_key), primary_key)
@@ -85,7 +84,7 @@ class Sindex:
 
 
 class IndexedTable:
-    """A table and its secondary indexes: what the hot path needs of them."""
+    """A table and its secondary indexes, as needed on the write path."""
 
     __slots__ = ("_decode", "_differing", "prefix", "sindexes")
 
@@ -107,9 +106,9 @@ class IndexedTable:
         self._update_fields()
 
     def touched(self, old: bytes | None, new: bytes | None) -> list[Sindex]:
-        """The indexes whose entries a row's change may change.
+        """The indexes that a row change may affect.
 
-        To compute the keys takes 3 µs and 2.5 for each index. To compare the fields of all indexes takes 2.
+        Computing the keys takes 3 µs plus 2.5 µs per index; comparing the indexed fields takes 2 µs.
         """
         if self._differing is None or old is None or new is None:
             return self.sindexes
@@ -124,9 +123,11 @@ class IndexedTable:
         old: bytes | None,
         new: bytes | None,
     ) -> None:
-        """Stages the entry changes that a row's change asks for in some of the table's indexes, whose functions are
-        known; `old` and `new` are rows, None for no row."""
-        # rows behind the cursor are left to the builder
+        """Stages the entry changes for a row change in `sindexes`, whose functions must be set.
+
+        `old` and `new` are None for an absent row.
+        """
+        # rows beyond the cursor are left to the builder
         asked = [sindex for sindex in sindexes if sindex.is_ready or primary_key <= sindex.cursor]
         if not asked:
             return
@@ -155,16 +156,16 @@ class IndexedTable:
 
 
 def joint_decoder(sindexes: Iterable[Sindex]) -> Decode:
-    """Decodes the fields of a row that the indexes with known functions read; at least one."""
+    """A decoder for the fields that these indexes read. At least one index must have its function set."""
     functions = [sindex.function for sindex in sindexes if sindex.function is not None]
     reads_all = any(function.fields is None for function in functions)
     return functions[0].decoder(None if reads_all else union(function.fields for function in functions))
 
 
 def entry_keys(prefix: bytes, index_keys: list[bytes], primary_key: bytes) -> list[bytes]:
-    """A row's entries in a secondary index: one for each of its index keys, which begin with `prefix`.
+    """The engine keys of a row's entries in a secondary index, one per index key.
 
-    Equal index keys get a tag at the end: nothing for the first, two bytes from 1 on for the others.
+    Duplicate index keys get a tag: empty for the first, a two-byte counter from 1 for the others.
     """
     if len(index_keys) == 1:
         return [prefix + index_keys[0] + primary_key]
@@ -179,7 +180,7 @@ def entry_keys(prefix: bytes, index_keys: list[bytes], primary_key: bytes) -> li
 
 
 class SindexBuilder:
-    """Builds secondary indexes in time slices, the oldest first. `clock` gives seconds."""
+    """Builds secondary indexes in time slices, oldest first. `clock` returns seconds."""
 
     def __init__(self, engine: Engine, clock: Callable[[], float], on_ready: Callable[[Sindex], None]) -> None:
         self._engine = engine
@@ -194,8 +195,7 @@ class SindexBuilder:
         self.waiting.pop(index_id, None)
 
     def step(self, budget_s: float) -> bool:
-        """Works for about `budget_s` seconds. Gives whether there is more to do. Does nothing while the engine
-        stalls."""
+        """Builds for about `budget_s` seconds, or until the engine stalls. Returns whether work remains."""
         deadline = self._clock() + budget_s
         while self.waiting:
             sindexes, until = self._next()
@@ -212,10 +212,9 @@ class SindexBuilder:
         return bool(self.waiting)
 
     def _next(self) -> tuple[list[Sindex], bytes]:
-        """The indexes of one table that are built next, all at one cursor, and the row to stop at; b"" for the last
-        row.
+        """Picks the next indexes to build (same table and cursor) and the key to stop at (empty for the table's end).
 
-        That is the oldest index. If several are created at once, the first ones wait until the last one has caught up,
+        The oldest index goes first. If several were created together, the earlier ones wait for the last to catch up,
         so that each row is read once for all of them.
         """
         oldest = next(iter(self.waiting.values()))
@@ -228,13 +227,13 @@ class SindexBuilder:
         return [sindex for sindex in of_table if sindex.cursor == cursor], ahead
 
     def _slice(self, sindexes: list[Sindex], until: bytes, deadline: float) -> None:
-        """Indexes rows behind the cursor until the deadline, at least one."""
+        """Indexes rows after the cursor until the deadline, but at least one."""
         cursor, rows = sindexes[0].cursor, table_prefix(sindexes[0].table_id)
         changes = WriteSet()
         for sindex in sindexes:
             if not sindex.is_swept:
                 changes.delete_range(sindex.prefix, after(sindex.prefix))
-        # Rows that are read and not indexed are read again in the next step, so only as many as there is time for.
+        # Read only as many rows as fit in the time slice: any left over would be read again in the next step.
         row_s = ROW_S + ENTRY_S * len(sindexes)
         limit = max(PIECE_ROWS, min(SLICE_ROWS, int((deadline - self._clock()) / row_s)))
         high = rows + until + b"\0" if until else after(rows)
@@ -264,7 +263,7 @@ class SindexBuilder:
     def _index_rows(
         self, changes: dict[bytes, bytes | None], sindexes: list[Sindex], primary_keys: list[bytes], rows: Rows
     ) -> int:
-        """Stages the entries of rows until a write is full. Gives how many rows that were."""
+        """Stages the entries of rows until the write is full. Returns the number of rows processed."""
         keys_by_index = [sindex.function.keys_of(rows) for sindex in sindexes if sindex.function is not None]
         done = 0
         for primary_key, *keys_of_row in zip(primary_keys, *keys_by_index, strict=True):

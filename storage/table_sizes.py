@@ -18,18 +18,18 @@ from rewinddb.storage.layout import PREFIX_BYTES, after, sindex_prefix, table_pr
 
 WHOLE_ROWS: Final = 4096  # a range with no more rows than this is read whole, up to WHOLE_BYTES
 WHOLE_BYTES: Final = 1 << 20
-PROBES: Final = 8  # of a larger range, spread over its keys
+PROBES: Final = 8  # samples taken from a larger range, spread over its keys
 PROBE_ROWS: Final = 32
 PROBE_BYTES: Final = 64 << 10
 CHUNK_ROWS: Final = 32
 COMPRESSED_BYTES: Final = 16 << 10  # of a sample, to estimate its compression ratio
 CALL_BUDGET_BYTES: Final = 8 << 20  # one call samples about this much; the next one continues
-ROW_COST_BYTES: Final = 256  # what reading a row costs of that budget, besides its size
+ROW_COST_BYTES: Final = 256  # budget charged per row, in addition to its size
 
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """row_bytes: the mean compressed size of an entry. files: which files there were when it was taken."""
+    """`row_bytes` is the mean compressed entry size; `files` is the hash of the file set when it was sampled."""
 
     row_bytes: float
     files: int
@@ -37,7 +37,7 @@ class _Sample:
 
 
 class TableSizes:
-    """Keeps samples until the files change."""
+    """Estimates table sizes, caching the samples until the files change."""
 
     def __init__(self) -> None:
         self._samples: dict[bytes, _Sample] = {}
@@ -103,7 +103,7 @@ def _divided(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict
 
 
 def _sample(reader: Reader, prefix: bytes, rows: int) -> Iterator[list[bytes]]:
-    """Runs of entries of a range."""
+    """Yields runs of consecutive entries sampled from a range."""
     high = after(prefix)
     if rows <= WHOLE_ROWS:
         yield _read(reader, prefix, high, WHOLE_ROWS, WHOLE_BYTES)
@@ -132,7 +132,7 @@ def _read(reader: Reader, low: bytes, high: bytes, max_rows: int, max_bytes: int
 
 
 def _mean_stored_bytes(entries: list[bytes]) -> float:
-    """The ratio is taken from the largest entries, which hold most of the bytes."""
+    """The mean compressed entry size. The ratio comes from the largest entries, which hold most bytes."""
     largest = sorted(entries, key=len, reverse=True)[:256]
     text = b"".join(entry[:COMPRESSED_BYTES] for entry in largest)[:COMPRESSED_BYTES]
     return sum(map(len, entries)) / len(entries) * min(len(zlib.compress(text, 1)) / len(text), 1.0)

@@ -1,11 +1,10 @@
-"""Remembers ranges of keys that are full of deleted entries, so that scans can skip them.
+"""Remembers key ranges that contain only tombstones, so that scans can skip them.
 
-RocksDB keeps deleted entries until it merges files, and a scan passes each of them in 0.3 µs. A program that takes rows
-from the beginning of an order and deletes them, as from a queue, would wait longer for each next row. RocksDB can
-compact files with many deletions, but recent ones are not in files yet: a queue that is flushed every 1,000 rows takes
-ten times as long for each row.
+RocksDB keeps tombstones until compaction, and a scan spends 0.3 µs on each. A queue workload, which reads and deletes
+rows at the start of a range, would get slower with every row. RocksDB can compact files with many deletions, but recent
+tombstones are not in files yet, and flushing a queue every 1,000 rows makes each row ten times slower.
 
-One rule: such a range holds no key. All writes are reported here before the next read.
+Invariant: a remembered range (a gap) contains no live key. Every write is reported here before the next read.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ from typing import Final, Protocol
 
 from rewinddb.storage.layout import PREFIX_BYTES, after
 
-SLOW_STEP_S: Final = 30e-6  # a slower step has passed many deleted entries
-CONFIRMATIONS: Final = 2  # so often a step has to be slow again, since on a busy machine anything may be slow once
-IN_VAIN: Final = 0.03  # of the time of slow scans: how much may be spent on searches
-MAX_CREDIT_S: Final = 0.01  # how much of that can be saved up
-MAX_GAPS: Final = 64  # of one table or index: each of them makes a scan begin again behind it
-_WITH_GAPS: Final = (b"r", b"i")  # the length of a table's or index's prefix
+SLOW_STEP_S: Final = 30e-6  # a slower step has skipped many tombstones
+CONFIRMATIONS: Final = 2  # repeats that must also be slow, since any step may be slow once on a busy machine
+IN_VAIN: Final = 0.03  # fraction of slow-scan time that may be spent on unsuccessful searches
+MAX_CREDIT_S: Final = 0.01  # cap on that accumulated budget
+MAX_GAPS: Final = 64  # per table or index; each gap costs a scan an extra seek
+_WITH_GAPS: Final = (b"r", b"i")  # first bytes of row and index entry keys
 
 
 class Cursor(Protocol):
-    """What a RocksDB iterator can do."""
+    """The required subset of a RocksDB iterator."""
 
     def seek(self, key: bytes) -> None: ...
     def seek_for_prev(self, key: bytes) -> None: ...
@@ -64,7 +63,7 @@ class _Gaps:
         return list(zip(self.lows[first:last], self.highs[first:last], strict=True))
 
     def put(self, key: bytes) -> None:
-        """A key was written: shortens or splits the range that it is in."""
+        """Shortens or splits the range that contains a newly written key."""
         at = bisect_right(self.lows, key) - 1
         if at >= 0 and key < self.highs[at]:
             low, high, behind = self.lows[at], self.highs[at], key + b"\0"
@@ -86,14 +85,14 @@ def _arrive(cursor: Cursor, edge: bytes, reverse: bool) -> None:
 
 
 def _is_slow(move: Callable[[], None]) -> bool:
-    """Whether a move of a cursor takes long, in this thread's own processor time."""
+    """Whether a cursor move is slow, measured in this thread's CPU time."""
     began_s = thread_time()
     move()
     return thread_time() - began_s > SLOW_STEP_S
 
 
 class TombstoneRanges:
-    """All ranges that are known for an engine."""
+    """The known gaps of one engine."""
 
     __slots__ = ("_by_prefix", "_credit_s")
 
@@ -105,7 +104,7 @@ class TombstoneRanges:
         return bool(self._by_prefix)
 
     def knows(self, low: bytes) -> bool:
-        """Whether there are ranges in the table or index of a key."""
+        """Whether the table or index of key `low` has any known gap."""
         return low[:PREFIX_BYTES] in self._by_prefix
 
     def pieces(self, low: bytes, high: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
@@ -125,30 +124,31 @@ class TombstoneRanges:
             yield low, high
 
     def add(self, low: bytes, high: bytes) -> None:
-        """Notes that [low, high) is empty. Ranges across tables or indexes are not noted."""
+        """Records that [low, high) is empty. Ranges that span tables or indexes are ignored."""
         prefix = low[:PREFIX_BYTES]
         if low[:1] in _WITH_GAPS and len(prefix) == PREFIX_BYTES and low < high <= after(prefix):
             self._by_prefix.setdefault(prefix, _Gaps()).add(low, high)
 
     def are_due(self, took_s: float) -> bool:
-        """Whether to search for deleted ranges after a scan that took so long.
+        """Whether to search for gaps after a scan that took `took_s`.
 
-        On a slow machine all scans may seem slow. So each adds a share of its time to a budget, and searches use it up.
+        On a slow machine every scan may look slow. Each therefore adds a fraction of its time to a budget, which
+        unsuccessful searches consume.
         """
         self._credit_s = min(self._credit_s + took_s * IN_VAIN, MAX_CREDIT_S)
         return self._credit_s > 0
 
     def find(self, cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> None:
-        """Goes through at most so many rows of [low, high) with a cursor, and notes a range where a step is slow.
+        """Steps through up to `rows` rows of [low, high) and records a gap wherever a step is slow.
 
-        What was slow before because it came from the disk is cached by now. Raises what the cursor's status does.
+        The preceding scan has cached the data, so disk reads do not count. Raises the cursor's status error.
         """
         began_s = thread_time()
         if not self._find(cursor, low, high, rows, reverse):
             self._credit_s -= thread_time() - began_s
 
     def _find(self, cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> bool:
-        """Whether there was a gap."""
+        """Returns whether a gap was found."""
         step = cursor.prev if reverse else cursor.next
         has_found = False
         edge = high if reverse else low  # everything up to here is empty
@@ -157,7 +157,7 @@ class TombstoneRanges:
             is_slow = _is_slow(step if at else arrive) and all(_is_slow(arrive) for _ in range(CONFIRMATIONS))
             key = cursor.key() if cursor.valid() else None
             if key is None:
-                cursor.status()  # what cannot be read is not empty
+                cursor.status()  # a read error must not be taken for an empty range
             elif not low <= key < high:
                 key = None
             if is_slow and reverse:
@@ -171,7 +171,7 @@ class TombstoneRanges:
         return has_found
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """To be called for keys that were written or deleted."""
+        """Updates the gaps after a write."""
         of = self._by_prefix.get
         for key, value in rows.items():
             known = of(key[:PREFIX_BYTES])
@@ -179,5 +179,4 @@ class TombstoneRanges:
                 known.put(key)
 
     def forget(self) -> None:
-        """Forgets all ranges."""
         self._by_prefix.clear()

@@ -1,7 +1,7 @@
-"""An engine for rows that nobody serves, whose deleted and replaced rows are gone from its files as well.
+"""An offline engine that physically erases deleted and overwritten rows from its files.
 
-RocksDB keeps such rows until it merges the files that have them. One rule: when `close_clean` returns, no file in the
-folder has anything that was deleted or replaced, its own logs and lists of files included.
+RocksDB normally keeps such rows until compaction. Invariant: when `close_clean` returns, no file in the directory
+contains deleted or overwritten data, including RocksDB's info logs and manifest.
 """
 
 from __future__ import annotations
@@ -14,18 +14,16 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.rocks import RocksEngine, fault
 from rewinddb.storage.rocks_options import RocksSettings
 
-INFO_LOGS: Final = "LOG*"  # RocksDB's own, which name keys
+INFO_LOGS: Final = "LOG*"  # RocksDB's info logs, which can contain keys
 
 
 class WipingEngine(RocksEngine):
-    """See `RocksEngine`."""
-
     def __init__(self, folder: Path, settings: RocksSettings) -> None:
         super().__init__(folder, settings)
         self._settings = settings
 
     def wipe(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
-        """Deletes all keys from `low` to before `high`. No file has any of it when this returns."""
+        """Deletes the [low, high) ranges and compacts them, so that no file contains their data on return."""
         changes = WriteSet()
         for low, high in ranges:
             changes.delete_range(low, high)
@@ -48,14 +46,14 @@ class WipingEngine(RocksEngine):
         database: Any = self._db
         try:
             database.compact_range(low, high)
-        except Exception as error:  # rocksdict knows no narrower class
+        except Exception as error:  # rocksdict raises plain Exception
             raise fault(error) from error
 
     def close_clean(self) -> None:
-        """Closes it, and wipes what else was deleted or replaced. Raises RewindError."""
+        """Erases all remaining deleted and overwritten data, and closes the engine. Raises RewindError."""
         self.flush()
         self._merge(None, None)
         self.close()
-        RocksEngine(self.folder, self._settings).close()  # which begins a list of files without those that are gone
+        RocksEngine(self.folder, self._settings).close()  # reopening writes a manifest without the deleted files
         for path in self.folder.glob(INFO_LOGS):
             path.unlink()
