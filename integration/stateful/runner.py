@@ -115,6 +115,9 @@ def _machine_class(report, rules):
             try:
                 method(self)
                 self.check_state()
+            except KeyboardInterrupt:
+                self.has_failed = True  # an error in `clean_up` would replace the interrupt
+                raise
             except Exception as error:
                 self.has_failed = True
                 report.failures.append(Failure(error, self.transcript, self.server.errors[-3:]))
