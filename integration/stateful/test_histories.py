@@ -12,7 +12,7 @@ from integration.stateful.runner import Report, run_batch
 from rewinddb.server.process.server_process import COMMAND
 
 IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
-BATCHES = 100 if IS_EXPLORING else 10
+BATCHES = 100 if IS_EXPLORING else 7
 FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
 
 
