@@ -1,6 +1,6 @@
-"""The terms, by family. Importing this package fills the registry; one rule: a term's number stands in one file.
+"""The ReQL terms, one module per family. Importing this package fills the registry.
 
-Modules that the terms do not need take `has` from here: so all terms are declared when they ask.
+Modules that the terms do not depend on import `has` from here, which guarantees that all terms are registered.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Terms that make and drop databases and tables (terms/db_table.cc). What they changed is shown as configurations."""
+"""Terms that create, drop and list databases and tables (terms/db_table.cc)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from rewinddb.proxy.reql.values import Db, as_db, as_string, check_array_size
 
 
 def db_and_name(env: Env, arguments: tuple[Any, ...], optargs: dict[str, Any]) -> tuple[Db, str]:
-    """(database, table name) of a term called on a database, or on none."""
+    """Returns (database, table name) for a term with an optional database argument."""
     if len(arguments) == 1:
         database = default_db(env, optargs)
         return database, check_name(argument(as_string, env, arguments[0], 0), "Table", 0)
@@ -48,7 +48,6 @@ def db_create(env: Env, name: str) -> dict[str, Any]:
 
 @term(Term.DB_DROP, "db_drop", "1", takes=(as_string,), determinism=NEVER, traits=ADMINISTERS)
 def db_drop(env: Env, name: str) -> dict[str, Any]:
-    """Drops a database and its tables."""
     check_name(name, "Database", 0)
     if name == SYSTEM_DB:
         raise ReqlOpFailedError(f"Database `{name}` is special; you can't delete it.")
@@ -82,7 +81,7 @@ def _names(env: Env, names: Iterable[str]) -> list[str]:
 
 
 def _as_primary_key(env: Env, value: Any) -> str:
-    """`rethinkdb-import` sends null for the JSON files of a new table, which RethinkDB refuses."""
+    """Accepts null, which `rethinkdb-import` sends for JSON files of a new table. RethinkDB rejects it."""
     return "id" if value is None else as_string(env, value)
 
 
@@ -104,7 +103,7 @@ TABLE_CREATE_OPTARGS: dict[str, Any] = {
     traits=ADMINISTERS,
 )
 def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
-    """Makes a table, ready for use when this returns."""
+    """Creates a table, which is ready for use on return."""
     layout = layout_of(env, optargs)
     durability = optargs.get("durability") or env.world.durability
     database, name = db_and_name(env, arguments, optargs)

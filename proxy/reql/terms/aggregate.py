@@ -1,7 +1,6 @@
-"""Terms that make one value of a sequence: count, sum, avg, min, max, reduce (terms/seq.cc, shards.cc).
+"""Aggregation terms: count, sum, avg, min, max and reduce (terms/seq.cc, shards.cc).
 
-One rule: rows for which the function fails because something is absent are left out; a group all of whose rows
-are left out does not exist.
+Rows for which the function raises a non-existence error are skipped. A group with only such rows is omitted.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ _STRINGS: Final = frozenset({str})
 
 
 class OfPart(Terminal):
-    """What another terminal comes to for some of the rows, as the only item of a list; of no rows it is empty."""
+    """Wraps a terminal's result for one part of a parallel scan in a list, which is empty if there were no rows."""
 
     __slots__ = ("_terminal",)
 
@@ -70,8 +69,6 @@ class OfPart(Terminal):
 
 
 class Count(Terminal):
-    """How many rows."""
-
     __slots__ = ()
 
     def reads(self) -> Fields:
@@ -88,7 +85,7 @@ class Count(Terminal):
 
 
 class CountMatching(Terminal):
-    """How many rows a condition holds for."""
+    """Counts the rows that satisfy a predicate."""
 
     __slots__ = ("_keep", "_reads")
 
@@ -124,7 +121,7 @@ class CountMatching(Terminal):
     lifts=range(1, 2),
 )
 def count(env: Env, value: Any, *wanted: Any) -> Any:
-    """How many rows, or how many for which a function holds or that equal a value; the size of other data."""
+    """Counts all rows, or those that satisfy a function or equal a value. For other datums, returns their size."""
     if not wanted:
         return _count_all(env, value)
     what = wanted[0]
@@ -158,7 +155,7 @@ def _count_all(env: Env, value: Any) -> Any:
 
 
 def _count_texts(env: Env, stream: Stream) -> int:
-    """Counts rows without a look inside."""
+    """Counts rows without decoding them."""
     check_batch_options(env)
     found = 0
     while (passed := stream.source_count(env)) is not None:
@@ -177,7 +174,7 @@ class Aggregation(Terminal):
 
     def __init__(self, func: Func | None, place: Path | None = None) -> None:
         self._func = func
-        self._place = place  # of what is no number, if not the term itself
+        self._place = place  # the path for type errors; None for the term itself
 
     def begin(self, env: Env) -> Any:
         return NOTHING
@@ -186,7 +183,7 @@ class Aggregation(Terminal):
         return None if self._func is None else fields_of([self._func])
 
     def numbers(self, rows: Rows) -> list[int | float]:
-        """The numbers to take in; what is absent or null is left out."""
+        """Returns the numbers to aggregate, skipping missing values and null."""
         values = rows if self._func is None else each_or(self._func, rows, ABSENT)
         if set(map(type, values)) <= _NUMBERS:
             return values
@@ -200,7 +197,7 @@ class Aggregation(Terminal):
 
 
 class Numbers(Terminal):
-    """The numbers that an aggregation takes in. To add them up in their order gives the same last digit as one sum."""
+    """Collects the numbers of one part. Adding them in order keeps the result identical to a serial scan."""
 
     __slots__ = ("_of",)
 
@@ -233,7 +230,7 @@ class Sum(Aggregation):
         numbers = self.numbers(rows)
         if not numbers:
             return accumulator
-        return fold_left(add, numbers, 0.0 if accumulator is NOTHING else accumulator)  # whole numbers round, too
+        return fold_left(add, numbers, 0.0 if accumulator is NOTHING else accumulator)  # integers round as doubles too
 
     def end(self, env: Env, accumulator: Any) -> Any:
         return 0 if accumulator is NOTHING else d.number(accumulator)
@@ -287,7 +284,7 @@ def _without_index(id: Term, name: str, terminal: type[Aggregation]) -> None:
             argument(as_table, env, value, 0)
             fail(f"Cannot call {name} on an index.")
         stream = as_stream(env, value)
-        place = () if stream.is_stored else None  # the shards add up what they have, and they are no term
+        place = () if stream.is_stored else None  # RethinkDB sums on the shards, so errors have no backtrace
         return run_terminal(env, stream, terminal(func, place))
 
 
@@ -299,9 +296,9 @@ _without_index(Term.AVG, "avg", Average)
 
 
 class Extreme(Aggregation):
-    """The row with the least (sign -1) or greatest (sign 1) value; of several, the first.
+    """Finds the first row with the smallest (sign -1) or largest (sign 1) value.
 
-    Accumulator: (value, row, the row's text if perhaps not all of the row was decoded).
+    The accumulator is (value, row, the row's text if it was only partially decoded).
     """
 
     __slots__ = ("_name", "_pick", "_sign", "_stream")
@@ -353,7 +350,7 @@ def _extreme(id: Term, name: str, sign: int) -> None:
         lifts=NONE,
     )
     def extreme(env: Env, value: Any, *funcs: Any, path: Path, index: Any = ABSENT) -> Any:
-        """The row with the extreme value; by an index, a selection that finds it when it is looked at."""
+        """Returns the row with the extreme value; with an index, a lazy selection of it."""
         func = func_or_field(env, funcs[0], path, 1) if funcs else None
         if index is ABSENT:
             if func is None and value.__class__ is Table:
@@ -391,7 +388,7 @@ def _end_of_index(env: Env, table: Table, index: str | None, name: str, sign: in
 
 
 class Reduce(Terminal):
-    """func(func(first, second), third) ... are_stored: the rows are those of a table, as they are."""
+    """Reduces rows from left to right. `are_stored` means that they are unmodified table rows."""
 
     __slots__ = ("_are_stored", "_func")
 
@@ -414,8 +411,10 @@ class Reduce(Terminal):
         return accumulator
 
     def in_parts(self) -> tuple[Terminal, Terminal] | None:
-        """Parts give all values. So the function is called in one order, on which its answer may depend, if only in the
-        last digit. To pass stored rows would take longer than to read them here."""
+        """Parts return all their values, so the function is applied in a fixed order, which may affect the result.
+
+        Stored rows are not split, since transferring them is slower than reading them here.
+        """
         return None if self._are_stored else (Values(), self)
 
 

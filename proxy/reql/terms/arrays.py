@@ -1,7 +1,7 @@
-"""Terms on arrays: adding, changing and removing elements, and arrays as sets (terms/arr.cc).
+"""Array terms: inserting, changing and removing elements, and set operations (terms/arr.cc).
 
-One rule: no array that came in is changed. Positions between elements (insert_at, splice_at) go one further than
-positions of elements (change_at, delete_at); negative ones count from the end.
+Input arrays are never modified. Positions between elements (insert_at, splice_at) range one further than positions of
+elements (change_at, delete_at); negative ones count from the end.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from rewinddb.proxy.reql.values import Grouped, as_datum, check_array_size, wron
 
 
 def _array(env: Env, value: Any) -> list[Any]:
-    """An array; unlike `as_array`, the term is blamed for what is none, as RethinkDB does here."""
+    """Like `as_array`, but blames the term itself for a type error, as RethinkDB does here."""
     d.expect(value, "ARRAY")
     return value  # type: ignore[no-any-return]
 
 
 def _as_array(env: Env, value: Any) -> list[Any]:
-    """The same for an argument, before those after it are evaluated."""
+    """`_array` as an argument converter, so that it fails before later arguments are evaluated."""
     return argument(_array, env, as_datum(env, value), THE_TERM)  # type: ignore[no-any-return]
 
 
@@ -83,7 +83,7 @@ def _out_of_bounds(place: int, size: int) -> None:
 
 
 def _space(array: list[Any], index: int) -> int:
-    """A position between elements."""
+    """Resolves an index to a position between elements."""
     size = len(array)
     place = place_in(index, size + 1)
     if place > size:
@@ -92,7 +92,7 @@ def _space(array: list[Any], index: int) -> int:
 
 
 def _element(array: list[Any], index: int) -> int:
-    """The position of an element that is there."""
+    """Resolves an index to an existing element."""
     size = len(array)
     place = place_in(index, size)
     if place >= size:
@@ -120,7 +120,7 @@ def change_at(env: Env, array: list[Any], index: int, item: Any) -> list[Any]:
 
 @term(Term.DELETE_AT, "delete_at", "2..3", takes=(_as_array, _as_index, _as_index), traits=PART_OF_TEXT, lifts=ALL)
 def delete_at(env: Env, array: list[Any], index: int, *end: int) -> list[Any]:
-    """Without one element, or without those from `index` up to `end`."""
+    """Removes one element, or those in [index, end)."""
     if not end:
         place = _element(array, index)
         return [*array[:place], *array[place + 1 :]]
@@ -138,7 +138,7 @@ def delete_at(env: Env, array: list[Any], index: int, *end: int) -> list[Any]:
 
 
 def _distinct(items: list[Any], seen: set[Any]) -> list[Any]:
-    """The items that are not in `seen`, each once; `seen` grows by them."""
+    """Returns the items that are not in `seen`, without duplicates, and adds them to it."""
     out = []
     for item in items:
         key = order.hashable_key(item)
@@ -205,10 +205,10 @@ def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
 
 @special(Term.DIFFERENCE, "difference", "2", traits=HANDS_ROWS_ON | QUICK | PART_OF_TEXT, lifts=ALL)
 def difference(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """The elements of a sequence that are not in another one; what comes twice stays twice.
+    """Returns the elements of a sequence that are not in another one, keeping duplicates.
 
-    It is a filter: the other sequence is looked at for the first row, and for none if there is none, and what is
-    absent from it leaves all rows out (terms/rewrites.cc).
+    It is a filter (terms/rewrites.cc): the other sequence is evaluated only when the first row arrives, and a
+    non-existence error in it filters out all rows.
     """
     node = compiler.compile_call(_DIFFERENCE, raw, path)
     if all(argument.term != Term.ARGS for argument in node.arguments):

@@ -1,4 +1,4 @@
-"""`changes`: which rows a feed is about, from the stream it was called on (terms/seq.cc, changefeed.cc)."""
+"""The `changes` term: builds the feed that matches the stream it is called on (terms/seq.cc, changefeed.cc)."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
 
 
 def _parts(union: Union) -> list[Stream]:
-    """The streams of a union and of those in it, each with what is done to all (union_datum_stream_t)."""
+    """Flattens nested unions and pushes the union's operations down to each input (union_datum_stream_t)."""
     parts: list[Stream] = []
     for stream in union.streams:
         parts += _parts(stream) if isinstance(stream, Union) else [stream]
@@ -94,7 +94,7 @@ def _parts(union: Union) -> list[Stream]:
 
 
 def _blamed(feed: FeedStream, path: Path) -> FeedStream:
-    """The feed, with the term to blame for what cannot be done with it."""
+    """Sets the feed's error path and returns the feed."""
     feed.path = path
     return feed
 
@@ -168,7 +168,7 @@ def _changes_of_stream(env: Env, stream: Stream, options: FeedOptions, path: Pat
 
 
 def _innermost(stream: Stream, path: Path) -> Path:
-    """The path of the stream that slices were made of: each slice is the first argument of what is around it."""
+    """Returns the path of the stream beneath nested slices, each of which is the first argument of its parent."""
     path = (*path, 0)
     while isinstance(stream, Slice):
         stream, path = stream.inner, (*path, 0)
@@ -196,7 +196,7 @@ def _changes_of_first(env: Env, stream: Slice, count: int, options: FeedOptions,
 
 
 def _is_empty(stream: Any) -> bool:
-    """Whether there can be no row in what a stream reads, so that RethinkDB makes an empty array of it."""
+    """Whether the stream's range is empty, in which case RethinkDB replaces it with an empty array."""
     return isinstance(stream, (TableScan, IndexScan)) and stream.part.is_empty
 
 
@@ -218,16 +218,19 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     _prepare(env, source)
     check_resumption(env, options)
     feed = _subscribe(env, source, options)
-    # Subscribed and viewed in one breath: the view holds exactly what the queue will not tell.
+    # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
     at = env.data.view() if options.include_initial else None
     initial = stream if at is not None else None
-    # An index may be another one by the time of the next query.
+    # Index feeds are not shared: the index may be redefined before the next query.
     projection = env.projection if isinstance(stream, (TableScan, KeyedRows)) else None
     return RangeFeed(env, feed, options, _copies(stream), list(operations), initial, at, projection)
 
 
 def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
-    """How often a row (primary key bytes, JSON text) is among the rows that the stream reads; None: all are once."""
+    """Returns a function that counts how often the stream contains a row (encoded key, JSON text).
+
+    None means that it contains every row once.
+    """
     if isinstance(stream, TableScan):
         part = stream.part
         if not part.bounded:
@@ -257,7 +260,7 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
 
 
 def check_resumption(env: Env, options: FeedOptions) -> None:
-    """Raises ReqlOpFailedError if a feed is to be resumed from where the log does not reach back to."""
+    """Raises ReqlOpFailedError if the resume position is outside the retained log."""
     if options.resume_after is not None:
         check_retained(env, options.resume_after)
 
@@ -279,10 +282,10 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
 
 
 def _prepare(env: Env, source: StoredTable) -> None:
-    """To be called before a feed of a stored table begins.
+    """Prepares the read for a feed of a stored table.
 
-    It is the leader's, as by RethinkDB, also where outdated rows would do: another server learns of a change only
-    after the write was answered.
+    As in RethinkDB, feeds run on the leader even in "outdated" mode, because other servers see a change only after the
+    write is acknowledged.
     """
     if env.read_mode == "outdated":
         env.read_mode, env.read_prepared = "single", False
@@ -290,7 +293,7 @@ def _prepare(env: Env, source: StoredTable) -> None:
 
 
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, key: bytes | None = None) -> Feed:
-    """A feed of the changes of a stored table or of one of its rows, which ends when its user may not read them."""
+    """Subscribes to a stored table or one of its rows. The feed fails if its user loses read permission."""
     feed: Feed = env.world.feeds.subscribe(source.table.table_id, options.queue_size, key)
     permissions = env.permissions
     if permissions is not None:
@@ -306,7 +309,7 @@ def _row_of(env: Env, source: Any, key: Any) -> list[Any]:
 def _polled(
     env: Env, source: Any, options: FeedOptions, note: int, rows_of: Callable[[Any], list[Any]], operations: list[Any]
 ) -> FeedStream:
-    """A feed of a system table, whose rows `rows_of` computes anew."""
+    """Builds a feed of a system table, whose rows `rows_of` recomputes."""
     primary_key = source.primary_key
     _refuse_positions(options)
     if options.include_offsets:

@@ -1,7 +1,6 @@
-"""Terms on how tables are set up: config, status, reconfigure, rebalance (terms/db_table.cc).
+"""Table configuration terms: config, status, reconfigure and rebalance (terms/db_table.cc).
 
-One rule: shards are configuration that is kept and shown; all rows of a server are in one store, so that nothing
-moves when they change.
+The shard count is only stored and reported. A server keeps all rows in one store, so changing it moves no data.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ REPAIRS = ("_debug_recommit", "unsafe_rollback", "unsafe_rollback_or_erase")
 
 
 def _system_row(env: Env, table_name: str, key: str, absent: str) -> SingleSelection:
-    """A row of a system table, as a selection that may be written to; to be called after the checks."""
+    """Returns a system table row as a writable selection. The caller checks permissions first."""
     table = find_table(env, Db(SYSTEM_DB, SYSTEM_DB_UUID), table_name)
     source: Any = table.source
     text = source.text(env, key)
@@ -146,7 +145,7 @@ def _reconfigure(env: Env, table: CatalogTable, layout: Layout, dry_run: bool) -
 
 
 def _repair(env: Env, database: Db, table: Table | None, optargs: dict[str, Any]) -> dict[str, Any]:
-    """An emergency repair: of tables that have lost their majority, which a server that answers never has."""
+    """Validates `emergency_repair`, then fails: a server that can answer has not lost its quorum."""
     mode = optargs["emergency_repair"]
     if as_string(env, mode) not in REPAIRS:
         fail(
@@ -167,7 +166,7 @@ def _repair(env: Env, database: Db, table: Table | None, optargs: dict[str, Any]
 
 @term(Term.REBALANCE, "rebalance", "0..1", determinism=NEVER, traits=ADMINISTERS)
 def rebalance(env: Env, *target: Any) -> dict[str, Any]:
-    """Spreads rows evenly over shards. There is nothing to move; too few rows cannot be spread, as in RethinkDB."""
+    """Reports a rebalance without moving data. As in RethinkDB, a table with too few rows is not counted."""
     if not target:
         fail("`rebalance` can only be called on a table or database.")
     database, table = _target(env, target[0])

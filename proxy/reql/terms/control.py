@@ -1,4 +1,4 @@
-"""Terms that decide what runs: functions, variables, branches, defaults, errors, and the literals around them."""
+"""Control flow terms: functions, variables, branches, defaults and errors, and the datum constructors."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     has_limit = "array_limit" in compiler.global_optargs
     if all(node.constant is not MISSING for node in nodes) and len(nodes) <= 100_000:
         constant = [node.constant for node in nodes]
-        # With a limit of its own the query looks at each array within.
+        # With a custom array limit, each nested array has to be checked at run time.
         within = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
 
         def give(env: Env) -> Any:
@@ -111,7 +111,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
 @special(Term.ARGS, "args", "1", traits=GIVES_NO_DATUM)
 def args(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """An array, and nothing else; whatever it is an argument of puts the elements in its place (terms/arr.cc)."""
+    """Evaluates to an array, which the enclosing term splices into its arguments (terms/arr.cc)."""
     nodes = _lazy_nodes(compiler, raw, path, Term.ARGS)
 
     def run(env: Env) -> Any:
@@ -213,7 +213,7 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Calls a function (or gives a constant); maps over groups of its second argument (terms/control.cc)."""
     arguments, raw_optargs = compiler.split(raw, path)
     spec = TERMS[Term.FUNCALL]
-    compiler.compile_optargs(spec, raw_optargs, path)  # which have a meaning among RethinkDB's own servers only
+    compiler.compile_optargs(spec, raw_optargs, path)  # validated only; they are internal to RethinkDB
     if not arguments:
         raise ReqlCompileError(f"Expected {spec.arity()} but found 0.", path)
     nodes = [
@@ -252,7 +252,7 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
 
 def _called(env: Env, target: Node) -> Node:
-    """Whose value a call gives: that of the function's body, or the constant."""
+    """Returns the node that produces a call's value: the function's body, or the constant."""
     while target.term != Term.FUNC and target.made_by is not None:
         maker = target.made_by(env)
         if maker is None:
@@ -279,7 +279,7 @@ def _lazy_nodes(compiler: Compiler, raw: list[Any], path: Path, id: Term) -> lis
 
 
 def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]:
-    """The nodes with `r.args` replaced by constants for its elements, each as deterministic as all of them together."""
+    """Replaces each `r.args` node with constants for its elements, which inherit its determinism."""
     if not any(node.term == Term.ARGS for node in nodes):
         return nodes
     out = []
@@ -378,7 +378,7 @@ _logic(Term.OR, "or", stops_at=True)
 
 @special(Term.DEFAULT, "default", "2", traits=LOOKS_AT_GROUPS | QUICK | SUM_OF_TEXTS, lifts=ALL)
 def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """The first argument unless it is null or absent (terms/error.cc); a function gets the message."""
+    """Returns the first argument unless it is null or missing (terms/error.cc). A function receives the message."""
     nodes = _lazy_nodes(compiler, raw, path, Term.DEFAULT)
     taken_slot = compiler.new_slot()
 

@@ -1,4 +1,4 @@
-"""Terms with random results: random, sample, uuid (terms/random.cc, uuid.cc). One rule: `env` has the random source."""
+"""Terms with random results: random, sample and uuid (terms/random.cc, uuid.cc). The RNG comes from `env`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from rewinddb.proxy.reql.values import Selection, as_bool, as_integer, as_number
     lifts=ALL,
 )
 def random(env: Env, *bounds: int | float, **optargs: bool) -> int | float:
-    """A whole number in [low, high), or with `float` (or without bounds) any number."""
+    """Returns an integer in [low, high), or a float with `float` or without bounds."""
     if optargs.get("float", not bounds):
         low, high = (0.0, 1.0) if not bounds else (0.0, float(bounds[0])) if len(bounds) == 1 else map(float, bounds)
         return _random_float(env, low, high)
@@ -53,7 +53,7 @@ def _whole(which: str, bound: int | float) -> int:
 
 
 def _random_float(env: Env, low: float, high: float) -> int | float:
-    # The distance of the bounds may be more than a double can hold.
+    # The difference of the bounds may overflow a double.
     scale = 4.0 if (low > 0) != (high > 0) and abs(low) > sys.float_info.max / 2 - abs(high) else 1.0
     low, high = low / scale, high / scale
     result = low + env.world.random().random() * (high - low)
@@ -67,7 +67,7 @@ def _random_float(env: Env, low: float, high: float) -> int | float:
 
 @term(Term.SAMPLE, "sample", "2", takes=(None, as_integer), determinism=NEVER, traits=PART_OF_TEXT, lifts=ALL)
 def sample(env: Env, value: Any, count: int) -> Any:
-    """So many elements of a sequence, each with the same chance, in random order."""
+    """Returns a uniform random sample of a sequence, in random order (reservoir sampling)."""
     if count < 0:
         fail(f"Number of items to sample must be non-negative, got `{count}`.")
     check_array_size(env, count)

@@ -1,6 +1,6 @@
-"""distinct (terms/sort.cc; datum_stream/ordered_distinct).
+"""The `distinct` term (terms/sort.cc; datum_stream/ordered_distinct).
 
-One rule: along an index it jumps from value to value, however many rows are under each.
+On an index it is a skip scan, which jumps from value to value however many rows share each.
 """
 
 from __future__ import annotations
@@ -69,12 +69,12 @@ class IndexedValues(Stream):
                 self._high = last
             else:
                 self._low = after_prefix(last)
-            # Where many rows share a value there is nothing to gain from reading far ahead.
+            # Reading far ahead gains nothing if many rows share a value.
             self._limit = min(limit * 2, MAX_CHUNK) if len(found) * 2 > limit else FIRST_LOOK
         return [self._value(key, self._row(env, key, keys[at])) for key, at in found.items()]
 
     def _row(self, env: Env, key: bytes, primary_key: bytes) -> Any:
-        """The row behind an entry, if it is needed to know the value."""
+        """Loads an entry's row if the key alone does not determine the value."""
         if b"PT" not in key:
             return None
         text = env.data.get(self._source.table.table_id, primary_key)
@@ -90,7 +90,7 @@ class IndexedValues(Stream):
     traits=HANDS_ROWS_ON | QUICK | PART_OF_TEXT,
 )
 def distinct(env: Env, value: Any, *, path: Path, index: str | None = None) -> Any:
-    """All different rows in order; of a table with `index` the different values of the index, as a stream."""
+    """Returns the distinct rows in order; for a table with `index`, a stream of the index's distinct values."""
     if isinstance(value, (Table, TableSlice)):
         stream = _of_table(env, value if isinstance(value, TableSlice) else TableSlice(value), index, path)
         if stream is not None:
@@ -101,7 +101,7 @@ def distinct(env: Env, value: Any, *, path: Path, index: str | None = None) -> A
 
 
 class Different(Terminal):
-    """The first of all rows that are equal. Accumulator: the rows by their hashable keys."""
+    """Keeps the first of each set of equal rows. The accumulator maps hashable keys to rows."""
 
     __slots__ = ()
 
@@ -129,7 +129,7 @@ class Different(Terminal):
 
 
 class DifferentOfPart(Different):
-    """The same for some of the rows, in the order in which they came."""
+    """`Different` for one part of a parallel scan; keeps the input order."""
 
     __slots__ = ()
 
@@ -138,7 +138,7 @@ class DifferentOfPart(Different):
 
 
 def _of_table(env: Env, part: TableSlice, index: str | None, path: Path) -> Stream | None:
-    """Along an index; None if the slice is along another one."""
+    """Runs `distinct` along an index. Returns None if the slice already uses another index."""
     primary_key = part.table.source.primary_key
     if index == primary_key:
         return slice_stream(env, part).add(MapRows(FieldFunc(env, primary_key, path), path))
@@ -147,9 +147,9 @@ def _of_table(env: Env, part: TableSlice, index: str | None, path: Path) -> Stre
         return None
     along = TableSlice(part.table, name, part.low, part.high, part.low_open, part.high_open, part.sorting or 1)
     if index is None:
-        # Primary keys differ, so nothing is to be done; the operation says that this is no plain read any more.
+        # Primary keys are unique, so this is a no-op; it only marks the stream as no longer a plain read.
         return slice_stream(env, along).add(RowOperation("distinct", path, lambda env, rows: rows))
     if isinstance(part.table.source, StoredTable):
-        with suppress(ReqlError):  # which is told to who reads the slice
+        with suppress(ReqlError):  # raised again when the slice is read
             return IndexedValues(env, part.table.source, along)
     return slice_stream(env, along)

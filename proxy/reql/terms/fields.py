@@ -1,6 +1,6 @@
-"""The name of a field where a function is expected: `sum('a')`, `group('a')`, `order_by('a')` (GET_FIELD_SHORTCUT).
+"""Field names used as functions, as in `sum('a')`, `group('a')` and `order_by('a')` (GET_FIELD_SHORTCUT).
 
-One rule: it gives what the term `get_field` gives, without the price of a call per row.
+The result is that of the `get_field` term, without the cost of a call per row.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class FieldFunc(NativeFunc):
             raise NoAttribute(key, row) from None
 
     def _is_in(self, item: Any) -> bool:
-        """Whether an element has the field; null, as anything absent, has none."""
+        """Whether an element has the field. Null has no fields."""
         if item.__class__ is list:
             fail("Cannot perform get_field on a sequence of sequences.")
         if item is None:
@@ -78,7 +78,7 @@ def _check_object(row: Any) -> None:
 
 
 def func_or_field(env: Env, value: Any, path: Path, at: int) -> Func:
-    """A function as it is, a datum as the function that gets this field. `at`: the argument; `path`: of its term."""
+    """Returns a function unchanged, and converts a datum to a field getter. `at` is its position in `path`."""
     if isinstance(value, Func):
         return value
     if value.__class__ not in PLAIN and isinstance(value, Value) and value.__class__ is not SingleSelection:
@@ -89,7 +89,7 @@ def func_or_field(env: Env, value: Any, path: Path, at: int) -> Func:
 
 
 def fields_of(funcs: list[Func]) -> Fields | None:
-    """The fields of a row that any of the functions looks at; None: all, or it is not known."""
+    """Returns the row fields that any of the functions reads; None for all or unknown."""
     found: Fields = frozenset()
     for func in funcs:
         if isinstance(func, FieldFunc):

@@ -1,4 +1,4 @@
-"""fold: an accumulator led through a sequence, which may emit rows on its way (terms/seq.cc, datum_stream/fold)."""
+"""The `fold` term: an ordered reduction that can also emit rows (terms/seq.cc, datum_stream/fold)."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def fold(
 
 
 def _reads(func: Func, emit: Func | None) -> Fields | None:
-    """The fields of the rows that anybody looks at."""
+    """Returns the row fields that the functions read."""
     fields = fields_read(func, 1, 2)
     others = NO_FIELDS if emit is None else fields_read(emit, 1, 3)
     return None if fields is None or others is None else fields | others

@@ -1,4 +1,4 @@
-"""`for_each`: a write for each row, and what all of them come to (terms/writes.cc, datum_t's stats_merge)."""
+"""The `for_each` term: runs a write per row and merges the results (terms/writes.cc, datum_t's stats_merge)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _with_results(env: Env, total: dict[str, Any], function: Func, row: Any, war
     value = function.call(row)
     try:
         result = as_datum(env, value)
-    except ReqlError as error:  # RethinkDB says no more of what is no datum at all
+    except ReqlError as error:  # RethinkDB gives no details for a non-datum
         said = f"{FOR_EACH_FAILED}  {error.message}" if value.__class__ is SingleSelection else FOR_EACH_FAILED
         raise _for_each_error(error, said, function) from error
     try:

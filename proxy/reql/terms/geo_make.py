@@ -1,6 +1,6 @@
-"""Terms that make geometries and turn them into each other (terms/geo.cc).
+"""Terms that construct, convert and measure geometries (terms/geo.cc).
 
-One rule: what leaves here is valid. All but `point` give what may differ in the last bit from machine to machine.
+All returned geometries are valid. Except for `point`, results may differ in the last bit between machines.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def point(env: Env, longitude: float, latitude: float) -> dict[str, Any]:
 
 
 def _as_position(env: Env, value: Any) -> Any:
-    """The longitude and latitude of a point. The term is blamed for data that are none."""
+    """Converts a point to (longitude, latitude), blaming the term itself for invalid data."""
     return argument(_position, env, as_datum(env, value), THE_TERM)
 
 
@@ -45,7 +45,7 @@ def line(env: Env, *points: Any) -> dict[str, Any]:
 
 @term(Term.POLYGON, "polygon", "3..*", takes=(_as_position,), determinism=SINGLE_SERVER, lifts=ALL)
 def polygon(env: Env, *points: Any) -> dict[str, Any]:
-    check_array_size(env, len(points) + (points[0] != points[-1]))  # it is closed
+    check_array_size(env, len(points) + (points[0] != points[-1]))  # the ring is closed
     return _valid(geo.polygon_of(list(points)))
 
 
@@ -113,7 +113,7 @@ REMEMBERED_VERTICES: Final = 256
 
 
 def chosen_ellipsoid(env: Env, optargs: dict[str, Any]) -> geodesy.Ellipsoid:
-    """What the optarg `geo_system` names, or describes by `a` and `f`."""
+    """Returns the ellipsoid that the `geo_system` optarg names, or defines by `a` and `f`."""
     system = optargs.get("geo_system", "WGS84")
     if system.__class__ is dict and d.is_object(system):
         return _custom_ellipsoid(env, system)
@@ -136,7 +136,7 @@ def _custom_ellipsoid(env: Env, system: dict[str, Any]) -> geodesy.Ellipsoid:
 
 
 def chosen_unit(optargs: dict[str, Any]) -> float:
-    """The metres in the optarg `unit`."""
+    """Returns the metres per `unit`."""
     return geodesy.metres_in(optargs.get("unit", "m"))
 
 
@@ -151,7 +151,7 @@ def chosen_unit(optargs: dict[str, Any]) -> float:
     lifts=ALL,
 )
 def distance(env: Env, first: Any, second: Any, **optargs: Any) -> int | float:
-    """From a point to anything, either way round."""
+    """Returns the distance between a point and any geometry, in either argument order."""
     first = argument(geo.as_geometry, env, first, 0)
     on = chosen_ellipsoid(env, optargs)
     unit = chosen_unit(optargs)
@@ -170,7 +170,7 @@ def distance(env: Env, first: Any, second: Any, **optargs: Any) -> int | float:
     lifts=ALL,
 )
 def circle(env: Env, centre: Any, radius: float, **optargs: Any) -> dict[str, Any]:
-    """A polygon or line that comes near to a circle."""
+    """Returns a polygon or line that approximates a circle."""
     vertices = optargs.get("num_vertices", 32)
     if not 0 <= vertices < 2**32:
         fail(f"Integer too large: {vertices}", "num_vertices")
@@ -187,7 +187,7 @@ def circle(env: Env, centre: Any, radius: float, **optargs: Any) -> dict[str, An
 
 @lru_cache(maxsize=64)
 def _circle(centre: geo.Position, radius: float, vertices: int, on: geodesy.Ellipsoid, filled: bool) -> dict[str, Any]:
-    """Kept for a while, because a filter asks for the same circle with every row."""
+    """Cached, because a filter builds the same circle for every row."""
     return _outlined(geodesy.circle(centre, radius, vertices, on), filled)
 
 

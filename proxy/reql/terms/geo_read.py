@@ -92,7 +92,7 @@ def get_nearest(env: Env, table: Table, centre: Any, index: str | None = None, *
     try:
         source, found = _index(env, table, name, "get_nearest")
     except ReqlError as error:
-        error.path = ()  # found out by the reading, which is no term
+        error.path = ()  # a read error has no backtrace
         raise
     rows = NearestSearch(source, found, place, max_distance, max_results, ellipsoid).run(env)
     check_array_size(env, len(rows))

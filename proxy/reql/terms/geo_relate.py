@@ -1,4 +1,4 @@
-"""Terms that say how geometries lie to each other: intersects and includes, also on sequences (terms/geo.cc)."""
+"""Geometric predicates: intersects and includes, which also filter sequences (terms/geo.cc)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`grant`: what a user may do everywhere, in a database, or with a table (auth/grant.cc)."""
+"""The `grant` term: sets a user's permissions globally, on a database or on a table (auth/grant.cc)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from rewinddb.proxy.reql.values import Db, as_datum, as_string, as_table
 
 @term(Term.GRANT, "grant", "2..3", determinism=NEVER, traits=ADMINISTERS)
 def grant(env: Env, *arguments: Any) -> dict[str, Any]:
-    """Grants, denies or leaves open; what is not mentioned stays as it is."""
+    """Grants, denies or unsets permissions. Those not mentioned are unchanged."""
     user = argument(as_string, env, arguments[-2], len(arguments) - 2)
     wanted = as_datum(env, arguments[-1])
     target: tuple[str, ...] = ()
@@ -51,7 +51,7 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
 
 
 def _require_rights(env: Env) -> None:
-    """Whoever may write to the table `permissions` may grant."""
+    """Granting requires read and write permission on the `permissions` table."""
     if env.permissions is not None:
         uuid = find_table(env, Db(SYSTEM_DB, SYSTEM_DB_UUID), "permissions").source.uuid
         env.permissions.require("read", SYSTEM_DB_UUID, uuid)

@@ -1,4 +1,4 @@
-"""group and ungroup (terms/seq.cc, type_manip.cc; shards.cc for how rows find their groups)."""
+"""The `group` and `ungroup` terms (terms/seq.cc, type_manip.cc; shards.cc for how rows are assigned to groups)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Groups = dict[Any, tuple[Any, Rows]]
 
 
 class Group(Operation):
-    """Divides rows by the values of functions; by all elements of those that are arrays, if `multi`."""
+    """Groups rows by the values of functions. With `multi`, by each element of array values."""
 
     __slots__ = ("_funcs", "_is_stored", "_multi")
     keeps_rows = True
@@ -46,7 +46,7 @@ class Group(Operation):
         super().__init__("group", path)
         self._funcs = funcs
         self._multi = multi
-        self._is_stored = is_stored  # then RethinkDB groups each row for itself
+        self._is_stored = is_stored  # RethinkDB then checks the group limit per row
 
     def apply(self, env: Env, rows: Rows) -> Groups:
         return self.divide(env, rows, [each_or(func, rows, None) for func in self._funcs])
@@ -63,7 +63,7 @@ class Group(Operation):
                 keys = set()
                 for group in _combinations(values):
                     keys.add(_put(groups, group, row))
-                    if len(keys) >= env.array_limit:  # the next ones may be without end
+                    if len(keys) >= env.array_limit:  # check early; the number of combinations can be huge
                         check_group_count(env, len(keys))
                 most = max(most, len(keys))
         elif len(columns) == 1:
@@ -103,7 +103,7 @@ def _combinations(values: tuple[Any, ...]) -> Iterator[Any]:
 
 
 class GroupByIndex(Group):
-    """Divides the rows of an `IndexedRows`, by an index besides functions."""
+    """Groups the rows of an `IndexedRows` by the index value and any functions."""
 
     __slots__ = ()
 
@@ -114,10 +114,10 @@ class GroupByIndex(Group):
 
 
 class IndexedRows(Stream):
-    """(value in the index, row) for each of a row's values; of each value the rows in the order of their keys.
+    """A stream of (index value, row) pairs. The rows of each value are in primary key order.
 
-    One rule: whatever way is faster gives the same pairs. Rows are read in the order of the table, and the index's
-    function is asked for the values, unless the index has only some of the rows.
+    It scans the table and evaluates the index function, unless the index covers few rows and scanning it is faster.
+    Both plans produce the same pairs.
     """
 
     __slots__ = ("_function", "_index", "_part", "_rows", "_source", "_value")
@@ -134,7 +134,7 @@ class IndexedRows(Stream):
         self.ordered = True
 
     def chunk(self, env: Env) -> Any:
-        """The next rows after all operations, of which no more was decoded than these and the index need."""
+        """Returns the next rows after all operations, decoding only the fields that they and the index need."""
         if self._rows is None:
             self._rows = self._choose(env)
         keys: list[bytes] | None = None
@@ -158,11 +158,11 @@ class IndexedRows(Stream):
         self._partial = None if decode is decode_all else PartialRows(rows, texts)
         try:
             return self._operate(env, self._pairs(rows, keys), 0)
-        except NoAttribute:  # which shows the row
+        except NoAttribute:  # its message needs the whole row
             return self._operate(env, self._pairs(decode_all(texts), keys), 0)
 
     def _choose(self, env: Env) -> Stream:
-        """The index, if it has few entries for the rows of the table, else the table."""
+        """Chooses an index scan if the index has few entries relative to the table, else a table scan."""
         few = self._source.count(env) // ROWS_AN_ENTRY
         index = self._source.stream(env, self._part.table, self._part)
         assert isinstance(index, IndexScan)
@@ -185,11 +185,11 @@ class IndexedRows(Stream):
         return out
 
 
-ROWS_AN_ENTRY: Final = 6  # so many rows are read one after the other while one is looked up
+ROWS_AN_ENTRY: Final = 6  # one index lookup costs as much as scanning this many rows
 
 
 def value_reader(definition: dict[str, Any]) -> Callable[[bytes, Any], Any]:
-    """(index key, row) -> the indexed value. A time's zone is not in its key: then the row is asked again."""
+    """Returns (index key, row) -> indexed value. Keys omit time zones, so times are recomputed from the row."""
     function: Func | None = None
     multi = bool(definition.get("multi"))
 
@@ -216,7 +216,7 @@ def value_reader(definition: dict[str, Any]) -> Callable[[bytes, Any], Any]:
     traits=FORBIDS_WRITES | HANDS_ROWS_ON,
 )
 def group(env: Env, value: Any, *by: Any, path: Path, **optargs: Any) -> Stream:
-    """A grouped stream: all that follows is done to each group."""
+    """Returns a grouped stream; later terms apply to each group."""
 
     def multi() -> bool:
         return "multi" in optargs and argument(as_bool, env, optargs["multi"](), "multi")

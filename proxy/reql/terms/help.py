@@ -1,4 +1,4 @@
-"""What the terms of ReQL do, in a line each, for the console's editor."""
+"""One-line descriptions of the ReQL terms, for the console's editor."""
 
 from __future__ import annotations
 
@@ -197,4 +197,4 @@ HELP: Final[dict[Term, tuple[str, str]]] = {
     Term.NOVEMBER: ("", "11, as `month` gives it."),
     Term.DECEMBER: ("", "12, as `month` gives it."),
 }
-"""Term -> (how it is called in JavaScript, what it does)."""
+"""Term -> (JavaScript signature, description)."""

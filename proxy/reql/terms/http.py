@@ -1,7 +1,7 @@
-"""`r.http`: from optargs to a request, and from responses to data or to a stream of pages (terms/http.cc).
+"""The `r.http` term: builds a request from optargs, and returns a datum or a stream of pages (terms/http.cc).
 
-One rule: whatever fails on the way to the other server and back is a non-existence error, so that `default`
-replaces it; what is wrong in the query itself is a logic error.
+Network and response failures are non-existence errors, so `default` can handle them. Invalid arguments are logic
+errors.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ OPTARGS: Final[dict[str, Any]] = {
     traits=RUNS_ONCE | FOR_LEADER | MAY_TAKE_LONG,
 )
 def http(env: Env, url: str, *, path: Path, **optargs: Any) -> Any:
-    """What a URL gives, or with `page` a stream of what a row of URLs gives."""
+    """Fetches a URL; with `page`, returns a stream over successive pages."""
     require_connect(env)
     if env.world.http is None:
         raise ReqlOpFailedError("`r.http` is switched off on this server (setting `reql.http_enabled`).")
@@ -79,7 +79,7 @@ def http(env: Env, url: str, *, path: Path, **optargs: Any) -> Any:
 
 
 class _Job:
-    """Requests of one term: all but the URL, the parameters and the cookies stays from page to page."""
+    """The request state of one term. Only the URL, parameters and cookies change between pages."""
 
     __slots__ = (
         "attempts", "body", "cookies", "form", "has_pages", "header", "login", "method", "params", "redirects",
@@ -122,7 +122,7 @@ class _Job:
         return _form({key: _form_text(key, value) for key, value in data.items()}).encode()
 
     def fetch(self, env: Env) -> tuple[dict[str, Any], Any]:
-        """The header and the body of one response; raises the non-existence error for all that fails."""
+        """Returns the (header, body) of one response. Any failure raises a non-existence error."""
         request = WebRequest(
             self.method, full_url(self.url, self.params), self.header, self.body, self.login, self.cookies,
             self.timeout_ms, self.attempts, self.redirects, self.verify,
@@ -226,7 +226,7 @@ def _header_lines(header: Any) -> list[str]:
 
 
 def check_params(params: Any, at: str | None) -> None:
-    """Raises unless these are parameters of a URL."""
+    """Validates URL parameters."""
     if not d.is_object(params):
         fail(f"Expected `params` to be an OBJECT, but found {d.type_name(params)}:\n{d.print_datum(params)}", at)
     for key in sorted(params):
@@ -256,7 +256,7 @@ def _form(fields: dict[str, str]) -> str:
 
 
 def full_url(url: str, params: dict[str, Any]) -> str:
-    """The URL with parameters behind those that it has."""
+    """Appends parameters to the URL's query string."""
     if not params:
         return url
     question, slash = url.rfind("?"), url.rfind("/")
@@ -304,7 +304,7 @@ def _next_link(info: Any) -> Any:
 
 
 class HttpPages(Stream):
-    """The bodies of one response after the other, arrays item by item; a function says where it goes on."""
+    """A stream of the bodies of successive pages, with arrays flattened. A function chooses the next page."""
 
     __slots__ = ("_function", "_job", "_left")
     refusal_of_changes = "Cannot call `changes` on an HTTP stream."
@@ -332,7 +332,7 @@ class HttpPages(Stream):
         return body if body.__class__ is list else [body]
 
     def _turn_page(self, header: dict[str, Any], body: Any) -> bool:
-        """Asks the function for the next request. False: there is none."""
+        """Calls the page function to set up the next request. Returns False if there is none."""
         info = {"params": self._job.params, "header": header, "body": body}
         doing = self._job.doing
         try:

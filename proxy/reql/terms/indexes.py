@@ -29,7 +29,7 @@ MAX_POLL_S: Final = 0.2
 
 
 def configurable(env: Env, table: Table, refusal: str) -> int:
-    """The number of a stored table that the user may configure; `refusal` is what to say of system tables."""
+    """Checks config permission and returns the table ID. `refusal` is the error message for system tables."""
     source = table.source
     if not isinstance(source, StoredTable):
         raise ReqlOpFailedError(refusal)
@@ -62,7 +62,7 @@ def _definition(env: Env, source: Any) -> dict[str, Any]:
         except UnfitArchive as error:
             fail(error.message, 2)
         term = blob.func_term()
-        # What older versions took, such as geometry, is in their archives; all servers here compute it alike.
+        # Archives from older versions may contain terms such as geometry; all servers here compute them alike.
         _check_deterministic(compile_function(term), INDEX_FUNCTIONS, SINGLE_SERVER)
         return {"function": term, "multi": blob.multi, "geo": blob.geo}
     function = argument(as_func, env, source, 2)

@@ -1,6 +1,6 @@
-"""`r.js`: the value or the function that a script comes to (terms/js.cc, func.cc).
+"""The `r.js` term, which evaluates a script to a value or a function (terms/js.cc, func.cc).
 
-One rule: scripts run behind the port `world.javascript`; here is only what becomes of their answers.
+Scripts run in `world.javascript`. This module only converts arguments and results.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class JavascriptFunc(NativeFunc):
 
 
 def sendable(datum: Any) -> Any:
-    """The datum, if JavaScript has a value for it."""
+    """Returns the datum, or raises if it has no JavaScript representation."""
     if datum.__class__ is list:
         for item in datum:
             sendable(item)
@@ -75,7 +75,7 @@ def sendable(datum: Any) -> Any:
 
 
 def value_of(env: Env, answer: list[Any], source: str, timeout_ms: int) -> Any:
-    """The datum of an answer; raises RethinkDB's errors for all others."""
+    """Converts a script result to a datum, or raises RethinkDB's error for a failure."""
     kind = answer[0]
     if kind == "value":
         return d.canonical(orjson.loads(answer[1]))
@@ -109,7 +109,7 @@ def _session(env: Env) -> Any:
     lifts=NONE,
 )
 def javascript(env: Env, source: Any, *, path: Path, timeout: float = DEFAULT_TIMEOUT_S) -> Any:
-    """A datum, or a function that can be given wherever one is taken."""
+    """Returns a datum, or a function that can be used wherever ReQL accepts one."""
     timeout_ms = int(min(max(timeout * 1000, 0), MAX_TIMEOUT_MS))
     text = as_string(env, source)
     answer = _session(env).evaluate(env, text, timeout_ms, env.array_limit)

@@ -1,4 +1,4 @@
-"""inner_join, outer_join, eq_join and zip (terms/rewrites.cc, datum_stream/eq_join)."""
+"""Join terms: inner_join, outer_join, eq_join and zip (terms/rewrites.cc, datum_stream/eq_join)."""
 
 from __future__ import annotations
 
@@ -54,9 +54,9 @@ Condition = Callable[[], Func]
 
 
 class Right:
-    """The right side of a join, which is read again for each row of the left side.
+    """The right side of a nested loop join, reevaluated for each left row.
 
-    What reads nothing but tables is kept, as long as an array of it would be within the array limit.
+    If it only reads tables, its rows are cached as long as they fit within the array limit.
     """
 
     __slots__ = ("_env", "_kept", "_may_keep", "_node", "_path")
@@ -90,7 +90,7 @@ class Right:
 
 
 def _only_reads(node: Node) -> bool:
-    """Whether it gives the same rows whenever it runs in one query, writes by others aside."""
+    """Whether the term returns the same rows each time within a query, apart from concurrent writes."""
     spec = TERMS.get(node.term)
     own = 0 if spec is None or node.term in (Term.TABLE, Term.DB, Term.GET, Term.GET_ALL) else spec.determinism
     return not own and all(map(_only_reads, [*node.arguments, *node.optargs.values()]))
@@ -154,7 +154,7 @@ def _matching(env: Env, condition: Condition, right: Right, left_row: Any) -> It
 
 
 def _that_match(env: Env, func: Func, left_row: Any, rows: Rows) -> Rows:
-    """The right rows for which the condition holds: beside one left row it is a function of one row."""
+    """Returns the matching right rows. With the left row bound, the condition is a one-argument row function."""
     if len(func.slots) != 2 or func.maker is None:
         return [row for row in in_turns(env, rows) if as_bool(env, func.datum(left_row, row))]
     left, right = func.slots
@@ -187,15 +187,17 @@ _join(Term.OUTER_JOIN, "outer_join", _outer)
 
 
 LITERAL_MARK: Final = b'{"$reql_type$":"LITERAL"'
-PIECE_ROWS: Final = 48  # joined at once: so many whole rows and what is made of them stay in the processor's cache
+PIECE_ROWS: Final = 48  # rows joined at once, so that they and their output stay in the CPU cache
 
 
 class EqJoin(Stream):
-    """Pairs of a row and the rows of a table that its key finds. They come in the order of the left side.
+    """Pairs each left row with the table rows that its key finds, in left order.
 
-    is_plain: no row of the right side that was found so far has a literal in it, which `zip` would have to look for.
-    zip: the operation that merges the pairs, if it comes first. Where nothing else is done to stored rows, the pairs
-    are made of the rows' texts.
+    If nothing else is done to stored rows, the pairs are built directly from their JSON texts.
+
+    Attributes:
+        is_plain: No right row so far contains an `r.literal`, which `zip` would have to handle.
+        zip: The operation that merges the pairs, if it is the first operation.
     """
 
     __slots__ = ("_func", "_index", "_left_fields", "_merger", "_table", "_waiting", "inner", "is_plain", "zip")
@@ -270,18 +272,18 @@ class EqJoin(Stream):
         return rows[:PIECE_ROWS]
 
     def _keys_in(self, lefts: list[bytes]) -> list[Any]:
-        """The key of each row, of which no more is decoded than that needs."""
+        """Returns the join key of each row, decoding only the fields that it needs."""
         decode = self._left_fields
         if decode is None:
             fields = fields_of([self._func])
             decode = self._left_fields = decode_all if fields is None else decoder(fields)
         try:
             return each_or(self._func, decode(lefts), ABSENT)
-        except ReqlError:  # which may show the row
+        except ReqlError:  # its message may need the whole row
             return each_or(self._func, decode_all(lefts), ABSENT)
 
     def _matches(self, env: Env, keys: list[Any]) -> tuple[list[Any], dict[Any, list[bytes]]]:
-        """A name for each key, equal for equal keys, and for each name the texts of the rows that it finds."""
+        """Returns a hashable form of each key, and a map from those to the texts of the matching rows."""
         hashable = order.hashable_key
         names = [
             key if key.__class__ is str else ABSENT if key is None or key is ABSENT else hashable(key) for key in keys
@@ -300,12 +302,12 @@ class EqJoin(Stream):
             found = [[] if text is None else [text] for text in source.get_many(env, keys)]
         else:
             found = [_all_texts(env, source.get_all(env, table, [key], self._index)) for key in keys]
-        if self.is_plain:  # a search through all of them is four times as fast as one through each
+        if self.is_plain:  # one search of the joined texts is four times as fast as one per text
             self.is_plain = LITERAL_MARK not in b"".join(chain.from_iterable(found))
         return found
 
     def zipped(self, env: Env, rows: Rows) -> Rows:
-        """What `zip` makes of the rows that came last."""
+        """Applies `zip` to the most recent rows."""
         if not self.is_plain:
             return _zipped(env, rows)
         return [merge_plain(row["left"], row["right"]) for row in rows]

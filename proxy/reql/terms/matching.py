@@ -1,6 +1,6 @@
-"""Which rows stay: predicates of filter, count and offsets_of, and how an object matches a row (func.cc).
+"""Row predicates for filter, count and offsets_of, including matching against an object pattern (func.cc).
 
-One rule: what fails because something is absent does not match, unless the filter says what to do then.
+A row that raises a non-existence error does not match, unless the filter's `default` says otherwise.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ Default = Callable[[], bool]
 
 
 class Predicate:
-    """A function as a condition. default: decides for rows where something is absent; None: they do not stay.
+    """A function used as a condition.
 
-    keeps_absent: the default always says that they stay.
+    Args:
+        default: Decides for rows that raise a non-existence error; None drops them.
+        keeps_absent: The default is constantly true.
     """
 
     __slots__ = ("_default", "_flat", "_pattern", "func", "keeps_absent")
@@ -37,7 +39,7 @@ class Predicate:
         self._flat = _flat_fields(self._pattern) if default is None else None
 
     def keep(self, rows: list[Any]) -> list[Any]:
-        """The rows for which it holds."""
+        """Returns the matching rows."""
         func = self.func
         if self._flat is not None:
             return self._keep_flat(rows, self._flat)
@@ -67,7 +69,7 @@ class Predicate:
         return out
 
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
-        """The rows with these strings and numbers in their fields; to Python, only true and false are like others."""
+        """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
         if not all(row.__class__ is dict and d.PTYPE_KEY not in row for row in rows):
             return [row for row in rows if self.holds(row)]
         for key, wanted in fields:
@@ -77,7 +79,7 @@ class Predicate:
         return rows
 
     def reads(self) -> Fields | None:
-        """The fields of a row that it looks at; None: all, or it is not known."""
+        """Returns the row fields that it reads; None for all or unknown."""
         if self._pattern is not None:
             return None if self._pattern.get(d.PTYPE_KEY) == d.LITERAL else frozenset(self._pattern)
         read = fields_read(self.func)
@@ -109,7 +111,7 @@ class Predicate:
         raise ReqlNonExistenceError(f"No attribute `{result}` in object.", self.func.path)
 
     def _decide(self, error: ReqlNonExistenceError) -> bool:
-        """What the default says of a row where something is absent; `r.error()` says that this is an error."""
+        """Applies the default after a non-existence error. A default of `r.error()` reraises the error."""
         if self._default is None:
             return False
         try:
@@ -119,7 +121,7 @@ class Predicate:
 
 
 def _flat_fields(pattern: Any) -> list[tuple[str, Any]] | None:
-    """The fields of a pattern of strings and numbers alone."""
+    """Returns a pattern's fields if they are all strings or numbers, else None."""
     if pattern.__class__ is not dict or not pattern or not {value.__class__ for value in pattern.values()} <= _FLAT:
         return None
     return None if d.PTYPE_KEY in pattern else list(pattern.items())
@@ -129,9 +131,9 @@ _FLAT: Final = frozenset({str, int, float})
 
 
 def matches(pattern: dict[str, Any], row: Any, path: Path) -> bool | str:
-    """Whether the row has all that the pattern has; the name of the first attribute that it lacks altogether.
+    """Returns whether the row matches the pattern, or the name of the first attribute that it lacks.
 
-    path: of the function that gave the pattern; one frame up is to blame for rows that are no objects.
+    `path` is that of the function that produced the pattern. Its parent is blamed for rows that are not objects.
     """
     if pattern.get(d.PTYPE_KEY) == d.LITERAL:
         if "value" not in pattern:

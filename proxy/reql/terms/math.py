@@ -1,6 +1,6 @@
-"""Arithmetic, bits, comparison and logic (terms/arith.cc, pred.cc). Numbers leave in canonical form.
+"""Arithmetic, bitwise, comparison and logic terms (terms/arith.cc, pred.cc).
 
-One rule: the results are those of doubles, also where Python computes with ints.
+Results are in canonical form and equal those of double arithmetic, even where Python computes with ints.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ def not_(env: Env, value: bool) -> bool:
 
 
 Loop = Callable[[Any, Any, Iterator[Any]], Any]
-"""(env, first argument, the others, which are evaluated when they are asked for) -> result."""
+"""(env, first argument, lazily evaluated remaining arguments) -> result."""
 
 
 def _chain(
     id: Term, args: str, loop: Loop, kinds: frozenset[type], fast: Callable[[Any, Any], Any], traits: int
 ) -> None:
-    """Declares a term over two or more data in turn. `fast` does for two of the same Python type out of `kinds`."""
+    """Declares a variadic term. `fast` handles two arguments of the same Python type from `kinds`."""
     spec = TermSpec(
         id, id.name, int(args[0]), None, (as_datum,), body=lambda env, first, *others: loop(env, first, iter(others))
     )
@@ -98,7 +98,7 @@ def _chain_runner(
 def _comparison(
     id: Term, holds: Callable[[Any, Any], bool], fast: Callable[[Any, Any], Any], inverted: bool = False
 ) -> None:
-    """A term that is true when `holds` does for each pair of neighbours; the rest is not evaluated then."""
+    """Declares a short-circuiting term that is true if `holds` is true for each adjacent pair."""
 
     def loop(env: Env, left: Any, others: Iterator[Any]) -> bool:
         for right in others:
@@ -150,12 +150,12 @@ def add(env: Env, left: Any, right: Any) -> Any:
 
 
 def _add_texts(env: Env, first: str, others: Iterable[Any]) -> Any:
-    """As `add` one after the other, which would copy all that was added before for each."""
+    """Concatenates strings in one pass; repeated `add` would be quadratic."""
     parts = [first]
     size = len(first)
     for other in others:
         if other.__class__ is not str:
-            return add(env, first, other)  # which says what is wrong with it
+            return add(env, first, other)  # raises the type error
         size += len(other)
         check_size(size)
         parts.append(other)
@@ -163,7 +163,7 @@ def _add_texts(env: Env, first: str, others: Iterable[Any]) -> Any:
 
 
 def _add_arrays(env: Env, first: list[Any], others: Iterable[Any]) -> Any:
-    """As `_add_texts`."""
+    """Like `_add_texts`, for arrays."""
     out = [*first]
     for other in others:
         if other.__class__ is not list:
@@ -259,7 +259,7 @@ def mod(env: Env, left: int, right: int) -> int:
 
 
 def _with_sign_of(result: int, value: float) -> int | float:
-    """The whole number, where zero keeps the sign of what was rounded."""
+    """Returns the rounded result; a zero keeps the sign of the input."""
     return d.number(math.copysign(0.0, value) if result == 0 else float(result))
 
 
@@ -287,7 +287,7 @@ def round_(env: Env, value: int | float) -> int | float:
 
 
 def _as_bits(env: Env, value: Any) -> int:
-    """A whole number whose bits may be used; 2**53 itself, as whose double 2**53 + 1 comes, may not."""
+    """Converts to an integer for bit operations. 2**53 is rejected, since 2**53 + 1 rounds to it."""
     bits = as_integer(env, value)
     if bits >= d.MAX_INT:
         fail(f"Integer too large: {bits}", THE_TERM)

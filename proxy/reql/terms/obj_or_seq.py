@@ -1,7 +1,6 @@
-"""Terms that work on one object and, given a sequence, on each object in it: pluck, merge, has_fields, get_field ...
+"""Framework for terms that apply to an object or to each object of a sequence, such as pluck and merge.
 
-One rule: such a term is written once, as a function of one object; what happens on sequences is decided here
-(terms/obj_or_seq.cc of RethinkDB).
+Each term is written once, as a function of one object. This module extends it to sequences (terms/obj_or_seq.cc).
 """
 
 from __future__ import annotations
@@ -41,9 +40,9 @@ from rewinddb.proxy.reql.values import (
     in_turns,
 )
 
-MAP: Final = "map"  # on a sequence: the result for each object
-FILTER: Final = "filter"  # the objects for which it is true; a selection stays one
-SKIP_MAP: Final = "skip_map"  # the result for each object that has one
+MAP: Final = "map"  # on a sequence, returns the result for each object
+FILTER: Final = "filter"  # keeps the objects for which it is true; preserves a selection
+SKIP_MAP: Final = "skip_map"  # like MAP, but skips objects that raise a non-existence error
 
 
 ForObject = Callable[[dict[str, Any]], Any]
@@ -63,18 +62,22 @@ def obj_or_seq(
     traits: int = 0,
     lifts: range = FIRST,
 ) -> Callable[[Prepare], Prepare]:
-    """Declares a term on objects or sequences by a function (env, *arguments after the first) -> function of an object.
+    """Declares a term from a function (env, *arguments after the first) -> function of one object.
 
         @obj_or_seq(Term.PLUCK, "pluck", "1..*", poly=MAP)
         def pluck(env, *paths):
             wanted = parse(paths)                     # once for all objects
             return lambda obj: project(obj, wanted)   # for each; obj is not to be changed
 
-    args: arity with the object, as in `@term`. takes: kinds of the arguments after the first (the last repeats; None
-    leaves any value as it is, so functions stay Func). ptypes: pseudo-types (`GEOMETRY`) that count as objects here;
-    others are refused. literal_ok: `r.literal` may stand in the arguments after the first. Both functions may raise
-    or `fail(..., at=i)`, where i counts the object as argument 0. Arguments that may differ from run to run (r.uuid(),
-    other tables) are evaluated anew for each object, so `prepare` then runs for each object, too.
+    Both functions may raise or call `fail(..., at=i)`, where the object is argument 0. Nondeterministic arguments
+    (r.uuid(), other tables) are reevaluated for each object, and so is the outer function.
+
+    Args:
+        args: The arity including the object, as in `@term`.
+        poly: The behavior on sequences: MAP, FILTER or SKIP_MAP.
+        takes: Converters for the arguments after the first; the last repeats. None passes a value unchanged.
+        ptypes: The pseudo-types (`GEOMETRY`) accepted as objects; others are rejected.
+        literal_ok: Whether `r.literal` is allowed in the arguments after the first.
     """
 
     def declare(prepare: Prepare) -> Prepare:
@@ -128,7 +131,7 @@ class Plan:
         self._kinds = tuple(takes)
         self._ptypes = ptypes
         self.determinism = 0
-        self.row_determinism = 0  # of what is done to one row: the sequence itself does not count
+        self.row_determinism = 0  # of the per-row work, excluding the sequence itself
         for at, node in enumerate(self.nodes):
             self.determinism |= node.determinism
             if at:
@@ -138,12 +141,12 @@ class Plan:
         self.steady = all(node.determinism != NEVER or node.term == Term.FUNC for node in self.nodes[1:])
 
     def _row_body(self, compiler: Compiler, raw: list[Any]) -> Node | None:
-        """The term on one row as a function's body, of which code can be made, if a function decides what it does."""
+        """If an argument is a function, builds a row function body for the term, so that code can be generated."""
         others = self.nodes[1:]
         if self.no_recurse is not None or not any(node.term == Term.FUNC for node in others):
             return None
         if any(node.term != Term.FUNC and node.constant is MISSING for node in others):
-            return None  # it may be the same for all rows, and take long
+            return None  # it may be row-independent and slow
         row = Node(_no_body, Term.VAR, self.path, raw)
         row.slot = compiler.new_slot()
         body = Node(_no_body, self.id, self.path, raw, self.row_determinism, arguments=[row, *others])
@@ -151,7 +154,6 @@ class Plan:
         return body
 
     def run(self, env: Env) -> Any:
-        """The term's value."""
         nodes = self.nodes
         if not nodes or nodes[0].term == Term.ARGS:
             return self._run_spread(env)
@@ -161,7 +163,7 @@ class Plan:
         return self.apply(env, value, nodes[0], ())
 
     def _run_spread(self, env: Env) -> Any:
-        """The object itself comes out of `r.args`."""
+        """Handles an object that comes from `r.args`."""
         leading: list[Any] = []
         if self.nodes:
             leading = list(taken(as_array, env, self.nodes[0].run(env), self.nodes[0], self.path))
@@ -177,7 +179,7 @@ class Plan:
             raise
 
     def apply(self, env: Env, value: Any, node: Node | None, leading: tuple[Any, ...]) -> Any:
-        """The term applied to its evaluated first argument, which `node` gave, or else `r.args` or a group."""
+        """Applies the term to its first argument. `node` produced it; None for `r.args` or a group."""
         obj = value
         if value.__class__ not in PLAIN and value.__class__ is SingleSelection:
             obj = located(as_datum, env, value, self.path)
@@ -212,7 +214,7 @@ class Plan:
         return ReqlQueryLogicError(f"Cannot perform {self._spec.name} on a sequence of sequences.", self.path)
 
     def check_object(self, env: Env, value: Any) -> None:
-        """Raises the error for what is no object or a pseudo-type that does not count as one."""
+        """Raises for a non-object, or for a pseudo-type that the term does not accept."""
         name = self._spec.name
         if value.__class__ is dict and d.is_object(value):
             kind = value.get(d.PTYPE_KEY)
@@ -224,7 +226,7 @@ class Plan:
         raise error(f"Cannot perform {name} on a non-object non-sequence `{describe_short(value)}`.")
 
     def prepare(self, env: Env, leading: tuple[Any, ...]) -> ForObject:
-        """The function of one object, from freshly evaluated arguments; errors of arguments have their paths."""
+        """Evaluates the arguments and returns the per-object function. Argument errors get their paths."""
         values: list[Any] = list(leading)
         makers: list[Node | None] = [None] * len(leading)
         spread = bool(leading)
@@ -251,7 +253,7 @@ class Plan:
         return self._prepare(env, *values)
 
     def blame(self, env: Env, error: ReqlError) -> None:
-        """Gives an error its place: the argument it names, else the term."""
+        """Sets an error's path to the argument that it names, else to the term."""
         if error.path is None:
             at = error.at
             if isinstance(at, int) and 0 <= at < len(self.nodes) and self.nodes[at].term != Term.ARGS:
@@ -265,7 +267,7 @@ def _no_body(env: Env) -> Any:
 
 
 def _gather_names(spec: Any, names: set[str]) -> bool:
-    """Adds the fields that a path spec names. False if it is none, or is not known yet."""
+    """Adds the fields that a path spec names. Returns False if it is invalid or not a constant."""
     if spec.__class__ is str:
         names.add(spec)
         return True
@@ -276,7 +278,7 @@ def _gather_names(spec: Any, names: set[str]) -> bool:
 
 
 class ForEachObject(Operation):
-    """The term on every row of a stream. `func` is the same for one row, which is what `changes` asks about."""
+    """Applies the term to every row of a stream. `func` is its single-row form, which `changes` inspects."""
 
     __slots__ = ("_body", "_env", "_for_object", "_leading", "_plan")
 
@@ -291,7 +293,7 @@ class ForEachObject(Operation):
 
     @property
     def keeps_rows(self) -> bool:  # type: ignore[override]
-        """Whether what is left are the rows that came."""
+        """Whether the term is a filter."""
         return self._plan.poly == FILTER
 
     def reads(self) -> Fields | None:
@@ -329,7 +331,7 @@ class ForEachObject(Operation):
             return for_object(row)
         except ReqlError as error:
             if error.at == 0:
-                error.at = THE_TERM  # a row of the sequence is no argument
+                error.at = THE_TERM  # a row of the sequence is not an argument
             plan.blame(self._env, error)
             raise
 
@@ -349,7 +351,7 @@ class ForEachObject(Operation):
                 out, fits = run_loop(code, code.each, rows, env, one)
                 self._body = body if fits else None
                 return out
-        out = [one(rows[0])]  # prepares, unless it has to be done for every row
+        out = [one(rows[0])]  # also prepares the function, unless that is done per row
         for_object = self._for_object
         if for_object is None:
             return out + [one(row) for row in in_turns(env, rows[1:])]

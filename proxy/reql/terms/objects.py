@@ -1,6 +1,6 @@
-"""Terms on objects, and on the objects in sequences: fields, pluck, without, merge, keys (terms/obj.cc, obj_or_seq.cc).
+"""Object terms: field access, pluck, without, merge and keys (terms/obj.cc, obj_or_seq.cc).
 
-One rule: no object that came in is changed; a term gives a new one.
+Input objects are never modified.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     plan = Plan(compiler, Term.BRACKET, raw, path, _field_getter, SKIP_MAP, (as_string,), frozenset(), False)
     nodes = plan.nodes
     node = Node(lambda env: None, Term.BRACKET, path, raw, plan.determinism, arguments=nodes)
-    plan.nodes = nodes[:1]  # the key is evaluated here and handed on
+    plan.nodes = nodes[:1]  # the key is evaluated here and passed to the plan
     if len(nodes) != 2 or any(argument.term == Term.ARGS for argument in nodes):
         node.run = lambda env: _spread_bracket(env, plan, nodes)
         return node
@@ -127,7 +127,7 @@ def _bracket(env: Env, plan: Plan, value: Any, key: Any, value_node: Node | None
 
 
 def _spread_bracket(env: Env, plan: Plan, nodes: list[Node]) -> Any:
-    """Its arguments come out of `r.args`, so that their number and places are known only now."""
+    """Handles arguments from `r.args`, whose number and positions are known only at run time."""
     values: list[Any] = []
     for node in nodes:
         if node.term == Term.ARGS:
@@ -143,7 +143,7 @@ def _spread_bracket(env: Env, plan: Plan, nodes: list[Node]) -> Any:
 
 
 def _too_many(env: Env, paths: tuple[Any, ...]) -> Callable[[dict[str, Any]], Any]:
-    """The fields are an array, too, which is made for each object."""
+    """Raises the array limit error on the first object, since the field list counts as an array."""
     return lambda obj: check_array_size(env, len(paths))
 
 
@@ -192,7 +192,7 @@ def has_fields(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
 
 @special(Term.WITH_FIELDS, "with_fields", "1..*", traits=HANDS_ROWS_ON | PASSES_CHANGES | PART_OF_TEXT)
 def with_fields(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """The objects that have the fields, with nothing but them: `has_fields`, then `pluck`."""
+    """Compiles to `has_fields` followed by `pluck`."""
     arguments, optargs = compiler.split(raw, path)
     if not arguments:
         raise ReqlCompileError(f"Expected {TERMS[Term.WITH_FIELDS].arity()} but found 0.", path)
@@ -212,7 +212,7 @@ def with_fields(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     lifts=ALL,
 )
 def merge(env: Env, *layers: Any) -> Callable[[dict[str, Any]], Any]:
-    """Lays objects, or what functions make of the object so far, over the object."""
+    """Merges objects, or the results of functions of the merged object so far, into the object."""
     if all(map(_is_flat, layers)):
         together = {key: value for layer in layers for key, value in layer.items()}
         return lambda obj: {**obj, **together}
@@ -233,7 +233,7 @@ def merge(env: Env, *layers: Any) -> Callable[[dict[str, Any]], Any]:
 
 
 def _is_flat(layer: Any) -> bool:
-    """Whether the layer only sets fields: it has nothing inside that could be merged, and no literals."""
+    """Whether the layer only sets scalar fields, with no nested values or literals."""
     return (
         layer.__class__ is dict
         and d.PTYPE_KEY not in layer
@@ -281,7 +281,7 @@ def values(env: Env, value: Any) -> list[Any]:
 
 @term(Term.OBJECT, "object", "0..*", takes=(None,), traits=GIVES_OBJECT | QUICK, lifts=ALL)
 def object_(env: Env, *items: Any) -> dict[str, Any]:
-    """An object from keys and values in turn."""
+    """Builds an object from alternating keys and values."""
     if len(items) % 2:
         fail(f"OBJECT expects an even number of arguments (but found {len(items)}).")
     out: dict[str, Any] = {}

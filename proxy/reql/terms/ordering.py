@@ -1,7 +1,7 @@
-"""order_by (terms/sort.cc; datum_stream/indexed_sort).
+"""The `order_by` term (terms/sort.cc; datum_stream/indexed_sort).
 
-One rule: without an index all rows are read and sorted in memory, within the array limit; with one they come in its
-order, and further fields only sort the rows under one and the same value.
+Without an index, all rows are sorted in memory, within the array limit. With one, rows come in index order, and further
+fields only break ties.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ NOT_A_TABLE = (
     "transformations (such as map) or filters."
 )
 
-MOST_OF_PART: Final = 1000  # leading rows as they are stored: to pass more takes longer than to read them here
+MOST_OF_PART: Final = 1000  # largest top-N of stored rows to parallelize; transferring more is slower than reading
 
 
 class OrderBy(Node):
-    """A compiled order_by. `limit` right behind it asks for `run_leading`."""
+    """A compiled order_by. A directly following `limit` calls `run_leading`."""
 
     __slots__ = ("_index",)
 
@@ -61,7 +61,7 @@ class OrderBy(Node):
         return self.run_leading(env, None)
 
     def run_leading(self, env: Env, count: int | None) -> Any:
-        """The term's value, of which no more than the first `count` rows will be needed."""
+        """Evaluates the term, given that at most the first `count` rows are needed."""
         first = self.arguments[0]
         if first.term == Term.ARGS:
             located(lambda env, node: refuse_args(node), env, first, self.path)
@@ -136,7 +136,7 @@ def _sorted(env: Env, stream: Stream, comparisons: list[Comparison], count: int 
 
 
 class Sorting:
-    """The rows that an order_by has so far (see `parts.Reading`). count: so many of the beginning are wanted."""
+    """The state of an in-memory sort; a `parts.Reading`. `count` limits it to the first rows."""
 
     is_full = False
 
@@ -161,28 +161,25 @@ class Sorting:
         check_array_size(env, self._passed)
 
     def part(self, env: Env) -> Sorting | None:
-        """See `parts.Reading`."""
         return Sorting(self._comparisons, self._count)
 
     def kept(self, env: Env) -> tuple[int, list[Any]]:
-        """See `parts.Reading`."""
         if not self._sorter.is_plain:
             raise NotInParts("which rows are compared decides about errors")
         return self._passed, self._sorter.rows()
 
     def add(self, env: Env, kept: tuple[int, list[Any]]) -> None:
-        """See `parts.Reading`."""
         passed, rows = kept
         self._pass(env, passed)
         self._sorter.add_rows(self._compared(rows), rows)
 
     def _compared(self, rows: list[Any]) -> Rows:
-        """What is compared of kept rows."""
+        """Returns the values to compare for rows received from a part."""
         return rows
 
 
 class SortingTexts(Sorting):
-    """The same for stored rows: no more is decoded than what they are compared by, and they stay texts."""
+    """`Sorting` for stored rows, which stay JSON text; only the sort fields are decoded."""
 
     def __init__(self, comparisons: list[Comparison], count: int | None, reads: Fields) -> None:
         super().__init__(comparisons, count)
@@ -196,7 +193,7 @@ class SortingTexts(Sorting):
             env.fibers.maybe_yield()
 
     def _next(self, env: Env, stream: Stream) -> tuple[Rows, list[bytes]] | None:
-        """The next rows that are left, of which some fields are decoded, and their texts."""
+        """Returns the next partially decoded rows and their texts."""
         if stream.operations:
             return stream.kept(env, self._reads)
         texts = stream.source_texts(env)
@@ -215,7 +212,7 @@ class SortingTexts(Sorting):
 
 
 class IndexedSort(Stream):
-    """Rows in the order of an index, and among those under one value in the order of comparisons."""
+    """Rows in index order, with ties sorted by the comparisons."""
 
     __slots__ = ("_comparisons", "_name", "_next_key", "_waiting", "inner")
 

@@ -1,6 +1,6 @@
-"""Regular expressions: the term match, and whether a text matches at all (terms/string.cc).
+"""Regular expressions: the `match` term, and fast boolean matching (terms/string.cc).
 
-One rule: positions are bytes of UTF-8, as RE2 gives them.
+Offsets are in UTF-8 bytes, as RE2 reports them.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from rewinddb.proxy.reql.traits import ALL, GIVES_OBJECT, UNKNOWN_TEXT
 from rewinddb.proxy.reql.values import as_string, check_array_size
 
 MAX_PATTERN_BYTES: Final = 128 << 10
-MAX_GROUPS_BYTES: Final = 64 << 20  # the search notes the place of each group for each step of the pattern
-MAX_WORK: Final = 500_000_000  # steps of a pattern times bytes of a text: 10 s where the pattern is made for it
+MAX_GROUPS_BYTES: Final = 64 << 20  # a search records each group's offsets for each program step
+MAX_WORK: Final = 500_000_000  # program steps times text bytes; 10 s for a worst-case pattern
 LONG_WORK: Final = 1_000_000
 
 
 class _Pattern:
-    """A compiled regular expression, and what would be asked of it for each text."""
+    """A compiled regular expression, with the properties that each search needs cached."""
 
     __slots__ = ("groups", "search", "steps")
 
@@ -36,7 +36,7 @@ class _Pattern:
 
 
 def _check_work(pattern: _Pattern, size: int) -> int:
-    """How long a search in so many bytes may take. Raises the error of who asks for too much."""
+    """Estimates the cost of searching `size` bytes. Raises a resource limit error if it is too high."""
     steps, groups = pattern.steps, pattern.groups
     if 16 * steps * groups > MAX_GROUPS_BYTES:
         fail_limit(f"The regular expression has too many groups ({groups}) for its size ({steps} steps).")
@@ -76,7 +76,7 @@ def _group(found: Any, number: int, raw: bytes) -> dict[str, Any] | None:
 
 @term(Term.MATCH, "match", "2", takes=(as_string, as_string), traits=GIVES_OBJECT | UNKNOWN_TEXT, lifts=ALL)
 def match(env: Env, text: str, pattern: str) -> dict[str, Any] | None:
-    """The first place where a regular expression matches, with its groups; null if there is none."""
+    """Returns the first match with its groups, or null."""
     compiled = _pattern(pattern)
     raw = text.encode()
     found = _search(env, compiled, raw)
@@ -90,20 +90,20 @@ def match(env: Env, text: str, pattern: str) -> dict[str, Any] | None:
 
 
 def does_match(env: Env, text: str, pattern: str) -> bool:
-    """Whether there is such a place."""
+    """Whether the pattern matches anywhere in the text."""
     compiled = _pattern(pattern)
     check_array_size(env, compiled.groups)
     return _search(env, compiled, text.encode()) is not None
 
 
-# ---- patterns of plain words -----------------------------------------------------------------------------------
+# ---- literal patterns ------------------------------------------------------------------------------------------
 
-SHORT_TEXT: Final = 1 << 12  # in which most patterns are found at once
+SHORT_TEXT: Final = 1 << 12  # below this length, most searches are fast
 _WORDS: Final = re.compile(r"(\(\?i\))?([^\\.+*?()\[\]{}]{0,200})\Z")
 
 
 def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
-    """`does_match` for many texts. Words, also several with `|` between, are found without a regular expression."""
+    """Returns `does_match` for one pattern. Literal words, also joined by `|`, bypass the regex engine."""
     general = _general_searcher(env, as_string(env, pattern))
     words = _words(pattern)
     if words is None:
@@ -118,7 +118,7 @@ def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
             return general(text)
         if not has_cases:
             if not text.isascii():
-                return general(text)  # a letter beyond ASCII may be the same as one of it
+                return general(text)  # a non-ASCII letter may case-fold to an ASCII one
             text = text.lower()
         return any(test(text, word) for test, word in tests)
 
@@ -145,7 +145,7 @@ Test = tuple[Callable[[str, str], bool], str]
 
 @lru_cache(maxsize=1000)
 def _words(pattern: str) -> tuple[bool, list[Test]] | None:
-    """Whether capitals matter, and what to look for, if there is nothing but words and ends of the text."""
+    """Returns (is case-sensitive, string tests) if the pattern has only literal words and anchors, else None."""
     found = _WORDS.match(pattern)
     if found is None:
         return None

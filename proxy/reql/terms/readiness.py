@@ -1,4 +1,4 @@
-"""`wait`: until tables can be used (terms/db_table.cc)."""
+"""The `wait` term, which blocks until tables are ready (terms/db_table.cc)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ READINESS: Final = ("ready_for_outdated_reads", "ready_for_reads", "ready_for_wr
     traits=ADMINISTERS | READS_NO_ROWS,
 )
 def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
-    """Returns when the table, or all tables of the database, are as ready as asked for."""
+    """Waits until the table, or all tables of the database, reach the requested readiness."""
     if not target:
         fail("`wait` can only be called on a table or database.")
     wanted = optargs.get("wait_for", READINESS[-1])
@@ -48,16 +48,17 @@ def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
         found = env.data.catalog.databases_by_uuid.get(database.uuid)
         count = 0 if found is None else len(found.tables)
     if count and optargs.get("timeout") == 0:
-        raise ReqlOpFailedError(TIMED_OUT)  # as in RethinkDB, whose time is over before it looks
+        raise ReqlOpFailedError(TIMED_OUT)  # as in RethinkDB, where the timeout fires before the first check
     if count and wanted != READINESS[0]:
         _wait_for_servers(env, optargs.get("timeout"), wanted == READINESS[-1])
     return {"ready": count}
 
 
 def _wait_for_servers(env: Env, timeout_s: int | None, all_of_them: bool) -> None:
-    """Returns when one leads, and maybe all are there: every table is on all of them.
+    """Waits for a leader and, with `all_of_them`, for all servers, each of which holds every table.
 
-    A query comes to a server without a leader only after an election's time: who sets no time is told at once.
+    A query runs on a leaderless server only after an election timeout, so without `timeout_s` it then fails
+    immediately.
     """
     system, waited_s = env.world.system, 0.0
     while True:

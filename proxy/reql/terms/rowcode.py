@@ -1,7 +1,6 @@
-"""How terms are written in the code of functions of rows (see `codewriter`): fields, logic, numbers, objects.
+"""Code emitters for row functions (see `codewriter`): generic calls, fields, objects and logic.
 
-One rule: what a writer does not expect of the data it gives up, and what it does not expect of the term it leaves to
-the closure.
+Unexpected data makes the generated code bail out on that row. An unsupported form of a term falls back to its closure.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ _NEEDS: Final[dict[Any, str]] = {as_string: "string", as_number: "number", as_ar
 
 
 def _any_term(writer: Writer, node: Node) -> Value:
-    """A call of the function that does the work, past all that is looked at for a value of any kind."""
+    """Emits a direct call of the term's body, bypassing the generic argument handling."""
     spec = TERMS[node.term]
     if spec.body is None or any(argument.term == Term.ARGS for argument in node.arguments):
         raise NoCode
@@ -74,7 +73,7 @@ def _same(value: Any) -> Any:
 
 
 def _converted(writer: Writer, value: Value, kind: Any) -> str:
-    """The expression of an argument as a term takes it."""
+    """Returns the expression for an argument after its converter."""
     if kind is None or kind is as_datum:
         return value.code
     if kind is as_bool:
@@ -93,7 +92,7 @@ def _converted(writer: Writer, value: Value, kind: Any) -> str:
 
 
 def _field_of(value: Any, key: str) -> Any:
-    """A field of what is no plain object: of the objects in an array, or none."""
+    """Gets a field from a value that is not a plain object: maps over an array, or raises."""
     if value.__class__ is list:
         return [item[key] for item in _objects(value) if key in item]
     if value is None:
@@ -105,11 +104,11 @@ def _field_or_null(value: Any, key: str) -> Any:
     return None if value is None else _field_of(value, key)
 
 
-_LARGE: Final = 1 << 31  # a number that is no place in an array
+_LARGE: Final = 1 << 31  # array indexes must be smaller than this
 
 
 def _part_of(value: Any, key: Any) -> Any:
-    """A field or an element, whatever the key is."""
+    """Gets a field or an element by a key of unknown type."""
     if key.__class__ is int and value.__class__ is list and abs(key) < _LARGE:
         return value[key]
     if key.__class__ is not str:
@@ -150,7 +149,7 @@ def _field(writer: Writer, node: Node) -> Value:
 
 
 def _or_null(writer: Writer, node: Node) -> Value:
-    """The value of a field in fields, null where one of them is absent."""
+    """Emits a nested field access that returns null if any level is missing."""
     is_field = node.term in (Term.BRACKET, Term.GET_FIELD) and len(node.arguments) == 2 and not node.optargs
     if not is_field or node.arguments[1].constant.__class__ is not str:
         if node.slot >= 0:
@@ -210,7 +209,7 @@ def _make_object(writer: Writer, node: Node) -> Value:
 
 
 def _on_objects(value: Any, function: Any, poly: str) -> Any:
-    """What `obj_or_seq` does to an array."""
+    """Applies an `obj_or_seq` function to an array."""
     if value.__class__ is not list or poly not in (MAP, FILTER):
         raise Unlikely
     if poly == FILTER:
@@ -223,7 +222,7 @@ NAMES["on_objects"] = _on_objects
 
 @writes(Term.HAS_FIELDS, Term.PLUCK, Term.WITHOUT)
 def _with_names(writer: Writer, node: Node) -> Value:
-    """The names of fields are looked at once for all rows."""
+    """Emits a field selector term, whose field names are parsed once per chunk."""
     value = writer.hold(writer.write(node.arguments[0]))
     function = prepared(writer, node)
     if value.kind == "object":
@@ -233,7 +232,7 @@ def _with_names(writer: Writer, node: Node) -> Value:
 
 
 def prepared(writer: Writer, node: Node) -> str:
-    """The name of the function of one object that a term's other arguments make, once for all rows."""
+    """Hoists the per-object function that a term's other arguments define, and returns its name."""
     if node.plan is None or node.optargs or not all(map(writer.is_fixed, node.arguments[1:])):
         raise NoCode
     return writer.before(f"{writer.known(node.plan.prepare)}(env, ())")
@@ -241,7 +240,7 @@ def prepared(writer: Writer, node: Node) -> str:
 
 @writes(Term.MERGE)
 def _merge(writer: Writer, node: Node) -> Value:
-    """Of an object, or of each one in an array."""
+    """Emits `merge` on an object, or on each object of an array."""
     if node.plan is None:
         raise NoCode
     under = writer.write(node.arguments[0])
@@ -275,7 +274,7 @@ def _merge_layers(writer: Writer, merged: Value, layers: list[Node]) -> Value:
 
 
 def _merge_fields(writer: Writer, under: Value, fields: dict[str, Node]) -> Value:
-    """An object with fields over its own. Only objects in objects have to be merged themselves."""
+    """Emits a merge of known fields into an object. Only nested objects need a recursive merge."""
     parts = []
     inner = []
     for key, node in sorted(fields.items()):
@@ -299,7 +298,7 @@ NAMES["merge"] = d.merge
 def _logic(term: Term, word: str) -> None:
     @writes(term)
     def write(writer: Writer, node: Node) -> Value:
-        """The value that decides. What comes behind it is not looked at."""
+        """Emits a short-circuit evaluation that returns the deciding value."""
         if not node.arguments:
             raise NoCode
         value = writer.write(node.arguments[0])

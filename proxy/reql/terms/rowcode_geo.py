@@ -1,6 +1,6 @@
-"""How terms on geometries are written in the code of functions of rows (see `codewriter`).
+"""Code emitters for geospatial terms in row functions (see `codewriter`).
 
-One rule: distances are computed for all rows at once, before the loop; those that are not known then, in it.
+Distances are computed for the whole chunk before the loop; those that the batch leaves out are computed in it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from rewinddb.proxy.reql.terms.rowcode import prepared
 
 @writes(Term.INTERSECTS, Term.INCLUDES)
 def _relation(writer: Writer, node: Node) -> Value:
-    """A geometry that is the same for all rows is looked at once."""
+    """Emits a predicate. A loop-invariant geometry is parsed once per chunk."""
     if len(node.arguments) != 2:
         raise NoCode
     if writer.is_fixed(node.arguments[0]):
@@ -48,7 +48,7 @@ _RELATIONS: Final[dict[int, tuple[Any, Any]]] = {
 
 
 def _relation_of(terms: tuple[Any, Any], env: Env, geometry: Any) -> Any:
-    """What says how a geometry lies to others."""
+    """Returns a function that tests the relation of a fixed geometry to others."""
     if geometry is FAILED:
         return None
     make, relate = terms
@@ -77,7 +77,7 @@ def _distances(code: RowCode, is_certain: bool, env: Env, rows: list[Any], ruler
 
 @writes(Term.DISTANCE)
 def _distance(writer: Writer, node: Node) -> Value:
-    """Usually from one place to a field of each row."""
+    """Emits the common case: the distance from a fixed point to a field of each row."""
     fixed = [argument for argument in node.arguments if writer.is_fixed(argument)]
     others = [argument for argument in node.arguments if argument not in fixed]
     if len(fixed) != 1 or len(others) != 1 or not all(map(writer.is_fixed, node.optargs.values())):

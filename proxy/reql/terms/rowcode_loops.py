@@ -1,7 +1,7 @@
-"""How terms on arrays inside of rows are written in the code of functions of rows: as loops in the loop over the rows.
+"""Code emitters for array terms in row functions, as loops nested in the row loop (see `codewriter`).
 
-One rule: only arrays are here, and short streams that the function makes and uses itself; a row with anything else in
-its place is given up.
+They handle arrays, and short streams that the function creates and consumes itself. Any other value makes the row fall
+back to the closures.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def _items(writer: Writer, node: Node) -> Value:
 
 
 def _function(node: Node, at: int = 1, arity: int = 1) -> Node:
-    """The only function that a term has."""
+    """Returns the term's function argument. Raises NoCode if the term has any other form."""
     if len(node.arguments) != at + 1 or node.optargs or not is_function(node.arguments[at], arity):
         raise NoCode
     return node.arguments[at]
@@ -49,7 +49,7 @@ def _list(writer: Writer) -> str:
     return name
 
 
-MOST_NUMBERS: Final = 1000  # of a range: who makes more may need only the first ones
+MOST_NUMBERS: Final = 1000  # longer ranges fall back, since only a prefix may be needed
 
 
 def _numbers(low: int, high: int) -> list[int]:
@@ -73,7 +73,7 @@ STREAMS[int(Term.RANGE)] = _range
 
 @writes(Term.MAP, streams=True)
 def _map(writer: Writer, node: Node) -> Value:
-    """Of one array, or of several side by side as far as the shortest goes."""
+    """Emits a map over one array, or over several zipped to the shortest."""
     *sources, function = node.arguments
     if not sources or node.optargs or not is_function(function, len(sources)):
         raise NoCode
@@ -107,7 +107,7 @@ def _concat_map(writer: Writer, node: Node) -> Value:
 
 @writes(Term.UNION)
 def _union(writer: Writer, node: Node) -> Value:
-    """Of arrays, which follow each other."""
+    """Emits a concatenation of arrays."""
     if not node.arguments or len(node.raw) > 2 or gives_rows(node):
         raise NoCode
     items = [writer.sequence(argument).code for argument in node.arguments]
@@ -128,7 +128,7 @@ def _condition(writer: Writer, function: Node, item: Value) -> str:
 
 
 def _keeper(env: Env, pattern: Any) -> Any:
-    """What leaves the elements that match a pattern, which is the same for all rows."""
+    """Returns a filter function for a loop-invariant pattern."""
     return None if pattern is FAILED else Predicate(as_func_or_constant(env, pattern)).keep
 
 
@@ -164,7 +164,7 @@ def _is_among(wanted: Any, items: list[Any]) -> bool:
 
 
 def _are_among(wanted: list[Any], items: list[Any]) -> bool:
-    """Whether it has them all; an element counts for one of them."""
+    """Whether the array has all the values, counting duplicates."""
     keys = list(map(order.hashable_key, items))
     left = list(map(order.hashable_key, wanted))
     return all(keys.count(key) >= left.count(key) for key in left)
@@ -199,7 +199,7 @@ def _offsets_in(items: list[Any], wanted: Any) -> list[int]:
 
 
 def _offsets_by(writer: Writer, node: Node) -> Value:
-    """Where a function is true."""
+    """Emits the offsets of the elements that satisfy a function."""
     function = _function(node)
     items = _items(writer, node)
     out, place = _list(writer), writer.name()
@@ -223,7 +223,7 @@ def _offsets_of(writer: Writer, node: Node) -> Value:
 
 
 def _keys_of(others: Any) -> frozenset[Any]:
-    """What `_without` leaves out; only an array has such keys."""
+    """Returns the key set for `_without`, or _NO_KEYS for a non-array."""
     return frozenset(map(order.hashable_key, others)) if others.__class__ is list else _NO_KEYS
 
 
@@ -241,7 +241,7 @@ NAMES.update(offsets_in=_offsets_in, keys_of=_keys_of, without=_without)
 
 @writes(Term.DIFFERENCE, streams=True)
 def _difference(writer: Writer, node: Node) -> Value:
-    """The other array is usually the same for all rows. It is not looked at where there are no elements."""
+    """Emits `difference` with a loop-invariant second array."""
     if len(node.arguments) != 2 or not writer.is_fixed(node.arguments[1]):
         raise NoCode
     items = _items(writer, node)
@@ -311,11 +311,11 @@ def _is_empty(writer: Writer, node: Node) -> Value:
     return Value(f"(not {_items(writer, node).code})", "bool")
 
 
-# ---- of values of the elements ---------------------------------------------------------------------------------
+# ---- aggregation and sorting -----------------------------------------------------------------------------------
 
 
 def _column(writer: Writer, items: Value, by: Node | None) -> str:
-    """The list of a function's values, or of a field's, leaving out where it is absent."""
+    """Emits the list of a function's or field's values, skipping missing ones."""
     if by is None:
         return items.code
     out = _list(writer)
@@ -336,7 +336,7 @@ _NUMBERS: Final = frozenset((int, float))
 
 
 def _sum(numbers: list[Any]) -> Any:
-    """From left to right in floating point, as rows are added up: `sum` of Python would round otherwise."""
+    """Adds from left to right in floating point, like the general path. Python's `sum` rounds differently."""
     if not set(map(type, numbers)) <= _NUMBERS:
         numbers = [number for number in numbers if number is not None]
         if not set(map(type, numbers)) <= _NUMBERS:
@@ -371,11 +371,11 @@ def _extreme(items: list[Any], values: list[Any], sign: int) -> Any:
 
 
 def _sorted(items: list[Any], columns: list[tuple[list[Any], bool]]) -> list[Any]:
-    """The items in the order of columns of values, the first of which counts most."""
+    """Sorts the items by columns of values, most significant first."""
     places = list(range(len(items)))
     for values, is_descending in reversed(columns):
         if len(values) != len(items):
-            raise Unlikely  # where something is absent has a place of its own
+            raise Unlikely  # missing values have their own sort position
         places.sort(key=order.sort_keys(values).__getitem__, reverse=is_descending)
     return [items[place] for place in places]
 
@@ -405,7 +405,7 @@ def _order_by(writer: Writer, node: Node) -> Value:
     return Value(f"sorted_by({items.code}, [{', '.join(columns)}])", "array")
 
 
-# ---- by place --------------------------------------------------------------------------------------------------
+# ---- by position -----------------------------------------------------------------------------------------------
 
 
 @writes(Term.NTH)
@@ -427,7 +427,7 @@ def _part(writer: Writer, node: Node) -> Value:
 
 @writes(Term.SLICE)
 def _slice(writer: Writer, node: Node) -> Value:
-    """Of texts and arrays. Python counts bounds from the end as RethinkDB does."""
+    """Emits a slice of a string or array. Python treats negative bounds as RethinkDB does."""
     if not 2 <= len(node.arguments) <= 3 or node.optargs:
         raise NoCode
     value = writer.hold(writer.write(node.arguments[0]))

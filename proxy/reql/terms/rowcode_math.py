@@ -1,6 +1,6 @@
-"""How comparisons, arithmetic and rounding are written in the code of functions of rows (see `codewriter`).
+"""Code emitters for comparisons, arithmetic and rounding in row functions (see `codewriter`).
 
-One rule: numbers of the usual size are computed in place; all else is left to the functions that `math` has for it.
+Ordinary numbers are computed inline. Everything else calls the functions in `terms/math`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.proxy.reql.terms import math
 
 
 def _comparison(term: Term, sign: str, rest: str) -> None:
-    """Two numbers or two strings are compared as Python does it; `rest` does it for any data."""
+    """Registers a comparison. Two numbers or two strings are compared inline; `rest` handles all other datums."""
 
     @writes(term)
     def write(writer: Writer, node: Node) -> Value:
@@ -54,11 +54,11 @@ _comparison(Term.GE, ">=", "(compare({a}, {b}) >= 0)")
 # ---- arithmetic ------------------------------------------------------------------------------------------------
 
 
-NAMES["LONG_TEXT"] = 1 << 20  # letters, beyond which somebody has to count them
+NAMES["LONG_TEXT"] = 1 << 20  # longer concatenations take the general path, which checks their size
 
 
 def _arithmetic(term: Term, sign: str, rest: Any) -> None:
-    """Two numbers whose result is an exact whole number, or a fraction, are the usual case; `rest` knows all."""
+    """Registers an operator. Exact integer and fractional results are computed inline; `rest` handles all others."""
 
     @writes(term)
     def write(writer: Writer, node: Node) -> Value:
@@ -115,7 +115,7 @@ def _rest(writer: Writer, node: Node) -> Value:
 
 
 def _rounding(term: Term, rounded: str, rest: Any) -> None:
-    """The usual result is not zero, which has a sign, and is exact."""
+    """Registers a rounding term. Zero, which has a sign, and inexact results are left to `rest`."""
 
     @writes(term)
     def write(writer: Writer, node: Node) -> Value:

@@ -1,6 +1,6 @@
-"""How matches and conversions are written in the code of functions of rows (see `codewriter`).
+"""Code emitters for `match` and `coerce_to` in row functions (see `codewriter`).
 
-One rule: what does not depend on the value, such as a regular expression, is looked at once for all rows.
+Row-independent work, such as compiling a regular expression, is done once per chunk.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from rewinddb.proxy.reql.terms.types import coerce_to, number_from, object_from
 
 
 def _matches(writer: Writer, node: Node) -> str:
-    """Whether a text matches, where nobody asks for the place."""
+    """Emits `match` as a condition, where the match object is not needed."""
     if len(node.arguments) != 2:
         raise NoCode
     text = writer.need(writer.write(node.arguments[0]), "string").code
@@ -74,7 +74,7 @@ _CONVERTED: Final = {
 
 @writes(Term.COERCE_TO)
 def _coerced(writer: Writer, node: Node) -> Value:
-    """The usual conversions; all others are left to the term's function."""
+    """Emits the common conversions inline; others call the term's body."""
     target = node.arguments[1].constant if len(node.arguments) == 2 else None
     if target.__class__ is not str or target.upper() not in _CONVERTED or not target.isascii():
         raise NoCode

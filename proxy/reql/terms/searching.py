@@ -1,4 +1,4 @@
-"""Terms that look for something in a sequence: is_empty, contains, offsets_of (terms/arr.cc)."""
+"""Terms that search a sequence: is_empty, contains and offsets_of (terms/arr.cc)."""
 
 from __future__ import annotations
 
@@ -91,12 +91,12 @@ def _holds_for_any(env: Env, func: Func, rows: Rows) -> bool:
         try:
             return bool(func.use_code(code, code.keep, rows, lambda row: as_bool(env, func.datum(row))))
         except ReqlError:
-            pass  # which does not matter behind a row for which it holds
+            pass  # retry in order: an error after the first match does not count
     return any(as_bool(env, func.datum(row)) for row in in_turns(env, rows))
 
 
 def _drop_first(wanted: list[Any], holds: Iterable[bool]) -> None:
-    """Takes the first that holds out of the list; the last takes its place, as in RethinkDB."""
+    """Removes the first satisfied entry by moving the last into its slot, as RethinkDB does."""
     for at, held in enumerate(holds):
         if held:
             wanted[at] = wanted[-1]

@@ -1,4 +1,4 @@
-"""Terms that name stored things and pick rows: db, table, get, get_all, between (terms/db_table.cc, seq.cc)."""
+"""Terms that select stored data: db, table, get, get_all and between (terms/db_table.cc, seq.cc)."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def find_db(env: Env, name: str) -> Db:
 
 
 def default_db(env: Env, optargs: dict[str, Any]) -> Db:
-    """The query's default database. It may not be there: that is an error for who asks for it, and for nobody else."""
+    """Returns the query's default database. If it is missing, only terms that use it fail."""
     return located(as_db, env, optargs["db"](), ()) if "db" in optargs else find_db(env, "test")
 
 
@@ -113,7 +113,7 @@ _TABLE: Final = TermSpec(
     lifts=NONE,
 )
 def compile_table(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """As any term; but what a fixed name stands for is looked up once per change of the catalog."""
+    """Compiles `table`. A constant name is resolved once per catalog revision."""
     node = compiler.compile_call(_TABLE, raw, path)
     if names_are_fixed(node):
         node.run = _remembering(node.run)
@@ -159,7 +159,7 @@ def get(env: Env, table: Table, key: Any) -> SingleSelection:
 
 
 def leave_unread(node: Node) -> None:
-    """Makes a compiled `get` the target of a write, which looks at the row when it decides: nobody else may need it."""
+    """Makes a compiled `get` lazy, for use as a write target: the write reads the row itself."""
     has_args = any(argument.term == Term.ARGS for argument in node.arguments)
     node.run = call_runner(_UNREAD_GET, node.arguments, node.optargs, node.path, has_args)
 
@@ -182,7 +182,7 @@ _UNREAD_GET: Final = replace(TERMS[Term.GET], body=_get_unread)
 
 
 def _unreadable(table: Table, key: Any, error: ReqlError) -> SingleSelection:
-    """A row that cannot be read, of which only who reads it hears: a write has a refusal of its own."""
+    """Returns a selection that raises the error only when it is read. A write reports its own error."""
 
     def refuse() -> bytes:
         raise error

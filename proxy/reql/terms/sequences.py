@@ -1,4 +1,4 @@
-"""Terms that make sequences of sequences: map, concat_map, filter, zip, range (terms/seq.cc)."""
+"""Sequence transformations and generators: map, concat_map, filter and range (terms/seq.cc)."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def map_(env: Env, *arguments: Any, path: Path) -> Any:
 
 
 class SideBySide(Stream):
-    """func(first row of each stream), then of the second rows, until one of the streams ends."""
+    """Maps a function over several streams in lockstep, until one of them ends."""
 
     __slots__ = ("_func", "_waiting", "streams")
 
@@ -107,7 +107,7 @@ class SideBySide(Stream):
                 if rows is None:
                     return None
                 waiting[at] = rows
-        size = min(*map(len, waiting), self.portion.rows)  # 0: one of them, maybe a changefeed, has nothing yet
+        size = min(*map(len, waiting), self.portion.rows)  # 0 if a stream, such as a changefeed, has no rows yet
         call = self._func.datum
         rows_of_each = [*zip(*(islice(rows, size) for rows in waiting), strict=True)]
         out = [call(*rows) for rows in in_turns(env, rows_of_each)]
@@ -128,13 +128,13 @@ class SideBySide(Stream):
 
 
 class _Later(NamedTuple):
-    """A row that the function is asked about once the rows before it have been given."""
+    """A row that fell back to the closures, to be evaluated after the preceding rows have been emitted."""
 
     row: Any
 
 
 class ConcatMap(Operation):
-    """Gives the rows of the sequence that func(row) is, for each row."""
+    """Concatenates the sequences that `func` returns for each row."""
 
     __slots__ = ()
     expands = True
@@ -146,7 +146,7 @@ class ConcatMap(Operation):
         return fields_read(self.func)
 
     def _values(self, rows: Rows) -> Iterator[Any]:
-        """What the function gives for each row, in pieces, as each value may be long."""
+        """Yields the function's value for each row, a few rows at a time, since each value may be large."""
         func = self.func
         code = func.row_code(len(rows), streams=True)
         if code is None:
@@ -180,7 +180,7 @@ class ConcatMap(Operation):
         return [row for piece in self.expand(env, rows) for row in piece]
 
     def _stream(self, env: Env, value: Any) -> Stream:
-        """A sequence as a stream; what is none is blamed on the function, or where it was no sequence on its term."""
+        """Converts the function's result to a stream. A non-datum is blamed on its body, a datum on the function."""
         try:
             return plain_stream(env, value)
         except ReqlError as error:
@@ -207,7 +207,7 @@ def concat_map(env: Env, value: Any, func: Func, *, path: Path) -> Any:
 
 
 class Filter(Operation):
-    """Leaves out rows. `func` is the condition, `default` what to do where something is absent, if that was said."""
+    """Filters rows. `func` is the condition; the optional `default` decides after a non-existence error."""
 
     __slots__ = ("_predicate", "default")
     keeps_rows = True
@@ -223,7 +223,7 @@ class Filter(Operation):
     def reads(self) -> Fields | None:
         if self.default is None or self._predicate.keeps_absent:
             return self._predicate.reads()
-        return None  # an error of the default shows the row
+        return None  # an error from the default prints the whole row
 
 
 @special(
@@ -235,7 +235,7 @@ class Filter(Operation):
     lifts=range(2),
 )
 def filter_(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """Leaves out rows for which a condition does not hold. `default` is only looked at where something is absent."""
+    """Compiles `filter`. `default` is evaluated only after a non-existence error."""
     arguments, raw_optargs = compiler.split(raw, path)
     spec = TERMS[Term.FILTER]
     nodes = [
@@ -283,7 +283,7 @@ def _refuse_count(env: Env, count: int) -> None:
 
 
 def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: Path, default: Node | None) -> Any:
-    """nodes: those of the two arguments, unless they come out of `r.args`."""
+    """Applies the filter. `nodes` are the two argument nodes, or empty if they come from `r.args`."""
     if nodes:
         func = taken(as_func_or_constant, env, condition, nodes[1], path)
     else:
@@ -315,7 +315,7 @@ RANGE_BATCH: Final = 500
 
 
 class Numbers(Stream):
-    """Whole numbers from `start` up to before `stop`; stop None: without end."""
+    """The integers in [start, stop); infinite if `stop` is None."""
 
     __slots__ = ("_next", "_start", "_stop")
     row_bytes = 24
@@ -337,7 +337,7 @@ class Numbers(Stream):
 
     @property
     def ends_batch(self) -> bool:
-        """RethinkDB sends at most so many numbers at a time: what fails later leaves the reader those before it."""
+        """Ends a batch every RANGE_BATCH numbers, as in RethinkDB, so a later error does not lose earlier rows."""
         return (self._next - self._start) % RANGE_BATCH == 0 and not self.is_empty and not self._expanding
 
     def source_chunk(self, env: Env) -> Rows | None:

@@ -1,6 +1,6 @@
-"""Terms that pick by position: nth, slice, limit, skip (terms/arr.cc, rewrites.cc; datum_stream/slice).
+"""Positional terms: nth, slice, limit and skip (terms/arr.cc, rewrites.cc; datum_stream/slice).
 
-One rule: what is left out of a stored table is never decoded.
+Skipped rows of a stored table are never decoded.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from rewinddb.proxy.reql.values import Grouped, SingleSelection, Value, as_integ
 
 
 class Slice(Stream):
-    """Rows number `left` up to before `right` (None: to the end) of another stream."""
+    """The rows [left, right) of another stream; to its end if `right` is None."""
 
     __slots__ = ("_passed", "_texts_of", "inner", "left", "right")
 
@@ -35,7 +35,7 @@ class Slice(Stream):
         self.right = right
         self.ordered = inner.ordered
         self._passed = 0
-        self._texts_of = inner  # which says whether rows come as they are stored
+        self._texts_of = inner  # the stream that determines `has_texts`
         if isinstance(inner, Slice) and not inner.operations:
             self._texts_of = inner._texts_of
         if right is not None and not inner.operations:
@@ -43,7 +43,7 @@ class Slice(Stream):
 
     def expect(self, rows: int) -> None:
         last = self.left + rows
-        if not self.inner.operations and (self.right is None or last < self.right):  # else it has been said
+        if not self.inner.operations and (self.right is None or last < self.right):  # otherwise already hinted
             self.inner.expect(last)
 
     def work_in(self, portion: Portion) -> None:
@@ -52,7 +52,7 @@ class Slice(Stream):
 
     @property
     def has_texts(self) -> bool:  # type: ignore[override]
-        """Whether rows come as they are stored."""
+        """Whether rows are available as stored text."""
         return self._texts_of.keeps_texts()
 
     def source_chunk(self, env: Env) -> Rows | None:
@@ -166,7 +166,7 @@ _LIMIT: Final = TermSpec(Term.LIMIT, "limit", 2, 2, takes=(as_rows, as_small_int
 
 @special(Term.LIMIT, "limit", "2", traits=HANDS_ROWS_ON | PASSES_CHANGES | QUICK | PART_OF_TEXT, lifts=range(2))
 def compile_limit(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """As any term; but right behind an order_by it says how many rows are to be kept while sorting."""
+    """Compiles `limit`. Directly after an order_by, it makes that a top-N sort."""
     node = compiler.compile_call(_LIMIT, raw, path)
     if isinstance(node.arguments[0], OrderBy) and node.arguments[1].term == Term.DATUM:
         node.run = _leading(node.arguments[0], node.arguments[1], path, node.run)
@@ -177,7 +177,7 @@ def _leading(order_by: OrderBy, number: Node, path: Path, run_plainly: Any) -> A
     def run(env: Env) -> Any:
         count = number.run(env)
         if count.__class__ is not int or not 0 <= count < 2**31:
-            return run_plainly(env)  # to its error
+            return run_plainly(env)  # raises the error
         value = order_by.run_leading(env, count)
         if value.__class__ is Grouped:
             return over_groups(env, value, lambda held: limit(env, held, count))

@@ -1,7 +1,7 @@
-"""Sorting rows by functions, each ascending or descending (order_util.cc).
+"""In-memory sorting of rows by ascending or descending functions (order_util.cc).
 
-One rule: rows are sorted by native keys, all at once, and only where a function fails row by row as RethinkDB does
-it, so that no function is asked about rows whose place is clear without it.
+Rows are normally sorted by precomputed native keys. If a function fails, they are compared pairwise as in RethinkDB, so
+that it is evaluated only where the order depends on it.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from rewinddb.proxy.reql.row_sources import Rows
 from rewinddb.proxy.reql.terms.fields import ABSENT, each_or, func_or_field
 from rewinddb.proxy.reql.values import Func
 
-ROWS_A_RUN: Final = 4096  # sorted at once: some milliseconds
+ROWS_A_RUN: Final = 4096  # rows sorted between two yields; a few milliseconds
 
 
 class Comparison(NamedTuple):
-    """Rows come in the order of func(row); those for which it is absent come first, or last if descending."""
+    """One sort key. Rows for which `func` has no value sort first, or last if descending."""
 
     func: Func
     descending: bool
 
 
 def value_node(node: Node) -> Node:
-    """The node that gives the value of an argument, behind `asc` and `desc`."""
+    """Returns an argument's node without its `asc` or `desc` wrapper."""
     return node.arguments[0] if node.term in (Term.ASC, Term.DESC) else node
 
 
 def comparisons_of(env: Env, nodes: list[Node]) -> list[Comparison]:
-    """Evaluates what rows are to be ordered by; errors without a path are the term's own."""
+    """Evaluates the sort key arguments. Errors without a path belong to the term itself."""
     out = []
     for node in nodes:
         refuse_args(node)
@@ -62,10 +62,11 @@ def refuse_args(node: Node) -> None:
 
 
 class Sorter:
-    """Rows to be put in order. Their keys are made as they come, so that only the sorting itself is left at the end.
+    """Sorts rows, computing their keys as they are added.
 
-    count: only so many rows of the beginning are wanted, and not many more are kept. decode: for rows that are kept
-    as something else, how to get a row back.
+    Args:
+        count: Only this many leading rows are needed, so most others are discarded early.
+        decode: Recovers a row from the form in which it is kept.
     """
 
     __slots__ = ("_columns", "_comparisons", "_count", "_decode", "_kept")
@@ -87,7 +88,7 @@ class Sorter:
                 for column, comparison in zip(self._columns, self._comparisons, strict=True):
                     column += each_or(comparison.func, rows, ABSENT)
             except ReqlError:
-                self._columns = None  # perhaps nobody needs to know: compare row by row, which asks no more than needed
+                self._columns = None  # compare pairwise instead; the failing key may never be needed
         if self._count is not None and len(self._kept) > 2 * self._count + 1024 and self._columns is not None:
             self._cut(self._order()[: self._count])
 
@@ -97,7 +98,7 @@ class Sorter:
         return self._columns is not None
 
     def rows(self) -> list[Any]:
-        """What was kept of the rows, in order; equal rows stay in the order in which they came."""
+        """Returns the kept rows in order. The sort is stable."""
         kept = self._kept
         if len(kept) < 2:
             ordered = list(kept)
@@ -121,7 +122,7 @@ class Sorter:
 
 
 def places_in_order(env: Env, keys: list[Any]) -> Iterator[int]:
-    """Where the keys are, from the smallest on; others have a turn now and then, for tuples take long to compare."""
+    """Yields the indexes of the keys in sorted order, yielding to the scheduler since tuples compare slowly."""
     runs = []
     for at in range(0, len(keys), ROWS_A_RUN):
         runs.append(sorted(range(at, min(at + ROWS_A_RUN, len(keys))), key=keys.__getitem__))
@@ -147,7 +148,7 @@ def _keys(values: list[Any]) -> Any:
 
 
 def compare_rows(comparisons: list[Comparison]) -> Callable[[Any, Any], int]:
-    """A function that compares two rows; it asks the functions one after the other, as far as needed."""
+    """Returns a row comparator that evaluates the sort functions only as far as needed."""
 
     def compare(left: Any, right: Any) -> int:
         for func, descending in comparisons:
@@ -173,7 +174,7 @@ def _value(func: Func, row: Any) -> Any:
 def sort_one_by_one(
     kept: list[Any], comparisons: list[Comparison], decode: Callable[[Any], Any] | None = None
 ) -> list[Any]:
-    """What is kept of rows in their order, by a function that asks about two rows at a time."""
+    """Sorts the kept rows with pairwise comparisons."""
     compare = compare_rows(comparisons)
     if decode is None:
         return sorted(kept, key=cmp_to_key(compare))

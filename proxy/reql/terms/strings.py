@@ -1,6 +1,6 @@
-"""Terms on strings: split, format, case, and JSON as text (terms/string.cc, case.cc, json.cc).
+"""String terms: split, format, case conversion and JSON text (terms/string.cc, case.cc, json.cc).
 
-One rule: positions are characters.
+Positions count characters, not bytes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from rewinddb.proxy.reql.terms.types import coerce_to, json_of
 from rewinddb.proxy.reql.traits import ALL, CHEAP, GIVES_OBJECT, PART_OF_TEXT, QUICK, WRITES_TEXT
 from rewinddb.proxy.reql.values import as_datum, as_integer, as_string, check_array_size, wrong_type
 
-MAX_JSON_VALUES: Final = 4_000_000  # nobody else has a turn while a text is parsed, for a second with so many
+MAX_JSON_VALUES: Final = 4_000_000  # parsing cannot yield, and takes a second for this many
 
 # ---- split -----------------------------------------------------------------------------------------------------
 
@@ -63,7 +63,7 @@ def split(env: Env, text: str, separator: str | None = None, most: int = -1) -> 
 
 
 def _words(text: str, most: int) -> list[str]:
-    if len(text) <= most:  # so there are fewer words
+    if len(text) <= most:  # then there are fewer words than the limit
         return _WORD.findall(text)
     parts: list[str] = []
     for word in _WORD.finditer(text):
@@ -74,7 +74,7 @@ def _words(text: str, most: int) -> list[str]:
 
 
 def _characters(text: str, most: int) -> list[str]:
-    """Each character together with the combining marks behind it; after so many parts the rest as one."""
+    """Splits into characters with their combining marks. After `most` parts, the rest is one part."""
     if text.isascii():
         return list(text) if len(text) <= most else [*text[:most], text[most:]]
     parts: list[str] = []
@@ -123,7 +123,7 @@ def format_(env: Env, template: str, fields: Any) -> str:
     at = size = 0
     for tag in _BRACE.finditer(template):
         if tag.start() < at:
-            continue  # in a tag that was read
+            continue  # inside a tag that was already read
         out.append(template[at : tag.start()])
         if tag[0] == "}":
             fail("No parameter tags to close")

@@ -1,4 +1,4 @@
-"""Times (terms/time.cc). One rule: all calendar work is in `model.pseudo_time`; here are only the terms."""
+"""Date and time terms (terms/time.cc). The calendar arithmetic is in `model.pseudo_time`."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ for _id in (
     gives="bool",
 )
 def during(env: Env, value: Any, low: Any, high: Any, **bounds: Any) -> bool:
-    """Whether a time lies between two others. A bound is looked at if it matters."""
+    """Whether a time lies between two others. A bound option is evaluated only if it matters."""
 
     def is_open(name: str, default: bool) -> bool:
         return default if name not in bounds else argument(BOUNDS[name], env, bounds[name](), name) == "open"

@@ -1,7 +1,4 @@
-"""Terms on types: type_of, coerce_to, binary, minval, maxval (terms/type_manip.cc, datum_terms.cc).
-
-One rule: the name of a value's type is made in one place, `name_of`.
-"""
+"""Type terms: type_of, coerce_to, info, binary, minval and maxval (terms/type_manip.cc, datum_terms.cc)."""
 
 from __future__ import annotations
 
@@ -55,7 +52,7 @@ OTHERS: Final = frozenset(
 _NUMBER: Final = re.compile(
     r"\s*[+-]?(\d+\.?\d*([eE][+-]?\d+)?|\.\d+([eE][+-]?\d+)?|inf(inity)?|nan)\Z", re.I | re.ASCII
 )
-MOST_DIGITS: Final = 15  # of whole numbers that are surely exact
+MOST_DIGITS: Final = 15  # integers with this many digits are always exact
 _HEX: Final = re.compile(r"\s*[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?\Z", re.I | re.ASCII)
 
 
@@ -114,7 +111,7 @@ def binary(env: Env, value: Any) -> dict[str, Any]:
 
 
 def _start_name(value: Any) -> str:
-    """What a value is to coerce_to: pseudo-types but binaries are objects, a row's selection is its row."""
+    """Returns the source type for coerce_to, where pseudo-types other than binary count as objects."""
     return "BINARY" if d.is_ptype(value, d.BINARY) else d.raw_type_name(value)
 
 
@@ -152,7 +149,7 @@ def coerce_to(env: Env, value: Any, target: str) -> Any:
 
 
 def _coerce_last(env: Env, value: Any, target: str) -> Any:
-    """As `coerce_to`; but the rows of an array may come as they are, since nobody but the answer looks at them."""
+    """`coerce_to` at the root of a query. An array stays a stream, so its rows are serialized without decoding."""
     if target.translate(_UPPER) == "ARRAY" and is_sequence(value):
         stream = as_stream(env, value)
         if not stream.grouped:
@@ -175,7 +172,7 @@ def _refuse(start: str, name: str, value: Any) -> Any:
 
 
 def _coerce_value(env: Env, value: Any, name: str) -> Any:
-    """What is no datum: sequences become arrays and objects, and everything is true."""
+    """Coerces a non-datum: sequences become arrays or objects, and any value becomes true."""
     if name == "BOOL":
         return True
     start = name_of(env, value)
@@ -209,13 +206,13 @@ def _coerce_datum(env: Env, datum: Any, name: str, value: Any) -> Any:
 
 
 def json_of(env: Env, datum: Any) -> str:
-    """A datum as JSON text, for which a stored row need not be written again."""
+    """Returns a datum's JSON text, reusing the stored text of a row."""
     stored = env.stored
     return d.json_text(datum, None if stored is None else stored.text_of(datum))
 
 
 def number_from(text: str) -> int | float:
-    """A number from what C's scanf takes for one."""
+    """Parses a number with the syntax of C's scanf."""
     if len(text) <= MOST_DIGITS and text.isdecimal() and text.isascii():
         return int(text)
     if _NUMBER.match(text):
@@ -246,7 +243,7 @@ def object_from(pairs: Any) -> dict[str, Any]:
 
 
 def _plain_object(pairs: list[Any]) -> dict[str, Any] | None:
-    """The object if nothing is wrong with the pairs, and it is no pseudo-type."""
+    """Fast path of `object_from`. Returns None for invalid pairs or a pseudo-type."""
     if not set(map(type, pairs)) <= _LISTS:
         return None
     try:
@@ -272,7 +269,7 @@ _STRINGS: Final = frozenset({str})
     traits=LOOKS_AT_GROUPS | FOR_SERVER | READS_NO_ROWS | GIVES_OBJECT | KEEPS_RAW,
 )
 def info(env: Env, value: Any) -> dict[str, Any]:
-    """What there is to say about a value, down to its database."""
+    """Describes a value, including its table and database."""
     out: dict[str, Any] = {"type": name_of(env, value)}
     if isinstance(value, Db):
         out |= {"name": value.name, "id": value.uuid}
@@ -305,7 +302,7 @@ def _index_names(table: Table) -> list[str]:
 
 
 def _gap(table: Table) -> dict[str, Any]:
-    """Of a table in the past: that it was not in step with the server that it followed then."""
+    """For a historical table, reports that it was out of sync with its replication source at that time."""
     stored = getattr(table.source, "table", None)
     gap = None if stored is None else stored.options.get("not_in_step")
     return {} if gap is None else {"not_in_step": gap}

@@ -1,4 +1,4 @@
-"""union: streams side by side, one after the other, or merged in an order (datum_stream/union, ordered_union)."""
+"""The `union` term: interleaves, concatenates or merges streams (datum_stream/union, ordered_union)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from rewinddb.proxy.reql.values import PLAIN, Grouped, as_array
 
 
 class Union(Stream):
-    """Rows of several streams. Interleaved, a chunk of each in turn; else all of the first before any of the next."""
+    """The rows of several streams: round-robin by chunk if interleaved, else concatenated."""
 
     __slots__ = ("_interleaved", "_keep_texts", "_waiting", "streams")
 
@@ -39,11 +39,11 @@ class Union(Stream):
         self.streams = streams
         self._waiting = deque(streams)
         self._interleaved = interleaved and not is_array
-        self._keep_texts: bool | None = None  # nobody has asked yet
+        self._keep_texts: bool | None = None  # None until determined
 
     @property
     def has_texts(self) -> bool:  # type: ignore[override]
-        """Whether all rows come as they are stored."""
+        """Whether all rows are available as stored text."""
         keep_texts = self._keep_texts
         if keep_texts is None or self.is_infinite:  # a changefeed may have texts now and none later
             keep_texts = self._keep_texts = all(stream.keeps_texts() for stream in self.streams)
@@ -56,7 +56,7 @@ class Union(Stream):
         return self._next(lambda stream: stream.texts(env))
 
     def _next(self, read: Callable[[Stream], list[Any] | None]) -> list[Any] | None:
-        """What the stream whose turn it is has next."""
+        """Reads the next chunk from the current stream."""
         waiting = self._waiting
         tried = 0
         while waiting:
@@ -68,7 +68,7 @@ class Union(Stream):
                 waiting.rotate(-1)
                 tried += 1
                 if not rows and tried < len(waiting):
-                    continue  # a changefeed without news does not hold up the others
+                    continue  # an idle changefeed does not block the others
             return rows
         return None
 
@@ -90,9 +90,11 @@ class Union(Stream):
 
 
 class FeedUnion(Union):
-    """The changes of a union. Its feeds have one state: it is initializing from the first that is, and ready with the
-    last. What is done to the changes is done before that: a state that `pluck` made unreadable is told of each feed
-    (union_datum_stream_t)."""
+    """The changefeed of a union, with one combined state (union_datum_stream_t).
+
+    It reports "initializing" with the first feed and "ready" with the last. Operations run before the states are
+    combined, so a state that `pluck` has made unrecognizable is reported once per feed.
+    """
 
     __slots__ = ("_has_begun", "_not_ready")
 
@@ -116,8 +118,10 @@ class FeedUnion(Union):
 
 
 class Head:
-    """The next row of a stream that is being merged. Which of equal rows comes first is left to the heap: `heapq` moves
-    its items as std::priority_queue does, so it is the same one as in RethinkDB."""
+    """The next row of a stream in a k-way merge.
+
+    Ties are left to the heap. `heapq` moves items as std::priority_queue does, so the order matches RethinkDB's.
+    """
 
     __slots__ = ("compare", "reader", "row")
 
@@ -131,7 +135,7 @@ class Head:
 
 
 class Merged(Stream):
-    """Rows of several ordered streams in their common order."""
+    """Merges several sorted streams into one."""
 
     __slots__ = ("_compare", "_heads", "streams")
 
@@ -179,7 +183,7 @@ class Merged(Stream):
 
 
 class Reader:
-    """A stream row by row. A changefeed ends where it has nothing more at once: what is merged is there already."""
+    """Iterates over a stream's rows. A changefeed ends as soon as it has nothing ready."""
 
     __slots__ = ("_at", "_env", "_rows", "_stream")
 

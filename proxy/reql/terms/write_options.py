@@ -1,6 +1,6 @@
-"""What the optargs of writes may be (terms/writes.cc).
+"""Validation of the optargs of write terms (terms/writes.cc).
 
-One rule: they are checked in the order in which they stand here, before anything is read or written.
+They are checked in the order listed here, before anything is read or written.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def as_durability(env: Env, value: Any) -> str:
 
 
 def _as_return_changes(env: Env, value: Any) -> int:
-    """False, true or "always", as the numbers of `Stats`."""
+    """Converts false, true or "always" to the constants that `Stats` uses."""
     value = as_datum(env, value)
     if value.__class__ is str:
         if value != "always":
@@ -37,7 +37,7 @@ def _refuse_return_vals(env: Env, value: Any) -> NoReturn:
 
 
 def _as_conflict(env: Env, conflict: Any) -> Any:
-    """What becomes of a row that is there: `error`, `replace`, `update` or a function."""
+    """Validates the conflict policy: `error`, `replace`, `update` or a function."""
     if isinstance(conflict, Func):
         if conflict.determinism & ~CONSTANT_NOW:
             fail("The conflict function passed to `insert` must be deterministic.", THE_TERM)

@@ -1,4 +1,4 @@
-"""Terms that write rows: insert, update, replace, delete, for_each, sync (terms/writes.cc, rewrites.cc, val.cc)."""
+"""Write terms: insert, update, replace, delete and sync (terms/writes.cc, rewrites.cc, val.cc)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from rewinddb.proxy.reql.writing import NO_CHANGES, RowWriter, Stats, check_new_
 
 
 def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
-    """Inserts a document, an array or any sequence of documents; makes missing primary keys."""
+    """Inserts a document or a sequence of documents, generating missing primary keys."""
     _check_hook_use(env, table, optargs)
     stats = Stats(optargs.get("return_changes", NO_CHANGES), env.array_limit)
     conflict = optargs.get("conflict", "error")
@@ -70,10 +70,10 @@ def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
 
 
 def _is_spent(env: Env, what: Any) -> bool:
-    """Whether it is an array of documents that stands in the query itself, of which this insert is the end.
+    """Whether `what` is a large array literal that the query does not use after this insert.
 
-    Then each document is given up once it is written: with the text of the query and what is stored, 60,000 documents
-    of 1 KB would be in memory three times. What the evaluator keeps of a query for the next of the same text is short.
+    Each document can then be freed once it is written. Otherwise 60,000 documents of 1 KB would be in memory three
+    times: as query text, parsed and serialized. The evaluator caches the literals of short queries only.
     """
     is_large = what.__class__ is list and len(what) > MAX_CHUNK
     return is_large and env.may_promise and any(literal is what for literal in env.params)
@@ -94,23 +94,23 @@ _INSERT: Final = TermSpec(
 
 @special(Term.INSERT, "insert", "2", optargs=_INSERT.optargs, determinism=NEVER, traits=WRITES_ROWS, lifts=range(2))
 def compile_insert(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """As any term; but one document takes the short way."""
+    """Compiles `insert`, with the fast path for a single document."""
     node = compiler.compile_call(_INSERT, raw, path)
     node.run = insert_runner(node)
     return node
 
 
 def _check_hook_use(env: Env, table: Table, optargs: dict[str, Any]) -> None:
-    """Only who may configure a table may pass by its write hook."""
+    """Bypassing a table's write hook requires config permission."""
     if optargs.get("ignore_write_hook", False):
         require_config(env, table.db.uuid, table.source.uuid)
 
 
-FEW_ROWS: Final = 4  # of fewer, each is looked up by itself
+FEW_ROWS: Final = 4  # fewer rows are looked up individually
 
 
 class _Insertion:
-    """One insert: makes keys, resolves conflicts, counts."""
+    """The state of one insert: generates keys, resolves conflicts and keeps statistics."""
 
     def __init__(
         self, env: Env, table: Table, conflict: Any, durability: str | None, stats: Stats, ignore_hook: bool
@@ -125,7 +125,7 @@ class _Insertion:
         self._keys_skipped = 0
 
     def add_all(self, rows: list[Any]) -> None:
-        """`add` for each row; what is there under their keys is read at once, and most of it is nothing."""
+        """Like `add` for each row, but prefetches their keys in one read."""
         writer = self._writer
         if len(rows) < FEW_ROWS or not self._may_insert_new:
             for row in rows:
@@ -140,7 +140,7 @@ class _Insertion:
                 writer.flush()
 
     def _plain_key(self, row: Any) -> bytes | None:
-        """The key of a row that has one; None if there is more to be said about it."""
+        """Returns the encoded key of a plain row with a valid key, else None."""
         if row.__class__ is not dict or d.PTYPE_KEY in row or self._primary_key not in row:
             return None
         try:
@@ -177,7 +177,7 @@ class _Insertion:
             self._writer.flush()
 
     def flush(self) -> None:
-        """Commits what was added so far: to be called before anything else may run."""
+        """Commits the rows added so far. Must be called before the fiber yields."""
         self._writer.flush()
 
     def _make_key(self) -> str:
@@ -213,7 +213,7 @@ class _Insertion:
 
 
 def writer_for(env: Env, table: Table, durability: str | None, stats: Stats, use_hook: bool = True) -> Any:
-    """What collects and commits writes to this table; system tables bring their own."""
+    """Returns the writer for a table. System tables provide their own."""
     make = getattr(table.source, "writer", None)
     if make is not None:
         return make(env, stats)
@@ -225,7 +225,7 @@ _NOTHING_GIVEN: Final[dict[str, Any]] = {}
 
 
 def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0) -> None:
-    """update, replace and delete: one machine, three rules for what becomes of a row."""
+    """Declares update, replace or delete, which differ only in the rule that maps an old row to a new one."""
     has_function = args == "2"
 
     lifts = range(2 if has_function else 1)
@@ -257,7 +257,7 @@ def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0
                         "Could not prove argument deterministic.  Maybe you want to use the non_atomic flag?", path
                     )
                 rule = _rule_of(env, nodes[1], make_rule, id)
-                if id is Term.UPDATE or nodes[1].term == Term.FUNC:  # else it has been evaluated, once for all rows
+                if id is Term.UPDATE or nodes[1].term == Term.FUNC:  # otherwise it was evaluated once for all rows
                     determinism = nodes[1].determinism
             else:
                 rule = make_rule(None)
@@ -287,23 +287,23 @@ def _change_groups(env: Env, grouped: Grouped, rule: Any, determinism: int, give
         return over_groups(env, grouped, lambda held: _change(env, held, rule, determinism, given))
     except ReqlError as error:
         if error.at == 0:
-            error.at = THE_TERM  # which the groups were given to
+            error.at = THE_TERM  # the term that received the groups
         raise
 
 
 def _blamed(env: Env, error: ReqlError, nodes: list[Node], optargs: dict[str, Node], path: Path) -> Path:
     if isinstance(error.at, int) and error.at != THE_TERM:
         node = nodes[error.at]
-        # An array that was a sequence is still blamed on where the sequence came from.
+        # For an array coerced from a sequence, blame the sequence.
         return node.arguments[0].path if node.term == Term.COERCE_TO else place_of(env, node)
     return optargs[error.at].path if error.at in optargs else path
 
 
 def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
-    """What becomes of a row, from the function or the object that update or replace was given."""
+    """Returns the old-to-new row function for the argument of update or replace."""
     if node.term == Term.DATUM:
         value = node.run(env)
-        if value.__class__ is dict:  # what nearly all updates are given needs no function around it
+        if value.__class__ is dict:  # the common case needs no function wrapper
             return partial(_updated, value) if id is Term.UPDATE else lambda old: value
     return make_rule(_change_function(env, node, lazily=id is Term.UPDATE))
 
@@ -316,7 +316,7 @@ def _updated(change: Any, old: Any) -> Any:
 
 
 def _change_function(env: Env, node: Node, lazily: bool) -> Func:
-    """What update or replace was given, as a function. An update's plain expression is evaluated for every row."""
+    """Converts the argument of update or replace to a function. An update's expression is evaluated per row."""
     if lazily and node.term not in (Term.FUNC, Term.DATUM):
         return NativeFunc(env, lambda old: _evaluated(env, node, old), 1, determinism=node.determinism)
     return located(as_func_or_constant, env, node.run(env), node.path)  # type: ignore[no-any-return]
@@ -327,7 +327,7 @@ def _evaluated(env: Env, node: Node, old: Any) -> Any:
 
 
 def _evaluate_optargs(env: Env, spec: TermSpec, optargs: dict[str, Node], path: Path) -> dict[str, Any]:
-    """In the order in which the term declares them."""
+    """Evaluates the optargs in declaration order."""
     out = {}
     for name, kind in spec.optargs.items():
         node = optargs.get(name)
@@ -383,8 +383,10 @@ def _change_rows(
     stats: Stats,
     is_last: bool = False,
 ) -> None:
-    """Decides on rows and commits. What is not deterministic is worked out beforehand, from the rows as read, and
-    inserted: it cannot delete (table_t::batched_replace)."""
+    """Applies the rule to the rows and commits (table_t::batched_replace).
+
+    A nondeterministic rule is evaluated in advance on the rows as read, and its results are inserted; it cannot delete.
+    """
     if determinism & ~CONSTANT_NOW:
         decided = []
         for key, row in rows:
