@@ -1,8 +1,11 @@
-"""Alerts: tells people and their tools of alarms, who do not sit before the console.
+"""Sends notifications about issues to Slack, PagerDuty, Alertmanager, webhooks and email.
 
-    table     the system table `alert_targets`      messages  what each kind of target gets
-    service   who is told what, and when            sending   by HTTP and by mail
-    alarms    when an alarm begins and ends         wiring    into a server
+    table          the system table `alert_targets`
+    alarms         when a lasting issue becomes an alert ("alarm"), and when that is resolved
+    service        which target is notified of what, and when
+    messages       the payload for each kind of target
+    sending        HTTP and SMTP delivery
+    alert_wiring   assembly into a server
 
-One rule: what was told to whom is in the log, so that another leader tells it neither again nor never.
+Deliveries are recorded in the log, so that a new leader neither repeats nor omits them.
 """

@@ -1,15 +1,15 @@
-"""When an alarm begins, changes its severity and ends. The delays keep a flapping issue from flooding the targets.
+"""Debounces issues into alerts, so that a flapping issue does not flood the targets.
 
-    begins       once the issue has lasted `begin_after_s`
+    fires        once the issue has lasted `begin_after_s`
     escalates    once it has been critical for `begin_after_s`; it is a warning again after `end_after_s`
-    ends         once it has been absent for `end_after_s`; twice as long each time it returns within CALM_MS
+    resolves     once it has been absent for `end_after_s`; twice as long each time it returns within CALM_MS
 
-This module does no I/O. A record is plain JSON:
+This module does no I/O. An alert's record is plain JSON:
 
     {"id", "type", "critical", "description", "info", "since", "until", "times", "told": {target: None | state}}
 
-`told` holds the state that each target last received. An open record is in state BEGAN at its first severity, and
-in state CHANGED (`"is_changed": true`) at the other one. `"cluster_id"` is present if the alarm may have to be resolved
+`told` holds the state that each target last received. An open record is in state BEGAN at its first severity, and in
+state CHANGED (`"is_changed": true`) at the other one. `"cluster_id"` is present if the alert may have to be resolved
 after the cluster got a new ID.
 """
 
@@ -24,17 +24,17 @@ from rewinddb.model.issue import Issue
 
 MAX_ENDS_AFTER_S: Final = 3600.0
 CALM_MS: Final = 3_600_000
-KEPT_MS: Final = 7 * 86_400_000  # for a target that is away
+KEPT_MS: Final = 7 * 86_400_000  # how long a resolved alert is kept for an unreachable target
 BEGAN: Final = "began"
 CHANGED: Final = "changed"
 ENDED: Final = "ended"
 
 OF_TABLES: Final = frozenset({"table_availability", "source_table"})
-"""One cause has an issue for each table: together they are one alarm."""
+"""Issue types that are reported per table but have one cause. Each type forms a single alert."""
 
 Row = dict[str, Any]
 Targets = Mapping[str, bool]
-"""Who is to be told, by name: whether of critical alarms only."""
+"""Target name -> whether it receives only critical alerts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +45,12 @@ class Delays:
     end_after_s: float
 
     def until_end_s(self, times: int) -> float:
-        """How long an alarm that began so many times has to be absent."""
+        """Returns how long an issue must be absent to resolve an alert that has fired `times` times."""
         return min(self.end_after_s * 2.0 ** min(times - 1, 20), max(MAX_ENDS_AFTER_S, self.end_after_s))
 
 
 def combined(issues: Iterable[Issue]) -> dict[str, Issue]:
-    """The issues that are alarms, by their ids."""
+    """Returns the issues by alert ID, merging those of OF_TABLES."""
     found: dict[str, Issue] = {}
     of_tables: defaultdict[str, list[Issue]] = defaultdict(list)
     for issue in issues:
@@ -69,7 +69,7 @@ def combined(issues: Iterable[Issue]) -> dict[str, Issue]:
 
 
 class Watch:
-    """What has lasted so far, as this server sees it. seconds: of a clock that only goes forward."""
+    """Tracks on this server how long each issue has been present, absent or at another severity."""
 
     def __init__(self, delays: Delays) -> None:
         self._delays = delays
@@ -80,7 +80,7 @@ class Watch:
     def changes(
         self, issues: Mapping[str, Issue], known: Mapping[str, Row], targets: Targets, now_s: float, now_ms: int
     ) -> dict[str, Row | None]:
-        """The records that are other ones now, None for those that go."""
+        """Returns the changed records, with None for those to delete. `now_s` is monotonic time."""
         self._seen_s = {key: self._seen_s.get(key, now_s) for key in issues}
         gone = [key for key, record in known.items() if record["until"] is None and key not in issues]
         self._gone_s = {key: self._gone_s.get(key, now_s) for key in gone}
@@ -108,7 +108,7 @@ class Watch:
 
 
 def _described(issue: Issue, before: Row | None) -> Row:
-    """The fields of a record that follow the issue."""
+    """Returns the fields of a record that mirror the issue."""
     fields: Row = {"critical": issue.is_critical, "description": issue.description, "info": issue.info}
     if before is not None:
         fields["is_changed"] = before.get("is_changed", False) != (before["critical"] != issue.is_critical)
@@ -116,8 +116,10 @@ def _described(issue: Issue, before: Row | None) -> Row:
 
 
 def _begun(key: str, issue: Issue, before: Row | None, targets: Targets, since_ms: int) -> Row:
-    """The record of an alarm that begins, or has come back. Who does not know of its end need not know that it came
-    back."""
+    """Returns the record of an alert that fires, or fires again.
+
+    A target that never received the resolution is not notified of the recurrence.
+    """
     told = dict.fromkeys(targets) | ({} if before is None else before["told"])
     return {
         "id": key,
@@ -139,7 +141,7 @@ def _is_forgotten(record: Row, targets: Targets, now_ms: int) -> bool:
 
 
 def untold(known: Mapping[str, Row], target: str, only_critical: bool) -> list[Row]:
-    """The records whose present state a target has not received, the oldest first."""
+    """Returns the records whose current state a target has not received, oldest first."""
     news = []
     for record in known.values():
         state, last = state_for(record, only_critical), record["told"].get(target, ENDED)
@@ -155,7 +157,7 @@ def with_told(record: Row, target: str, state: str) -> Row:
 
 
 def without_target(known: Mapping[str, Row], target: str) -> dict[str, Row]:
-    """The records that change when a target is removed, so that a new one with its name gets all open alarms."""
+    """Returns the records to update when a target is removed, so that a new one with its name gets all open alerts."""
     return {
         key: {**record, "told": {name: last for name, last in record["told"].items() if name != target}}
         for key, record in known.items()
@@ -164,7 +166,7 @@ def without_target(known: Mapping[str, Row], target: str) -> dict[str, Row]:
 
 
 def state_for(record: Row, only_critical: bool) -> str:
-    """The state of an alarm for a target. For one that gets critical alarms only, a warning is over."""
+    """Returns an alert's state for a target. For a critical-only target, a warning counts as resolved."""
     if record["until"] is not None or (only_critical and not record["critical"]):
         return ENDED
     return _open_state(record)
@@ -175,9 +177,10 @@ def _open_state(record: Row) -> str:
 
 
 def notification(record: Row, target: str, only_critical: bool, now_ms: int) -> Row:
-    """A record as it is sent to a target.
+    """Returns a record as it is sent to a target.
 
-    `is_new`: the target has not heard of the alarm. `replaces_severity`: it knows the alarm with the other severity.
+    `is_new` means that the target has not received this alert, `replaces_severity` that it has it at the other
+    severity.
     """
     last = record["told"].get(target)
     knows_other = last in (BEGAN, CHANGED) and last != _open_state(record)

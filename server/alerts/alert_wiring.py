@@ -25,7 +25,7 @@ from rewinddb.server.monitoring.leader_issues import issues_of_leader
 from rewinddb.server.system_tables import SystemTables
 from rewinddb.server.system_tables.alert_documents import TARGETS
 
-SUBJECT: Final = "alerts"  # what the leader tells the others of
+SUBJECT: Final = "alerts"  # `SharedStatus` subject under which the leader publishes delivery issues
 
 
 def wire_alerts(
@@ -39,8 +39,10 @@ def wire_alerts(
     folder: DataFolder,
     delays: Delays,
 ) -> Callable[[], None]:
-    """Adds the table `alert_targets`. What it gives is to be called each second. soon: runs a function on the reactor's
-    thread."""
+    """Adds the table `alert_targets` and returns a function to call once per second.
+
+    `soon` runs a function on the reactor thread.
+    """
     threads = Threads(soon)
 
     def current() -> Iterable[Issue]:
@@ -70,9 +72,9 @@ def wire_alerts(
 
 
 def _leaderless(issues: Iterable[Issue], cluster: Cluster, own_alarms: Mapping[str, Row]) -> Iterator[Issue]:
-    """That nobody leads, for the one server that tells it: of those that reach each other, the one with the lowest id.
+    """Yields the no-leader issue on the one server that reports it: the lowest ID among connected members.
 
-    own_alarms: what this server has reported. It goes on with an open alarm whatever the links do.
+    A server with an open alert in `own_alarms` keeps reporting, however the links change.
     """
     if cluster.leader_id is None:
         reached = [cluster.member_id, *(cluster.links_of(cluster.member_id) or ())]

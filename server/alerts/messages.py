@@ -1,7 +1,6 @@
-"""What each kind of target gets: plain JSON, Slack, PagerDuty's Events v2, Alertmanager's API v2, and mail.
+"""Formats alerts for each kind of target: plain JSON, Slack, PagerDuty Events v2, Alertmanager API v2, and email.
 
-One rule: an alarm has the same key in each message about it, so that a message that comes twice changes nothing where
-the other side can tell.
+Every message about an alert carries the same key, so that receivers can deduplicate.
 """
 
 from __future__ import annotations
@@ -27,22 +26,22 @@ KINDS: Final = (WEBHOOK, SLACK, PAGERDUTY, ALERTMANAGER, MAIL)
 PAGERDUTY_URL: Final = "https://events.pagerduty.com/v2/enqueue"
 ALERTMANAGER_PATH: Final = "/api/v2/alerts"
 STANDS: Final = timedelta(days=1)
-"""So long Alertmanager takes an alarm for true that nobody repeats: a server that fails has not ended its alarms."""
-MOST: Final = 20  # alarms that are written out for people
+"""How long Alertmanager keeps an alert firing without a repeat. A failed server must not resolve its alerts."""
+MOST: Final = 20  # maximum alerts listed in a Slack message or email
 SUBJECT_LENGTH: Final = 150
 SUMMARY_LENGTH: Final = 1024  # PagerDuty's limit
 
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """Who tells: the server's name, and its cluster."""
+    """The sending server's name and cluster."""
 
     server: str
     cluster_id: str
 
 
 def headline(record: Row) -> str:
-    """The first line of what an alarm says; that it is over, where it is."""
+    """Returns the first line of an alert's description, marked if it is resolved."""
     text = one_line(record["description"].partition("\n")[0])
     return text if record["until"] is None else f"Over: {text}"
 
@@ -64,7 +63,7 @@ def _clock(ms: int) -> str:
 
 
 def web_messages(kind: str, target: Row, sender: Sender, records: Sequence[Row]) -> Iterator[tuple[str, Any]]:
-    """(URL, JSON document) of each request that tells a target of these alarms."""
+    """Yields (URL, JSON body) for each request that notifies a target of these alerts."""
     if kind == SLACK:
         yield target["url"], {"text": slack_text(sender, records)}
     elif kind == PAGERDUTY:
@@ -89,7 +88,7 @@ def _plain(record: Row) -> Row:
 
 
 def slack_text(sender: Sender, records: Sequence[Row]) -> str:
-    """Also for what takes Slack's messages, such as Mattermost, Rocket.Chat and Discord."""
+    """Formats a message for Slack and compatible services, such as Mattermost, Rocket.Chat and Discord."""
     lines = []
     for record in records[:MOST]:
         sign = ":red_circle:" if record["critical"] else ":warning:"
@@ -108,7 +107,7 @@ def _and_more(records: Sequence[Row]) -> list[str]:
 
 
 def pagerduty_events(routing_key: str, sender: Sender, record: Row) -> Iterator[Row]:
-    """The trigger, and the resolve if the alarm is over: PagerDuty ignores the end of an alert that it never had.
+    """Yields trigger and resolve events. An unsent alert is triggered first, or PagerDuty would ignore its resolve.
 
     A change of severity resolves the alert first, since a trigger for an open alert pages nobody.
     """
@@ -131,7 +130,7 @@ def pagerduty_events(routing_key: str, sender: Sender, record: Row) -> Iterator[
 
 
 def _cluster_of(sender: Sender, record: Row) -> str:
-    """The ID that the cluster had when the alarm began: it is part of the alarm's identity at the target."""
+    """Returns the cluster ID at the time the alert fired, which is part of its identity at the target."""
     return str(record.get("cluster_id", sender.cluster_id))
 
 
@@ -145,7 +144,7 @@ def alertmanager_alerts(sender: Sender, record: Row) -> Iterator[Row]:
 
 
 def _alertmanager_alert(sender: Sender, record: Row) -> Row:
-    """Its labels are those that every leader gives it."""
+    """Builds one alert. Its labels do not depend on which member leads."""
     stands_until = datetime.now(UTC) + STANDS
     return {
         "labels": {
@@ -161,7 +160,7 @@ def _alertmanager_alert(sender: Sender, record: Row) -> Row:
 
 
 def mail(target: Row, sender: Sender, records: Sequence[Row]) -> EmailMessage:
-    """One mail about all of them."""
+    """Builds one email about all the records."""
     message = EmailMessage()
     worst = max(records, key=lambda record: (record["until"] is None, record["critical"]))
     others = f" (and {len(records) - 1} more)" if len(records) > 1 else ""

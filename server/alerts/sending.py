@@ -1,6 +1,6 @@
-"""Brings messages to a target, by HTTP or SMTP, in a thread for each.
+"""Delivers notifications over HTTP or SMTP, each in its own thread.
 
-One rule: a thread never holds up the server's end. What was under way then is sent again by the next one.
+The threads never delay shutdown. An interrupted delivery is repeated by the next leader.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ log = logging.getLogger("rewinddb.server")
 
 TIMEOUT_S: Final = 15.0
 ANSWER_BYTES: Final = 1 << 20
-SHOWN_LENGTH: Final = 200  # of an answer that says why not
+SHOWN_LENGTH: Final = 200  # characters shown of an error response
 OK: Final = range(200, 300)
 SMTP_PORTS: Final = {"smtp": 25, "smtps": 465}
 LOGIN_PORT: Final = 587
@@ -41,10 +41,11 @@ SMTP_PERMANENT: Final = 500  # and above
 
 
 class NotDelivered(RewindError):
-    """The target did not accept a message. The message says why, without the target's secrets.
+    """The target did not accept a notification. The error message contains none of the target's secrets.
 
-    delivered: how many of the records, from the first on, need not be sent again. retry_to: the mail addresses to send
-    the others to, if only some recipients lack them.
+    Attributes:
+        delivered: number of leading records that need not be sent again.
+        retry_to: the email addresses to retry, if only some recipients failed.
     """
 
     delivered = 0
@@ -52,13 +53,13 @@ class NotDelivered(RewindError):
 
 
 class Threads:
-    """soon: runs a function on the reactor's thread."""
+    """Runs work in daemon threads. `soon` runs a function on the reactor thread."""
 
     def __init__(self, soon: Callable[..., object]) -> None:
         self._soon = soon
 
     def run(self, work: Callable[[], None]) -> Deferred[None]:
-        """Fires when it is done, or fails with what it raised."""
+        """Runs `work` in a new thread and returns its outcome as a Deferred."""
         done: Deferred[None] = Deferred()
 
         def run() -> None:
@@ -74,7 +75,7 @@ class Threads:
 
 
 def send(target: Row, sender: Sender, records: Sequence[Row]) -> None:
-    """Notifies a target of alarms. Blocks. Raises NotDelivered."""
+    """Notifies a target of alerts. Blocks. Raises NotDelivered."""
     if target["kind"] == MAIL:
         _send_mail(target, sender, records)
         return
@@ -116,7 +117,7 @@ def _ip_address(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
-    from rewinddb.server.external.http_client import Exchange  # only here: it takes long to import
+    from rewinddb.server.external.http_client import Exchange  # slow to import
 
     request = WebRequest(
         "POST",
@@ -128,7 +129,7 @@ def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
         redirects=0,
     )
     try:
-        # An administrator's own address may be private, as that of an Alertmanager mostly is.
+        # Private addresses are allowed: an administrator configured the URL, and Alertmanager usually has one.
         answer = Exchange(request, True, ANSWER_BYTES, "RewindDB", ca_file, proxy).run()
     except WebFailure as error:
         raise NotDelivered(f"The request{' through the proxy' if proxy else ''} failed: {error.message}.") from error
@@ -192,7 +193,7 @@ def _tls_context(host: str, ca_file: str, has_login: bool) -> ssl.SSLContext:
 
 
 def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:
-    """smtplib encodes credentials as ASCII. Others are sent here as UTF-8, as SASL prescribes."""
+    """Logs in. smtplib supports only ASCII credentials, so others are sent as UTF-8, as SASL prescribes."""
     if (user + password).isascii():
         server.login(user, password)
         return

@@ -1,6 +1,6 @@
-"""Notifies targets of alarms. The leader does it; without a leader, one of the remaining servers does.
+"""Notifies targets of alerts. The leader does it; without a leader, one of the remaining servers does.
 
-A notification is recorded after the target has accepted it, and each target has one request under way at a time. So an
+A notification is recorded after the target has accepted it, and each target has one request in flight at a time. So an
 unreachable target gets everything later, and a duplicate is sent only if the server fails between the two steps.
 """
 
@@ -41,31 +41,31 @@ log = logging.getLogger("rewinddb.server")
 MAX_TICKS_BETWEEN_CHECKS: Final = 5
 FIRST_PAUSE_S: Final = 5.0
 MAX_PAUSE_S: Final = 300.0
-REPEAT_S: Final = 60.0  # for Alertmanager, which forgets alarms when it is started anew
-TEST_MS: Final = 120_000  # long enough for Alertmanager to tell of it
-TROUBLE_S: Final = 300.0  # a target that takes nothing for so long is an alarm itself
+REPEAT_S: Final = 60.0  # for Alertmanager, which loses its alerts on restart
+TEST_MS: Final = 120_000  # long enough for Alertmanager to notify its receivers
+TROUBLE_S: Final = 300.0  # a target that fails for this long raises an issue itself
 OK: Final = "ok"
 FAILING: Final = "failing"
 OFF: Final = "off"
 
 Send = Callable[[Row, Sender, Sequence[Row]], Deferred[None]]
-"""Tells a target of alarms; fails with a RewindError that says why it was not taken."""
+"""Notifies a target of alerts. Fails with a RewindError that gives the reason."""
 
 
 class Book(Protocol):
-    """What is known of alarms, and who was told."""
+    """Storage for alert records and their delivery state."""
 
     @property
     def is_open(self) -> bool:
-        """Whether this server is the one that tells."""
+        """Whether this server is responsible for sending these alerts."""
 
     def alarms(self) -> Mapping[str, Row]: ...
     def write(self, changes: Mapping[str, Row | None]) -> Deferred[None]:
-        """Keeps records, None for those that go."""
+        """Stores records. None deletes one."""
 
 
 class LogBook:
-    """In the log, for whoever leads."""
+    """Stores alert records in the replicated log, for whichever member leads."""
 
     def __init__(self, records: BackupRecords) -> None:
         self._records = records
@@ -87,9 +87,9 @@ class LogBook:
 
 
 class LocalBook:
-    """In the data directory, for the one alarm that cannot be written to the log: that there is no leader.
+    """Stores the no-leader alert, which cannot be written to the log, in the data directory.
 
-    It survives the restart that usually ends the outage. stored: the text that `store` was last called with.
+    It survives the restart that usually ends the outage. `stored` is the text last passed to `store`.
     """
 
     is_open = True
@@ -118,7 +118,7 @@ class LocalBook:
 
 @dataclass(slots=True)
 class _Delivery:
-    """How it goes with one target, since this server tells it."""
+    """The delivery state of one target since this server became responsible for it."""
 
     of: Row
     is_under_way: bool = False
@@ -129,13 +129,13 @@ class _Delivery:
     repeated_s: float = float("-inf")
     delivered_ms: int | None = None
     unwritten: dict[str, str] = field(default_factory=dict)
-    """The states that the target has received and the book does not have yet, by alarm ID."""
+    """States that the target has received but the book has not yet recorded, by alert ID."""
     retry: tuple[dict[str, str], Sequence[str]] | None = None
-    """(states by alarm ID, the mail recipients who still lack that message)."""
+    """(states by alert ID, the email recipients who still lack that message)."""
 
 
 class Alerts:
-    """`tick` is to be called each second on the reactor's thread."""
+    """Turns issues into alerts and delivers them. Call `tick` once per second on the reactor thread."""
 
     def __init__(
         self,
@@ -148,7 +148,7 @@ class Alerts:
         now_ms: Callable[[], int],
         delays: Delays,
     ) -> None:
-        """seconds: of a clock that only goes forward. now_ms: the log's time."""
+        """`seconds` is a monotonic clock, `now_ms` the log's clock."""
         self._book = book
         self._issues = issues
         self._targets = targets
@@ -166,7 +166,7 @@ class Alerts:
     def tick(self) -> None:
         if not self._book.is_open:
             self._watch = Watch(self._delays)
-            self._deliveries.clear()  # what is under way ends, and is written down if the log takes it
+            self._deliveries.clear()  # deliveries in flight finish, and are recorded if the log accepts that
             return
         targets = self._enabled()
         self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
@@ -190,7 +190,7 @@ class Alerts:
             }
 
     def issues(self) -> Iterator[Issue]:
-        """Targets that take nothing. The others are told."""
+        """Yields an issue for each target that has been failing for TROUBLE_S. The other targets receive it."""
         for name, delivery in self._deliveries.items():
             if delivery.error and self._seconds() - delivery.failing_since_s >= TROUBLE_S:
                 text = f"Alerts do not reach {name}: {delivery.error}"
@@ -201,9 +201,9 @@ class Alerts:
         return without_target(self._book.alarms(), name)
 
     def test(self, name: str) -> Deferred[None]:
-        """Tells a target of an alarm that is none. Fails with why it was not taken."""
+        """Sends a test alert to a target. Fails if it is not delivered."""
         target, now_ms = self._targets()[name], self._now_ms()
-        until_ms = now_ms + TEST_MS if target["kind"] in (PAGERDUTY, ALERTMANAGER) else None  # else it would stay there
+        until_ms = now_ms + TEST_MS if target["kind"] in (PAGERDUTY, ALERTMANAGER) else None  # or it would stay open
         record = {
             "id": str(uuid4()),
             "type": "alert_test",
@@ -216,13 +216,13 @@ class Alerts:
         }
         return self._send(target, self._sender(), [record]).addCallback(lambda _: self._clear_error(name))
 
-    # -- inside
+    # -- internals
 
     def _enabled(self) -> dict[str, Row]:
         return {name: target for name, target in self._targets().items() if target["enabled"]}
 
     def _look(self, targets: Mapping[str, Row]) -> None:
-        """Writes down what has begun, and what is over."""
+        """Records the alerts that have fired, changed or been resolved."""
         wanted = {name: target["critical_only"] for name, target in targets.items()}
         changes = self._watch.changes(
             combined(self._issues()), self._book.alarms(), wanted, self._seconds(), self._now_ms()
@@ -232,7 +232,7 @@ class Alerts:
             self._book.write(changes).addBoth(self._written)
 
     def _written(self, outcome: Any) -> None:
-        self._is_writing = False  # a failure was logged; the next look finds the same again
+        self._is_writing = False  # a failure was already logged; the next check retries
 
     def _tell(self, name: str, target: Row) -> None:
         now_s = self._seconds()
@@ -283,7 +283,7 @@ class Alerts:
         self._write_down(name, delivery)
 
     def _write_down(self, name: str, delivery: _Delivery) -> None:
-        """If the log does not take it now, the next tick tries again."""
+        """Records completed deliveries. If the write fails, the next tick retries."""
         alarms, delivery.is_under_way = self._book.alarms(), True
         changes = {
             key: with_told(alarms[key], name, state) for key, state in delivery.unwritten.items() if key in alarms

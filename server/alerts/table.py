@@ -1,10 +1,10 @@
-"""The system table `alert_targets`: a row is a place that is told of alarms.
+"""The system table `alert_targets`, with one row per notification target.
 
     r.db("rethinkdb").table("alert_targets").insert({name: "team", kind: "slack", url: "https://hooks.slack.com/..."})
     r.db("rethinkdb").table("alert_targets").get("team").update({test: true})
 
-One rule: it is `admin`'s alone. The addresses of many services are secrets, and a row makes the server read a file and
-open connections.
+Only `admin` has access, because many services' URLs are secrets, and a row makes the server read files and open
+connections.
 """
 
 from __future__ import annotations
@@ -53,7 +53,6 @@ PROXY_SCHEMES: Final = ("http", "https", "socks5", "socks5h")
 
 
 def targets_table(alerts: Alerts) -> SystemTable:
-    """The table of a server."""
 
     def write(change: Change) -> Row | None:
         if change.new is None:
@@ -76,7 +75,7 @@ def targets_table(alerts: Alerts) -> SystemTable:
 
 
 def _tested(change: Change, alerts: Alerts) -> Row | None:
-    """The row once the target has taken a message. Raises ReqlOpFailedError."""
+    """Sends a test alert and returns the target's row. Raises ReqlOpFailedError."""
     try:
         change.env.fibers.wait(alerts.test(change.key))
     except RewindError as error:
@@ -85,7 +84,7 @@ def _tested(change: Change, alerts: Alerts) -> Row | None:
 
 
 def _given(change: Change) -> Row:
-    """The fields that can be set; what is only shown must be as it was."""
+    """Returns the settable fields of a write, and rejects changes to read-only ones."""
     new, old = change.new or {}, change.old
     if old is None:
         return dict(new)
@@ -96,7 +95,7 @@ def _given(change: Change) -> Row:
 
 
 def target_document(key: Any, row: Row) -> Row:
-    """The document of a target that is asked for. Raises ReqlOpFailedError."""
+    """Validates a row and returns the target's system document. Raises ReqlOpFailedError."""
     if not isinstance(key, str) or not NAME.match(key):
         raise refuse(f"{key!r} cannot be a target's name: use up to 64 letters, digits, - and _.")
     fields = Fields(TARGETS, row)
@@ -164,7 +163,7 @@ def _check_mail(document: Row) -> None:
 def _split(url: str, field: str = "url") -> SplitResult:
     try:
         place = urlsplit(url)
-        _ = place.port  # which raises if it is none
+        _ = place.port  # raises for an invalid port
     except ValueError as error:
         raise refuse(f"The `{field}` cannot be read: {error}.") from error
     return place

@@ -1,14 +1,16 @@
-"""The cluster: who belongs to it, how servers join, and what they send each other.
+"""Cluster membership: founding a cluster, joining it, changing its members, and messages between them.
 
-    cluster    this server as a member            members  members_tables      who belongs to it, and changes
-    join_listener  the cluster's port             join  join_protocol          an invitation and its use
-    links      to the other servers               member_status  health        the state of the members
-    snapshots  snapshot_files                     the data of one member for another
-    cluster_evaluator    whether a query may run here
-    servers  member_queries                       the cluster as RethinkDB's tables show it
-    leadership_transfer  slow_leader              handing over the lead
-    founding                                      new clusters
-    wiring     connects it to a server            ports        the interface to the links
+    cluster, cluster_wiring                     this server as a member, and its assembly
+    members, members_tables, member_queries     member documents and the system tables that change them
+    join, join_protocol, join_listener          joining with a token
+    find_cluster, peer_search, first_members    discovery and founding with `cluster.peers`
+    founding, recovery                          guards against founding by mistake; recovery after quorum loss
+    links, ports                                connections to the other members
+    member_status, shared_status, health        status reports
+    snapshots, snapshot_files                   Raft snapshots
+    leadership_transfer, slow_leader            moving leadership
+    cluster_evaluator                           whether a query may run on this member
+    servers                                     the members as RethinkDB's system tables show them
 
-One rule: only the replicated state decides who is a member. Raft's configuration follows from it.
+Invariant: the replicated documents alone decide who is a member. The Raft configuration is reconciled with them.
 """

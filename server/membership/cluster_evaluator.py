@@ -1,7 +1,7 @@
-"""The evaluator of a server in a cluster: decides whether a query may run here.
+"""Wraps the query evaluator and rejects queries that this member may not run.
 
-One rule: names and rows are looked up here only by the leader, or where the query accepts outdated data, since a
-follower may not know the table yet. A query that has written never runs a second time.
+Names and rows are resolved locally only on the leader or for outdated reads, because a follower may not know a table
+yet. A query that has already written is never retried.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from rewinddb.server.data.replica import Replica
 
 
 class ClusterEvaluator:
-    """The Evaluator port in front of the real one. Raises NotLeader where nothing was done."""
+    """Implements the Evaluator port. Raises NotLeader only if the query has had no effect."""
 
     def __init__(self, evaluator: Evaluator, leads: Node, replica: Replica, fibers: Any) -> None:
         self._start = evaluator.start
-        self.try_inline = evaluator.try_inline  # which gives nothing where rows may not be read
+        self.try_inline = evaluator.try_inline  # returns nothing if rows may not be read here
         self._leads = leads
         self._writers = replica.writers
         self._fibers = fibers
@@ -29,7 +29,7 @@ class ClusterEvaluator:
         if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
             raise NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")
         fiber = self._fibers.current
-        self._writers.discard(fiber)  # the server's own work leaves it there
+        self._writers.discard(fiber)  # internal tasks leave the fiber in the set
         try:
             return self._start(body, context)
         except NotLeader:
@@ -39,4 +39,4 @@ class ClusterEvaluator:
                 ) from None
             raise
         finally:
-            self._writers.discard(fiber)  # it may wait for a feed's changes next
+            self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed

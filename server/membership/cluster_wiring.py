@@ -1,7 +1,7 @@
-"""Connects this server to its cluster: log, links, snapshots, forwarding, members.
+"""Assembles a server's cluster components: log, links, snapshots, query forwarding and membership.
 
-One rule: the order matters. The log learns what snapshot its rows came with, then the links learn who this member is,
-and only then the node starts.
+The order matters: the log is opened with the snapshot that the stored rows came from, then the links get this member's
+identity, and only then does the Raft node start.
 """
 
 from __future__ import annotations
@@ -62,18 +62,21 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.wal.syncs import Loop, kernel_syncs
 
-TICKS: Final = 10  # in an election timeout
-LEASE_SHARE: Final = 0.75  # of the election timeout; the rest is for clocks that differ
+TICKS: Final = 10  # per election timeout
+LEASE_SHARE: Final = 0.75  # of the election timeout; the rest allows for clock drift
 MESSAGE_BYTES: Final = 256 << 10
 WINDOW_BYTES: Final = 1 << 20
-"""Entries under way to one member. All of it may be read and sent in one turn, in which the leader serves nobody: small
-entries cost 20 ms a MiB. It still lets 100 MiB/s through where an answer takes 10 ms."""
-LOW_DISK_SEGMENTS: Final = 4  # with less than so many files of the log free, another member should lead
+"""Limit on the entries in flight to one member.
+
+All of them may be read and sent in one loop iteration, which blocks clients for 20 ms per MiB of small entries. It
+still allows 100 MiB/s at a round-trip time of 10 ms.
+"""
+LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 LOOK_S: Final = 0.05
 
 
 def open_log(folder: DataFolder, machine: Machine, segment_bytes: int, loop: Loop, older: OlderLog) -> LogStore:
-    """The log of a data folder; that of a new one begins with the founder alone. Raises Corrupt."""
+    """Opens the WAL of a data directory. A new one is bootstrapped with the founding members. Raises Corrupt."""
     if not machine.applied_index and not folder.identity.is_begun:
         write_first_entries(folder)
     store = LogStore(
@@ -98,7 +101,7 @@ def open_log(folder: DataFolder, machine: Machine, segment_bytes: int, loop: Loo
 
 
 def raft_config(settings: Settings, member_id: int) -> tuple[Config, float]:
-    """The settings of this member's Raft core, and the seconds per tick."""
+    """Returns this member's Raft configuration and the seconds per tick."""
     timeout_ms = settings.cluster.election_timeout_ms
     config = Config(
         member_id=member_id,
@@ -114,8 +117,14 @@ def raft_config(settings: Settings, member_id: int) -> tuple[Config, float]:
 
 
 class ClusterWiring:
-    """What a server has for its cluster. Made in two steps, since the node is made between them. on_fatal: ends the
-    server."""
+    """A server's cluster components. Built in two steps, `__init__` and `connect`, with the Raft node created between.
+
+    Args:
+        rocks: storage engine settings, also used for installed snapshots.
+        on_switch: called after a snapshot has replaced the applied state.
+        now_ms: the log's clock.
+        on_fatal: shuts the server down.
+    """
 
     def __init__(
         self,
@@ -130,8 +139,6 @@ class ClusterWiring:
         now_ms: Callable[[], int],
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """rocks: how the storage engine is set up, also that of a snapshot. on_switch: called when a snapshot has
-        taken the place of the whole state. now_ms: the log's time."""
         self._now_ms = now_ms
         self._settings = settings
         self._folder = folder
@@ -172,7 +179,7 @@ class ClusterWiring:
         )
         self.port = 0
         self._peer_checks: tuple[OtherClusters | DroppedMembers, ...] = ()
-        self._words = 0  # that other servers have sent so far, nearly all of them for clients
+        self._words = 0  # messages received from other servers, nearly all of them forwarded queries
 
     def connect(
         self,
@@ -184,9 +191,9 @@ class ClusterWiring:
         propose: Callable[[list[Effect]], Deferred[None]],
         queries: Callable[[], int],
     ) -> Forwarder:
-        """The evaluator that drivers get: runs queries here or on the leader. Listens on the cluster port.
+        """Returns the evaluator for client queries, which runs them locally or forwards them to the leader.
 
-        queries: how many clients have sent so far.
+        `queries` returns the number of client queries received so far.
         """
         self._node = node
         gate = ClusterEvaluator(evaluator, node, replica, fibers)
@@ -228,12 +235,12 @@ class ClusterWiring:
         return forwarder
 
     def tables(self) -> Iterator[SystemTable]:
-        """The system tables about the cluster."""
+        """Yields the cluster's system tables."""
         yield members_table(self.cluster)
         yield invitations_table(self.cluster, self._settings.cluster.enabled)
 
     def issues(self) -> Iterator[Issue]:
-        """Where `cluster.peers` and the members disagree."""
+        """Yields an issue for each mismatch between `cluster.peers` and the members."""
         for check in self._peer_checks:
             yield from check.issues()
 
@@ -241,10 +248,10 @@ class ClusterWiring:
         log = self._node.core.log
         return log.last_term, log.last_index
 
-    # -- life
+    # -- lifecycle
 
     def listen(self) -> int:
-        """Opens the cluster port, if there is to be one; the port, or 0. Raises RewindError."""
+        """Opens the cluster port if it is enabled. Returns the port or 0. Raises RewindError."""
         cluster = self._settings.cluster
         if cluster.enabled:
             self._open_port(cluster)
@@ -279,9 +286,9 @@ class ClusterWiring:
         self.links.start()
 
     async def caught_up(self) -> None:
-        """Returns once this server may be used: it leads alone, or it holds what the cluster holds.
+        """Waits until this server can serve: it is the only member and leads, or it has caught up with the cluster.
 
-        A member that had caught up before does not wait: it can tell how old what it has is.
+        A member that caught up in an earlier run does not wait, because it can report how stale its data is.
         """
         while not self._is_usable():
             await self.rest(LOOK_S)
@@ -291,7 +298,7 @@ class ClusterWiring:
         self._folder.begun()
 
     async def leads(self) -> None:
-        """Returns once this server leads and takes writes."""
+        """Waits until this server is the leader and accepts writes."""
         while not self._node.can_serve:
             if self._node.failed is not None:
                 raise self._node.failed
@@ -306,11 +313,11 @@ class ClusterWiring:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nobody has written yet what a cluster begins with."""
+        """Whether the cluster's initial data has not been written yet."""
         return "admin" not in self._machine.catalog.documents("users")
 
     def first_members(self) -> list[Effect]:
-        """The documents of the servers that have founded an empty cluster together."""
+        """Returns the effects that create the founding members' documents, if the cluster is still empty."""
         return list(first_documents(self._folder, self._now_ms())) if self.is_empty else []
 
     def _read_index(self) -> Deferred[bool]:
@@ -319,42 +326,41 @@ class ClusterWiring:
         return done
 
     def rest(self, seconds: float = LOOK_S) -> Deferred[None]:
-        """A pause."""
+        """Fires after a delay."""
         done: Deferred[None] = Deferred()
         self._reactor.callLater(seconds, done.callback, None)
         return done
 
     def ready(self) -> None:
-        """Tells the others that drivers can connect."""
+        """Reports to the other members that this server accepts clients."""
         self.cluster.every_second()
 
     def hand_over(self) -> Deferred[None]:
-        """Lets another member lead before this one stops."""
+        """Transfers leadership before shutdown."""
         return self.cluster.hand_over()
 
     def stop(self) -> Any:
-        """Ends all links; a Deferred, or None."""
+        """Closes all links. Returns a Deferred or None."""
         self.cluster.stop()
         for check in self._peer_checks:
             check.stop()
         return self.links.stop()
 
     async def expected(self) -> None:
-        """Returns once a new cluster may begin here. Raises Unexpected."""
+        """Waits until it is safe to found a new cluster here (see `founding`). Raises Unexpected."""
         while self.founding.waits(self._reactor.seconds()):
             await self.rest(LOOK_S)
 
-    # -- inside
+    # -- internals
 
     def every_second(self) -> None:
-        """Each second."""
         self.naming.tick()
         for check in self._peer_checks:
             check.tick()
         self.slowness.tick()
 
     def _dismissed(self, reason: str) -> None:
-        """Another member has proved that this one is no longer a member."""
+        """Shuts down because an authenticated member reported that this one was removed."""
         self._on_fatal(RewindError(reason))
 
     def _query_came(self, member: int, payload: bytes) -> None:
@@ -365,7 +371,7 @@ class ClusterWiring:
             self.cluster.note_unreadable(member, error)
 
     def conf_changed(self, change: ConfChange, conf: ConfState) -> None:
-        """To be called for each change of the members in Raft's configuration."""
+        """Called for each change of the Raft configuration."""
         self.snapshots.conf_changed()
         self.cluster.conf_changed()
 
@@ -378,9 +384,9 @@ class ClusterWiring:
 
 
 class LinkChannel:
-    """The LinkChannel port of forwarding, over the links.
+    """The transport for query forwarding, over the cluster links.
 
-    Each direction has a connection of its own: without the other one no answer could come back.
+    Each direction has its own connection, so a request needs both.
     """
 
     def __init__(self, links: ClusterLinks) -> None:
@@ -388,12 +394,12 @@ class LinkChannel:
         self.max_bytes = links.limits.frame_bytes
 
     def send(self, member: int, payload: bytes) -> bool:
-        """Sends to a member; False if that cannot be now, or its answer could not come back."""
+        """Sends to a member. Returns False unless both directions are connected."""
         return self._links.has_incoming(member) and self._links.send_query(member, payload)
 
 
 def about(site: Site) -> dict[str, Any]:
-    """What system tables show of a server."""
+    """Returns the details of a server that system tables show."""
     return {
         "hostname": site.hostname,
         "version": site.version,

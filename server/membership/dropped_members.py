@@ -27,7 +27,7 @@ UNREACHABLE_TICKS: Final = 5  # members report their status each second
 
 
 class DroppedMembers:
-    """names: this server's `cluster.peers`."""
+    """Removes unlisted members. `names` is this server's `cluster.peers`."""
 
     def __init__(self, cluster: Cluster, folder: DataFolder, names: tuple[str, ...], caller: PeerCaller) -> None:
         self._cluster = cluster
@@ -39,12 +39,12 @@ class DroppedMembers:
         self._removing: asyncio.Task[None] | None = None
 
     def tick(self) -> None:
-        """Each second."""
+        """Called once per second."""
         cluster = self._cluster
         if not self._dropped or cluster.leader_id is None or cluster.member_id not in cluster.members:
             return
         members = self._members()
-        if not members:  # a later member at one of those addresses is another matter
+        if not members:  # forget these addresses: a later member at one of them must not be removed
             update_note(self._folder, listed=self._names)
             self._dropped.clear()
         ticks = self._unreachable_ticks = {
@@ -57,12 +57,12 @@ class DroppedMembers:
             self._removing = asyncio.get_running_loop().create_task(self._remove(gone[0]))
 
     def stop(self) -> None:
-        """Removes no more."""
+        """Cancels a removal in progress."""
         if self._removing is not None:
             self._removing.cancel()
 
     def issues(self) -> Iterator[Issue]:
-        """One for each member that this server no longer lists."""
+        """Yields an issue for each member that this server no longer lists."""
         for member in self._members():
             text = (
                 f"{member.name} was taken out of cluster.peers, but is still a member. It is removed once it is "

@@ -1,6 +1,6 @@
-"""A server with `cluster.peers` finds its cluster before it starts, or founds it together with the others.
+"""Finds the cluster of a server with `cluster.peers` at startup, or founds it together with the other servers.
 
-One rule: a folder that belongs to a cluster is left alone. Only one in which nothing was ever written looks for one.
+Only a data directory that has never been written to searches for a cluster; any other keeps its membership.
 """
 
 from __future__ import annotations
@@ -55,18 +55,18 @@ from rewinddb.server.membership.startup_ports import StartupPorts
 log = logging.getLogger("rewinddb.server")
 
 Attempt = Callable[[], Coroutine[Any, Any, bool | None]]
-"""`peer_search.Bootstrap` as a coroutine of asyncio."""
+"""`peer_search.Bootstrap` as an asyncio coroutine."""
 
 SECRET_CHARACTERS: Final = 16
 REST_S: Final = 0.5
-LINGER_S: Final = 3 * REST_S  # so that survivors which this one has seen see it too, before its port closes
-ENTER_S: Final = 60.0  # a cluster may have to elect a leader, and to remove a member, before it lets a server in
+LINGER_S: Final = 3 * REST_S  # keeps the port open so that the other survivors see this one too
+ENTER_S: Final = 60.0  # a cluster may have to elect a leader and remove a member before it admits a server
 NO_CLUSTER: Final = "This server belongs to no cluster yet."
-LOOKS: Final = 6  # for the own address of a server that belongs to a cluster
+LOOKS: Final = 6  # attempts of an existing member to find its own address
 
 
 def first_cluster_of(folder: DataFolder) -> FirstCluster | None:
-    """The first members of the cluster of this folder, if it is one of several that founded it."""
+    """Returns the founding proposal of this directory's cluster, if this server was one of several founders."""
     first, identity = note_in(folder).vote.accepted, folder.identity
     is_one = first is not None and (first.cluster_id, first.id_of(identity.server_id)) == (
         identity.cluster_id,
@@ -76,7 +76,7 @@ def first_cluster_of(folder: DataFolder) -> FirstCluster | None:
 
 
 def key_in(file: str) -> bytes:
-    """The key that stands for the first line of `cluster.secret_file`. Raises BadSetting."""
+    """Derives the shared key from the first line of `cluster.secret_file`. Raises BadSetting."""
     try:
         secret = (read_text(file).splitlines() or [""])[0].strip()
     except OSError as error:
@@ -91,14 +91,17 @@ def key_in(file: str) -> bytes:
 
 
 def own_name(names: tuple[str, ...]) -> str:
-    """The name that this machine has, as pods and containers do; "" if it has none of them."""
+    """Returns the entry of `names` that matches this host's name, as in pods and containers, or ""."""
     host = socket.gethostname().partition(".")[0]
     found = [name for name in names if name_for("", name) == host]
     return found[0] if len(found) == 1 else ""
 
 
 def find_cluster(ports: StartupPorts, folder: DataFolder, bootstrap: Attempt | None = None) -> Settings:
-    """Returns the settings to go on with once the directory belongs to a cluster. Raises Stopped or RewindError."""
+    """Waits until the directory belongs to a cluster and returns the updated settings.
+
+    Raises Stopped or RewindError.
+    """
     settings = ports.settings
     names = addresses_of(settings.cluster.peers, settings.cluster.port)
     known = settings.cluster.advertise or own_name(names)
@@ -110,13 +113,13 @@ def find_cluster(ports: StartupPorts, folder: DataFolder, bootstrap: Attempt | N
     earlier = note.listed or ([] if first is None else [member.address for member in first.members])
     try:
         update_note(folder, listed=tuple(dict.fromkeys((*names, *earlier))), had_flag=settings.cluster.as_new_cluster)
-    except OSError as error:  # a full disk must not prevent the start, which makes room on it
+    except OSError as error:  # a full disk must not prevent startup, which frees space
         log.warning("the present cluster.peers could not be recorded: %s", error)
     return replace(settings, cluster=replace(settings.cluster, advertise=address)) if address else settings
 
 
 class Finder:
-    """The surroundings of a search (`peer_search`): real ports, clocks and files."""
+    """Runs a `PeerSearch` with real ports, clocks and files. Implements `Surroundings`."""
 
     def __init__(self, ports: StartupPorts, folder: DataFolder) -> None:
         settings, identity = ports.settings, folder.identity
@@ -145,7 +148,7 @@ class Finder:
     def decide_recovery(
         self, conf: ConfState, raft_term: int, last_index: int, is_flag_new: bool
     ) -> Resume | Found | Rejoin:
-        """What a member with `--as-new-cluster` and that log is to do. Raises Stopped or RewindError."""
+        """Decides what a member with `--as-new-cluster` and this log does. Raises Stopped or RewindError."""
         replica = ReplicaState(self._folder.identity.member_id, raft_term, last_index, is_recovering=True)
         self._search.standing = msgspec.structs.replace(self._search.standing, replica=replica)
         return self._ports.run(self._decide_recovery(conf, is_flag_new), self._listener())
@@ -184,22 +187,18 @@ class Finder:
         folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, dict(entered.addresses))
         self.say(f"This server is member {entered.member_id}, {entered.name!r}, of the cluster {entered.cluster_id}")
 
-    # -- what a search needs
+    # -- the `Surroundings` interface
 
     def ask(self, name: str, question: Question) -> Deferred[Answer | None]:
-        """See `Surroundings`."""
         return self._ports.deferred(self._ask(name, question))
 
     def keep(self, vote: Vote) -> None:
-        """See `Surroundings`."""
         update_note(self._folder, address=self._search.address, vote=vote)
 
     def rest(self) -> Deferred[None]:
-        """See `Surroundings`."""
         return self._ports.sleep(REST_S)
 
     def new_cluster(self) -> tuple[str, bytes]:
-        """See `Surroundings`."""
         return str(uuid4()), os.urandom(SECRET_BYTES)
 
     async def _ask(self, name: str, question: Question) -> Answer | None:
@@ -211,7 +210,7 @@ class Finder:
         self._problems.pop(name, None)
         return answer
 
-    # -- what others ask
+    # -- requests from other servers
 
     def _listener(self) -> Factory:
         no_token, peers = refusal(NO_CLUSTER), Peers(self._key, self._answer)
@@ -231,17 +230,16 @@ class Finder:
         self._note_problem("refused a connection from", address, problem)
 
     def _note_problem(self, what: str, address: str, problem: str) -> None:
-        """Logs a problem, once as long as it stays the same."""
+        """Logs a problem unless it repeats the last one for that address."""
         if self._problems.get(address) != problem:
             self._problems[address] = problem
             log.info("%s %s: %s", what, address, problem)
 
 
 class _NoLink(Protocol):
-    """Members may call this server as the one that had its address before."""
+    """Refuses cluster links from members that take this server for the previous owner of its address."""
 
     def dataReceived(self, data: bytes) -> None:
-        """A greeting."""
         socket: Any = self.transport
         socket.write(refused_greeting(NO_CLUSTER))
         socket.loseConnection()

@@ -1,6 +1,6 @@
-"""What the log and the documents begin with, where several servers have founded a cluster together.
+"""The initial log entries and member documents of a cluster that several servers found together.
 
-One rule: all of them write the same, so that it counts as committed before any of them leads.
+Invariant: all founders write identical entries, so these count as committed before any leader is elected.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from rewinddb.server.membership.members import Member
 
 
 def write_first_entries(folder: DataFolder) -> None:
-    """Lets the log of one of several first members begin with the entries that made the others voters.
+    """Starts a founder's log with the entries that add the other founders as voters.
 
-    Servers that join later take the log from its beginning, and know only of the first of them.
+    Servers that join later replay the log from its start, and initially know only the first member.
     """
     first = first_cluster_of(folder)
     if first is None:
@@ -37,7 +37,7 @@ def write_first_entries(folder: DataFolder) -> None:
     try:
         if not store.initial_state()[1].voters:
             store.bootstrap(ConfState(voters=(FIRST_MEMBER, *ids)))
-        if store.initial_state()[0].commit < len(ids):  # it is written behind the entries, so they may be there already
+        if store.initial_state()[0].commit < len(ids):  # written last, so the entries may exist already
             changes = [encode_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, member),))) for member in ids]
             entries = [Entry(index, 1, EntryKind.CONF_CHANGE_V2, data) for index, data in enumerate(changes, 1)]
             store.append(entries[store.last_index() :], HardState(1, 0, len(ids)), None)
@@ -48,7 +48,7 @@ def write_first_entries(folder: DataFolder) -> None:
 
 
 def first_documents(folder: DataFolder, now_ms: int) -> Iterator[Effect]:
-    """The first members' documents; none if the cluster began with one server."""
+    """Yields the founders' member documents, or nothing if a single server founded the cluster."""
     first = first_cluster_of(folder)
     if first is None:
         return

@@ -1,10 +1,10 @@
-"""How servers that know each other's names agree on the first members of a cluster, so that exactly one is founded.
+"""The protocol by which the servers of `cluster.peers` agree to found exactly one cluster.
 
-Each server asks all names of `cluster.peers`, its own among them. DESIGN.md has the rule and why it holds: a cluster is
-founded only when every name has answered that it knows of none, by the proposal of the first one, which all accept. It
-is Paxos for one value, with all servers as its quorum, since a server may come back without its disk.
+Each server queries every address, including its own. A cluster is founded only when all report that they know of none,
+and all accept the proposal of the first. This is single-decree Paxos with all servers as the quorum, because a server
+may return without its disk. DESIGN.md has the proof.
 
-Everything here is pure. One rule: nothing is concluded from a server that does not answer.
+This module does no I/O. Nothing is ever concluded from the absence of a response.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from rewinddb.server.membership.members import split_address
 
 
 class Ballot(msgspec.Struct, array_like=True, frozen=True, order=True):
-    """Orders the proposals: a later one has a higher number. server_id: whose it is."""
+    """A Paxos ballot, ordered by number. `server_id` is the proposer."""
 
     number: Natural = 0
     server_id: str = ""
 
 
 class FirstMember(msgspec.Struct, array_like=True, frozen=True):
-    """A server that belongs to a cluster from its beginning. address: as host:port, from `cluster.peers`."""
+    """A founding member. `address` is its host:port in `cluster.peers`."""
 
     server_id: str
     name: str
@@ -36,42 +36,42 @@ class FirstMember(msgspec.Struct, array_like=True, frozen=True):
 
 
 class FirstCluster(msgspec.Struct, array_like=True, frozen=True):
-    """What is proposed: a cluster, its secret, and its first members, whose ids are 1, 2, ..."""
+    """The proposed value: a cluster ID, its secret, and its founding members, whose IDs are 1, 2, ..."""
 
     cluster_id: str
     secret: bytes
     members: tuple[FirstMember, ...]
 
     def entered_by(self, server_id: str) -> Entered:
-        """What makes one of the first members a member."""
+        """Returns the membership of one of the founders."""
         own = self.id_of(server_id)
         others = {number: member.address for number, member in enumerate(self.members, 1) if number != own}
         return Entered(self.cluster_id, own, self.members[own - 1].name, self.secret, others)
 
     def id_of(self, server_id: str) -> int:
-        """The member id of a server; 0 if it is none of the first members."""
+        """Returns a server's member ID, or 0 if it is not a founder."""
         ids = [number for number, member in enumerate(self.members, 1) if member.server_id == server_id]
         return ids[0] if ids else 0
 
 
 class Vote(msgspec.Struct, array_like=True, frozen=True):
-    """What a server has promised and accepted. It is on disk before anybody hears of it."""
+    """Paxos acceptor state. It must be durable before it is reported."""
 
     promised: Ballot = Ballot()
     accepted_in: Ballot = Ballot()
     accepted: FirstCluster | None = None
 
     def promise(self, ballot: Ballot) -> Vote:
-        """The vote after a request to take part in a ballot: that excludes all earlier ones."""
+        """Returns the state after a prepare request. A promise rules out all earlier ballots."""
         return Vote(ballot, self.accepted_in, self.accepted) if ballot > self.promised else self
 
     def accept(self, ballot: Ballot, cluster: FirstCluster) -> Vote:
-        """The vote after a proposal."""
+        """Returns the state after an accept request."""
         return Vote(ballot, ballot, cluster) if ballot == self.promised else self
 
 
 class ReplicaState(msgspec.Struct, array_like=True, frozen=True):
-    """A member's log, by its last entry. is_recovering: the member waits at a start with `--as-new-cluster`."""
+    """The end of a member's log. `is_recovering` is true while it waits at startup with `--as-new-cluster`."""
 
     member_id: Natural
     raft_term: Natural
@@ -86,9 +86,13 @@ class ReplicaState(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Standing(msgspec.Struct, array_like=True, frozen=True, tag="standing"):
-    """What a server says of itself. names: its `cluster.peers`. cluster_id: the cluster that it belongs to, or "".
+    """The state that a server reports to its peers.
 
-    predecessor: the lost cluster that it has founded its own from. bootstraps: it has `bootstrap.vault`.
+    Attributes:
+        names: its `cluster.peers`.
+        cluster_id: the cluster that it belongs to, or "".
+        predecessor: the lost cluster from which it founded its own.
+        bootstraps: whether it has `bootstrap.vault`.
     """
 
     server_id: str
@@ -102,24 +106,24 @@ class Standing(msgspec.Struct, array_like=True, frozen=True, tag="standing"):
 
 
 class Look(msgspec.Struct, array_like=True, frozen=True, tag="look"):
-    """Asks for the standing."""
+    """Requests a server's `Standing`."""
 
 
 class Promise(msgspec.Struct, array_like=True, frozen=True, tag="promise"):
-    """Asks to take part in a ballot."""
+    """Paxos prepare request."""
 
     ballot: Ballot
 
 
 class Accept(msgspec.Struct, array_like=True, frozen=True, tag="accept"):
-    """Proposes a cluster."""
+    """Paxos accept request."""
 
     ballot: Ballot
     cluster: FirstCluster
 
 
 class Enter(msgspec.Struct, array_like=True, frozen=True, tag="enter"):
-    """Asks a member to be let into its cluster. In the place of the member that had this address, if there is one."""
+    """Requests admission to a cluster, replacing any member that had this address."""
 
     server_id: str
     name: str
@@ -129,7 +133,7 @@ class Enter(msgspec.Struct, array_like=True, frozen=True, tag="enter"):
 
 
 class Entered(msgspec.Struct, array_like=True, frozen=True, tag="entered"):
-    """That a server is a member now, and what it needs for that. addresses: of the others, by member id."""
+    """Grants admission. `addresses` are those of the other members, by member ID."""
 
     cluster_id: str
     member_id: Natural
@@ -139,7 +143,7 @@ class Entered(msgspec.Struct, array_like=True, frozen=True, tag="entered"):
 
 
 class NotEntered(msgspec.Struct, array_like=True, frozen=True, tag="refused"):
-    """Why a server is not let in, for now."""
+    """Refuses admission for now."""
 
     reason: str
 
@@ -150,19 +154,19 @@ encode: Final = msgspec.msgpack.Encoder().encode
 decode_question: Final = msgspec.msgpack.Decoder[Question](Question).decode
 decode_answer: Final = msgspec.msgpack.Decoder[Answer](Answer).decode
 Standings = Mapping[str, Standing | None]
-"""By the names of `cluster.peers`; None for who does not answer."""
+"""By address in `cluster.peers`; None for a server that did not respond."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing can be done now. why: for people."""
+    """Nothing can be done yet. `why` is shown to the operator."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class AskToEnter:
-    """There is a cluster, to which these names belong."""
+    """A cluster exists: request admission from these members."""
 
     names: tuple[str, ...]
 
@@ -176,13 +180,13 @@ class Begin:
 
 @dataclass(frozen=True, slots=True)
 class Propose:
-    """All others are there and know of no cluster, and it is this server's turn."""
+    """All servers respond and know of no cluster, and this server is the proposer."""
 
     ballot: Ballot
 
 
 def next_step(server_id: str, names: tuple[str, ...], standings: Standings) -> Wait | AskToEnter | Begin | Propose:
-    """What a server without a cluster does next. standings: of all `names`, asked just now."""
+    """Returns the next step of a server without a cluster. `standings` holds fresh responses for all `names`."""
     known = {name: standing for name, standing in standings.items() if standing is not None}
     own = next((standing for standing in known.values() if standing.server_id == server_id), None)
     clusters = {standing.cluster_id for standing in known.values()} - {""}
@@ -201,7 +205,7 @@ def next_step(server_id: str, names: tuple[str, ...], standings: Standings) -> W
 
 
 def _without_cluster(own: Standing, names: tuple[str, ...], known: Mapping[str, Standing]) -> Wait | Begin | Propose:
-    """The next step where nobody that answers belongs to a cluster."""
+    """Returns the next step when no responding server belongs to a cluster."""
     if missing := [name for name in names if name not in known]:
         return Wait(f"Waits for {', '.join(missing)}: a cluster begins once all of cluster.peers answer")
     if others := [name for name in names if set(known[name].names) != set(names)]:
@@ -223,9 +227,9 @@ def _without_cluster(own: Standing, names: tuple[str, ...], known: Mapping[str, 
 
 
 def proposal(ballot: Ballot, answers: Standings, cluster_id: str, secret: bytes) -> FirstCluster | None:
-    """What to propose in a ballot, after its promises; None if not all servers take part in it.
+    """Returns the value to propose in a ballot, or None unless all servers have promised.
 
-    What a server has accepted may have been accepted by all, so it is proposed again. Else it is a new cluster.
+    The most recently accepted value may have been chosen, so it is proposed again. Otherwise a new cluster is.
     """
     promised = {name: standing for name, standing in answers.items() if standing is not None}
     if len(promised) < len(answers) or any(
@@ -241,7 +245,7 @@ def proposal(ballot: Ballot, answers: Standings, cluster_id: str, secret: bytes)
 
 
 def _names_of(standings: Mapping[str, Standing]) -> dict[str, str]:
-    """The servers' names, by their addresses, each one once."""
+    """Assigns a unique server name to each address."""
     found: dict[str, str] = {}
     for number, address in enumerate(sorted(standings), 1):
         name = name_for(standings[address].name, address)
@@ -250,7 +254,7 @@ def _names_of(standings: Mapping[str, Standing]) -> dict[str, str]:
 
 
 def name_for(name: str, address: str) -> str:
-    """The name of a server: its own, or the first part of its address, as `db1` of `db1.example.org:29015`."""
+    """Returns `name`, or else the first label of the address: `db1` for `db1.example.org:29015`."""
     host = address.rpartition(":")[0].strip("[]")
     try:
         ip_address(host)
@@ -260,7 +264,7 @@ def name_for(name: str, address: str) -> str:
 
 
 def addresses_of(peers: Iterable[str], port: int) -> tuple[str, ...]:
-    """Names of `cluster.peers` as host:port. port: where none is named."""
+    """Normalizes the entries of `cluster.peers` to host:port, with `port` as the default."""
 
     def with_port(name: str) -> str:
         if split_address(name) is not None:

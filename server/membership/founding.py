@@ -1,10 +1,10 @@
-"""Whether a server with an empty data folder may found a cluster. Most that do so by mistake have lost their disk.
+"""Prevents a member that has lost its disk from founding a new, empty cluster by mistake.
 
-A member whose disk is not mounted finds an empty folder. It would serve an empty database under its old address, and
-what it acknowledged would be gone when the disk is back. The other members call it at that address, which shows the
+A member whose disk is not mounted finds an empty directory. It would serve an empty database at its old address, and
+its writes would vanish when the disk returns. The other members keep connecting to that address, which reveals the
 mistake.
 
-One rule: only a folder that was empty at this start is doubted, since a caller has not proved anything yet.
+Those callers are not authenticated, so the check applies only to a directory that was empty at this startup.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from rewinddb.server.host.data_folder import DataFolder
 
 log = logging.getLogger("rewinddb.server")
 
-LISTEN_S: Final = LinkLimits().retry_most_s + 0.5  # so often at least members call one that is gone
+LISTEN_S: Final = LinkLimits().retry_most_s + 0.5  # members reconnect to a lost member at least this often
 ADVICE: Final = (
     "Look whether its disk is mounted, and start it again. If the disk is lost: remove the member, and start this "
     "server with an empty folder and a new token (--join). If this is to be a new cluster: start it with "
@@ -30,27 +30,27 @@ ADVICE: Final = (
 
 
 class Unexpected(RewindError):
-    """This server has no data, although others expect some. It does not serve before the operator has decided."""
+    """This server has no data although some is expected. It does not serve until the operator intervenes."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, ADVICE)
 
 
 def check_expected(settings: Settings) -> None:
-    """Raises Unexpected where `server.expect_data` wants a data folder and there is none."""
+    """Raises Unexpected if `server.expect_data` is set and the data directory is not initialized."""
     data_dir = Path(settings.server.data_dir).absolute()
     if settings.server.expect_data and not (data_dir / "identity.json").exists():
         raise Unexpected(f"There are no data in {data_dir}, but server.expect_data says that there should be.")
 
 
 class Founding:
-    """Listens for members of another cluster that take this server for one of theirs. on_fatal: ends the server."""
+    """Watches for members of another cluster that take this server for one of theirs. `on_fatal` shuts it down."""
 
     def __init__(self, settings: Cluster, folder: DataFolder, on_fatal: Callable[[RewindError], None]) -> None:
         self._on_fatal = on_fatal
         self._folder = folder
         self._is_doubtful = folder.is_new and not folder.identity.peers and not folder.is_own_cluster
-        # Nobody knows a port that was chosen at random, nor a machine's own address with the first server's port.
+        # No member would call a random port, or the default address and port.
         usual = Cluster()
         is_known = settings.port != 0 and (settings.port, settings.address) != (usual.port, usual.address)
         self._listen_s = LISTEN_S if self._is_doubtful and is_known else 0.0
@@ -59,7 +59,7 @@ class Founding:
         self._error: Unexpected | None = None
 
     def waits(self, now_s: float) -> bool:
-        """Whether to wait longer for calls of others before serving. Raises Unexpected if there were any."""
+        """Whether to keep waiting for such calls before serving. Raises Unexpected if there was one."""
         if self._error is not None:
             raise self._error
         if self._until_s is None:
@@ -70,7 +70,7 @@ class Founding:
         return not self._is_serving
 
     def called_by(self, hello: Hello) -> None:
-        """To be called when a member of another cluster connects."""
+        """Called when a member of another cluster connects."""
         if not self._is_doubtful or self._error is not None:
             return
         self._error = Unexpected(

@@ -1,6 +1,6 @@
-"""The state of the members in words and figures, for `rewinddb status` and the table `members`.
+"""Computes each member's health and lag for `rewinddb status` and `rethinkdb.members`.
 
-One rule: only what is known at this moment is shown; of a silent member that is nothing.
+Only current reports are shown, so an unreachable member has no metrics.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ DISK_LOW: Final = "disk nearly full"
 def health_of(
     member: Member, conf: ConfState, status: MemberStatus | None, progress: Progress | None, is_linked: bool
 ) -> str:
-    """One word or two. progress: what a leader knows of the member's log."""
+    """Returns a short health label. `progress` is the leader's replication state for the member."""
     if status is None:
         return "starting" if is_linked else UNREACHABLE
     if not role_of(member.member_id, conf):
@@ -34,9 +34,11 @@ def health_of(
 def figures_of(
     status: MemberStatus | None, progress: Progress | None, committed: int, shipped: tuple[int, int] | None
 ) -> dict[str, Any]:
-    """The member's positions, lag, stalls and disk. committed: the newest entry known to be committed here.
+    """Returns a member's log positions, lag, stalls and free disk space.
 
-    shipped: (bytes that arrived, bytes in all) of a snapshot that is being sent to it.
+    Args:
+        committed: this server's commit index.
+        shipped: (bytes received, total bytes) of a snapshot that is being sent to the member.
     """
     row: dict[str, Any] = {"log": None, "lag_entries": None}
     if status is not None:
@@ -53,7 +55,7 @@ def figures_of(
         row["connected_to"] = status.connected
     if progress is not None:
         row["acknowledged"] = progress.match
-        if progress.match:  # else this leader has not heard of its log yet
+        if progress.match:  # otherwise this leader does not know its log yet
             row["lag_entries"] = max(0, committed - progress.match)
     if shipped is not None:
         row["snapshot"] = {"sent_bytes": shipped[0], "bytes": shipped[1]}

@@ -1,6 +1,6 @@
-"""`rewinddb serve --join TOKEN`: makes an empty data folder that of a new member, before the server starts.
+"""`rewinddb serve --join TOKEN`: registers an empty data directory as a new member before the server starts.
 
-One rule: a folder in which anything was ever stored is left alone. A server joins a cluster without data.
+A directory that has ever stored data is never modified; only an empty server can join.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from rewinddb.server.membership.members import FEATURES, split_address
 
 log = logging.getLogger("rewinddb.server")
 
-TRY_S: Final = 60.0  # for a member to be reached
+TRY_S: Final = 60.0  # time limit for reaching a member
 PAUSE_S: Final = 0.5
 ANSWER_S: Final = 20.0
 _NOT_TLS: Final = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"})
@@ -40,7 +40,7 @@ _TLS_ADVICE: Final = "Set it on all servers of a cluster, or on none."
 
 
 def own_address(settings: Settings, port: int) -> str:
-    """The address of this server for others, as host:port."""
+    """Returns the host:port that this server advertises to the other members."""
     told = settings.cluster.advertise
     if split_address(told) is not None:
         return told
@@ -51,15 +51,15 @@ def own_address(settings: Settings, port: int) -> str:
 
 
 def server_name(settings: Settings) -> str:
-    """The name for this server from the settings or the machine, in characters that RethinkDB allows."""
+    """Returns the configured server name or the host name, restricted to the characters that RethinkDB allows."""
     wished = settings.server.name or socket.gethostname()
     return "".join(c if c.isascii() and (c.isalnum() or c == "-") else "_" for c in wished) or "server"
 
 
 def join(settings: Settings, folder: DataFolder, say: Callable[[str], None] = click.echo) -> Settings:
-    """Joins the cluster of `cluster.join`, unless this folder already belongs to it; the settings to go on with.
+    """Joins the cluster of `cluster.join` unless already a member, and returns the updated settings.
 
-    Raises BadSetting for a wrong token, JoinRefused, RewindError.
+    Raises BadSetting for an invalid token, JoinRefused or RewindError.
     """
     invitation = decode_token(settings.cluster.join)
     identity = folder.identity
@@ -143,20 +143,20 @@ def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
 
 
 def tls_to_members(tls: Tls) -> ssl.SSLContext:
-    """How a server that is no member yet speaks TLS to members."""
+    """Returns the TLS client context for a server that is not yet a member."""
     context = ssl.create_default_context(cafile=tls.ca_file or None)
-    context.check_hostname = False  # who answers is proved by the token, below TLS by the cluster's CA
-    # Python 3.13 asks for extensions that older certificates lack; members' other connections do not.
+    context.check_hostname = False  # the token authenticates the peer, and the cluster's CA its certificate
+    # Python 3.13 requires extensions that older certificates lack; the cluster links do not.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_cert_chain(tls.certificate_file, tls.key_file)
     return context
 
 
 def _speaks_tls(place: tuple[str, int]) -> bool:
-    """Whether a port that has closed a connection without a word wants TLS."""
+    """Whether a port that closed a plain connection without responding expects TLS."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # nothing is said on this connection
+    context.verify_mode = ssl.CERT_NONE  # no data is sent on this connection
     try:
         with socket.create_connection(place, timeout=5) as plain, context.wrap_socket(plain):
             return True
@@ -183,7 +183,7 @@ def _read(connection: socket.socket, size: int) -> bytes:
 
 
 def _free_port(address: str) -> int:
-    """A free port: the address has to be announced before the server listens."""
+    """Picks a free port, because the address must be advertised before the server listens."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
         probe.bind((address, 0))

@@ -1,12 +1,12 @@
-"""How a server becomes a member: the token with which it is invited, and the one request that it sends.
+"""The wire protocol for joining a cluster with an invitation token.
 
-    token     rdb1. + base64 of [addresses, cluster id, invitation id, secret]
+    token     rdb1. + base64 of [addresses, cluster ID, invitation ID, secret]
     request   "RDBJ", length, payload of `Ask`, HMAC of both under a key derived from the token's secret
-    answer    length, `Welcome` | `Refused`
+    response  length, `Welcome` | `Refused`
 
-One rule: neither the token's secret nor the cluster's own is sent or stored in clear. The member that answers knows a
-key derived from the token's secret. It encrypts the cluster's secret under a key that both derive from that one and
-from fresh X25519 keys. So whoever records the exchange and finds the token later learns nothing.
+Neither the token's secret nor the cluster's is sent or stored in clear text. The responding member knows a key derived
+from the token's secret. It encrypts the cluster's secret under a key that both sides derive from that key and from
+ephemeral X25519 keys. A recorded exchange therefore stays secret even if the token leaks later.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ MAX_BYTES: Final = 64 << 10
 VERSION: Final = 1
 HEAD: Final = Struct("<I")
 MAC_BYTES: Final = 32
-_NONCE: Final = bytes(12)  # each key seals one answer
+_NONCE: Final = bytes(12)  # each key encrypts only one response
 
 
 class JoinRefused(RewindError):
-    """This server may not join, or what answered is not a member of the cluster; the message is the reason."""
+    """The join was refused, or the responder is not a member of the cluster."""
 
 
 class Invitation(msgspec.Struct, array_like=True, frozen=True):
-    """What a token holds. addresses: host:port of the members' cluster ports."""
+    """The content of a token. `addresses` are the host:port of the members' cluster ports."""
 
     addresses: tuple[str, ...]
     cluster_id: str
@@ -53,7 +53,7 @@ class Invitation(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Ask(msgspec.Struct, array_like=True):
-    """What a server says of itself when it wants to join. about: for system tables."""
+    """The payload of a join request."""
 
     version: Natural
     cluster_id: str
@@ -67,20 +67,20 @@ class Ask(msgspec.Struct, array_like=True):
 
 
 class Welcome(msgspec.Struct, array_like=True, tag="welcome"):
-    """That the server is a member now. sealed: a `Membership`."""
+    """Grants the request. `sealed` is an encrypted `Membership`."""
 
     public: bytes
     sealed: bytes
 
 
 class Refused(msgspec.Struct, array_like=True, tag="refused"):
-    """That it is not, and why. Nobody vouches for this."""
+    """Refuses the request. Not authenticated."""
 
     reason: str
 
 
 class Membership(msgspec.Struct, array_like=True):
-    """What a new member needs: its id and name, the cluster's secret, where the others are."""
+    """What a new member needs: its ID and name, the cluster's secret, and the other members' addresses."""
 
     member_id: Natural
     name: str
@@ -99,7 +99,7 @@ _memberships: Final = msgspec.msgpack.Decoder(Membership)
 
 
 def encode_token(invitation: Invitation) -> str:
-    """The text to hand to the new server."""
+    """Encodes an invitation as a token."""
     return PREFIX + base64.urlsafe_b64encode(_encoder.encode(invitation)).decode().rstrip("=")
 
 
@@ -119,7 +119,7 @@ def decode_token(token: str) -> Invitation:
 
 
 def key_of(secret: bytes) -> bytes:
-    """The key that members know of an invitation."""
+    """Derives the key that members store for an invitation."""
     return blake2b(secret, digest_size=32, person=b"rewinddb invite").digest()
 
 
@@ -128,7 +128,7 @@ def key_of(secret: bytes) -> bytes:
 
 @dataclass(slots=True)
 class JoinRequest:
-    """One attempt to join: the bytes to send, then `take` the bytes that come."""
+    """One join attempt: send `to_bytes()`, then pass the response to `membership_in`."""
 
     invitation: Invitation
     payload: bytes
@@ -138,7 +138,7 @@ class JoinRequest:
     def about(
         cls, invitation: Invitation, server_id: str, name: str, address: str, program: str, features: list[str]
     ) -> JoinRequest:
-        """A question with fresh keys."""
+        """Builds a request with a new ephemeral key."""
         private = X25519PrivateKey.generate()
         ask = Ask(
             VERSION,
@@ -154,12 +154,11 @@ class JoinRequest:
         return cls(invitation, _encoder.encode(ask), private)
 
     def to_bytes(self) -> bytes:
-        """What is sent."""
         head = MAGIC + HEAD.pack(len(self.payload))
         return head + self.payload + hmac.digest(key_of(self.invitation.secret), head + self.payload, "sha256")
 
     def membership_in(self, answer: bytes) -> Membership:
-        """What was answered, without its length. Raises JoinRefused."""
+        """Decrypts a response, given without its length prefix. Raises JoinRefused."""
         try:
             found = _answers.decode(answer)
             if isinstance(found, Refused):
@@ -174,10 +173,10 @@ class JoinRequest:
 
 
 class JoinRequestMessage:
-    """A question that came: `ask` is believed once `is_proved` said so."""
+    """A received join request. `ask` is untrusted until `is_proved` returns True."""
 
     def __init__(self, head: bytes, payload: bytes, mac: bytes) -> None:
-        """Raises JoinRefused for what cannot be read."""
+        """Raises JoinRefused if the payload is malformed."""
         try:
             self.ask = _asks.decode(payload)
         except UNDECODABLE:
@@ -191,7 +190,7 @@ class JoinRequestMessage:
         return hmac.compare_digest(self._mac, hmac.digest(key, self._signed, "sha256"))
 
     def welcome(self, key: bytes, membership: Membership) -> bytes:
-        """The bytes of the answer that lets the server in."""
+        """Encodes the response that admits the server."""
         private = X25519PrivateKey.generate()
         sealing = _sealing_key_of(key, private, self.ask.public, self._payload)
         sealed = ChaCha20Poly1305(sealing).encrypt(_NONCE, _encoder.encode(membership), self._payload)
@@ -199,7 +198,7 @@ class JoinRequestMessage:
 
 
 def refusal(reason: str) -> bytes:
-    """The bytes of the answer that does not let the server in."""
+    """Encodes a response that refuses the server."""
     return _with_length(Refused(reason))
 
 
@@ -213,18 +212,18 @@ def _sealing_key(secret: bytes, private: X25519PrivateKey, public: bytes, payloa
 
 
 def _sealing_key_of(key: bytes, private: X25519PrivateKey, public: bytes, payload: bytes) -> bytes:
-    """Raises ValueError if the other side's public key is none."""
+    """Raises ValueError if the other side's public key is invalid."""
     shared = private.exchange(X25519PublicKey.from_public_bytes(public))
     return hmac.digest(key, b"RewindDB seal" + shared + sha256(payload).digest(), "sha256")
 
 
 def invitation_document(key: bytes, ends_ms: int, learner: bool) -> dict[str, Any]:
-    """What members keep of an invitation."""
+    """Returns the system document of an invitation."""
     return {"key": key.hex(), "ends_ms": ends_ms, "learner": learner, "used_by": ""}
 
 
 def why_not(document: Mapping[str, Any] | None, asked: JoinRequestMessage, cluster_id: str, now_ms: int) -> str:
-    """Why a server is not let in, or "". document: the invitation that it names, if there is one."""
+    """Returns the reason for refusing a request, or "". `document` is the invitation that it names, if that exists."""
     ask = asked.ask
     if ask.version != VERSION:
         return f"it asks in version {ask.version}, this member answers in version {VERSION}"

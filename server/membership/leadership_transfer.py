@@ -1,8 +1,7 @@
-"""How a leader hands over the lead, so that clients hardly notice.
+"""Transfers leadership with minimal disruption to clients.
 
-One rule: a query that has written a part may write the rest before the lead moves. One that has not begun to write
-waits for the next leader. One that writes for longer than PATIENCE_S ends with an error that says that a part was
-done.
+Queries that have started writing may finish first; other writes wait for the next leader. A query that writes for
+longer than PATIENCE_S fails with an error that says that it was partly applied.
 """
 
 from __future__ import annotations
@@ -12,12 +11,12 @@ from typing import Any, Final
 from rewinddb.consensus.node import Node
 from rewinddb.server.data.replica import Replica
 
-PATIENCE_S: Final = 1.0  # no other write begins meanwhile
+PATIENCE_S: Final = 1.0  # no new write starts during this time
 LOOK_S: Final = 0.01
 
 
 class LeadershipTransfer:
-    """One per server."""
+    """Delays a leadership transfer until running writes have finished."""
 
     def __init__(self, node: Node, replica: Replica, reactor: Any) -> None:
         self._node = node
@@ -26,7 +25,7 @@ class LeadershipTransfer:
         self._successor = 0
 
     def hand_over_to(self, member_id: int) -> None:
-        """Asks a member to lead as soon as that interrupts no query. A later call replaces an earlier one."""
+        """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
         self._successor = member_id
         if not self._replica.is_leaving:
             self._replica.is_leaving = True
@@ -36,5 +35,5 @@ class LeadershipTransfer:
         if self._node.is_leader and self._replica.is_amid_writes and self._reactor.seconds() < until_s:
             self._reactor.callLater(LOOK_S, self._check, until_s)
             return
-        self._node.transfer_leadership(self._successor)  # the node itself accepts no proposals from now on
+        self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
         self._replica.is_leaving = False

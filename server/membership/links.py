@@ -1,4 +1,4 @@
-"""The links between servers: `consensus.peers` behind the listener of the cluster port."""
+"""Connects the inter-server links of `consensus.peers` to the cluster port, the Raft node and query forwarding."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from rewinddb.server.membership.join_listener import Answer, JoinListener, Peers
 from rewinddb.storage.machine import Machine
 
 STUCK_S: Final = 0.2
-"""# a write that is not committed after this time waits for more than a slow disk"""
+"""A write that is still uncommitted after this time is waiting for more than a slow disk."""
 FEW_QUERIES_PER_S: Final = 10.0
 LOOK_S: Final = 1.0
 
 
 class ClusterLinks(PeerLinks):
-    """`PeerLinks` of a server that lets others join."""
+    """`PeerLinks` whose port also accepts joining servers."""
 
     def listen_for_joining(self, address: str, port: int, answer: Answer, reactor: Any, peers: Peers | None) -> int:
         """Accepts connections of members and of servers that join; returns the port. Raises CannotListenError."""
@@ -39,19 +39,21 @@ class ClusterLinks(PeerLinks):
         return int(self._port.getHost().port)
 
     def is_linked(self, member: int) -> bool:
-        """Whether something can be sent to a member now."""
+        """Whether the outgoing connection to a member is up."""
         link = self._links.get(member)
         return link is not None and link.connection is not None
 
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
-        """(bytes that arrived, bytes in all) of a snapshot that is being sent to a member."""
+        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
         link = self._links.get(member)
         return None if link is None else link.shipper.progress
 
 
 class LinkedNode:
-    """The node, as links see it. Tells the forwarder when a link is lost. queries: how many this server has received so
-    far, from its own clients and from other servers."""
+    """Adapts the Raft node for the links, and notifies the forwarder of lost links.
+
+    `queries` returns the number of queries received so far, from clients and from other servers.
+    """
 
     def __init__(
         self, node: Node, machine: Machine, links: ClusterLinks, forwarder: Forwarder, queries: Callable[[], int]
@@ -68,16 +70,16 @@ class LinkedNode:
         self.report_snapshot = node.report_snapshot
 
     def on_message(self, message: Message) -> None:
-        """Handles a message. While this server is being brought up, other servers on this machine go first."""
+        """Handles a Raft message. While catching up, yields the CPU to other servers on this machine."""
         if message.kind is Kind.APPEND:
             self._machine.between_steps = os.sched_yield if is_catching_up(message) else None
         self._node.on_message(message)
 
     def can_wait_for(self, member: int) -> bool:
-        """Whether a member that is behind may be brought up slowly.
+        """Whether the catch-up of a lagging member may be throttled.
 
-        Not if there are no clients to serve, nor if it is to lead, nor while writes wait for a majority, which may need
-        that member.
+        It may not if there are no clients to serve, if the member is about to lead, or if writes are waiting for a
+        quorum that may need the member.
         """
         core, now_s = self._node.core, self._links.reactor.seconds()
         elapsed_s = now_s - self._looked_s
@@ -92,7 +94,7 @@ class LinkedNode:
         return self._is_asked and not is_stuck and core.transferee != member
 
     def report_unreachable(self, member: int) -> None:
-        """The last messages to a member may be lost."""
+        """Reports that recent messages to a member may have been lost."""
         self._node.report_unreachable(member)
         if not self._links.is_linked(member):
             self._forwarder.lost(member)
@@ -115,7 +117,7 @@ def make_links(
     on_dismissed: Callable[[str], None],
     soon: Callable[[Callable[[], None]], object],
 ) -> ClusterLinks:
-    """The links of one server. Raises BadSetting for TLS files that cannot be used."""
+    """Creates a server's links. Raises BadSetting for unusable TLS files."""
     return ClusterLinks(
         Identity(cluster_id, member_id, server_id, secret),
         member,
@@ -132,7 +134,7 @@ def make_links(
 
 
 def cluster_certificate(tls: Tls) -> CertificateOptions | None:
-    """What both sides of a link show and ask for; None without TLS. Raises BadSetting."""
+    """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
     if tls.is_on and not tls.ca_file:
         raise BadSetting(
             "cluster.tls.ca_file: found nothing; allowed: a file, since servers show each other certificates"

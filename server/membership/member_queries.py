@@ -1,4 +1,4 @@
-"""Queries that servers themselves run on the table of members, in the form that a driver would send."""
+"""Builds the wire-format queries that servers run internally on the `members` and `invitations` tables."""
 
 from __future__ import annotations
 
@@ -12,28 +12,24 @@ from rewinddb.server.membership.members import INVITATIONS, MEMBERS
 
 
 def update_member(member_id: int, fields: Mapping[str, Any]) -> bytes:
-    """The query that changes fields of a member's row."""
     row = [int(Term.GET), [_table(MEMBERS), member_id]]
     return _query([int(Term.UPDATE), [row, _literal(fields)]])
 
 
 def insert_member(row: Mapping[str, Any]) -> bytes:
-    """The query that lets a server in; its answer shows the row."""
+    """Builds the query that adds a member and returns its row."""
     return _query([int(Term.INSERT), [_table(MEMBERS), _literal(row)], {"return_changes": True}])
 
 
 def delete_member(member_id: int) -> bytes:
-    """The query that removes a member."""
     return _query([int(Term.DELETE), [[int(Term.GET), [_table(MEMBERS), member_id]]]])
 
 
 def insert_invitation(row: Mapping[str, Any]) -> bytes:
-    """The query that makes an invitation."""
     return _query([int(Term.INSERT), [_table(INVITATIONS), _literal(row)]])
 
 
 def delete_invitation(invitation_id: str) -> bytes:
-    """The query that takes an invitation back."""
     return _query([int(Term.DELETE), [[int(Term.GET), [_table(INVITATIONS), invitation_id]]]])
 
 

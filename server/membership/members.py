@@ -1,13 +1,13 @@
-"""Who belongs to the cluster: documents in the replicated state, and the steps until Raft agrees with them.
+"""Member documents, and the steps that reconcile the Raft configuration with them.
 
-One rule: the documents say what is wanted, Raft's configuration says what is. The leader brings the second to the
-first, one step at a time, and goes on after any crash or change of leader where the last step ended. A document is
-never deleted, so a member id never comes back: a server that lost its disk joins as a new member.
+The documents hold the desired state and the Raft configuration the actual state. The leader changes the configuration
+one step at a time, and any later leader resumes from there. Documents are never deleted, so member IDs are never
+reused: a server that lost its disk joins as a new member.
 
-Everything here is pure. Collections of the catalog:
+This module does no I/O. It uses two collections of the catalog:
 
-    members       member id → who it is, what it is wanted to be, what it reported at its last start
-    invitations   invitation id → a key derived from its secret, when it ends, who used it
+    members       member ID → identity, desired role, details reported at the last startup
+    invitations   invitation ID → key derived from its secret, expiry time, the server that used it
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ LEARNER: Final = "learner"
 REMOVED: Final = "removed"
 WANTED: Final = (VOTER, LEARNER, REMOVED)
 
-CAUGHT_UP_ENTRIES: Final = 1000  # a learner this near to the leader's log may vote
+CAUGHT_UP_ENTRIES: Final = 1000  # a learner within this many entries of the leader may be promoted
 
-CUT_OVERS: Final = "cut-overs"  # knows who answers its clients
-CONFIRMS_RELEASE: Final = "confirmed releases"  # reports when its clients run again after a cutover
+CUT_OVERS: Final = "cut-overs"  # feature: knows which server answers its clients during a cutover
+CONFIRMS_RELEASE: Final = "confirmed releases"  # feature: reports when its clients resume after a cutover
 FEATURES: Final = (
     "checkpoint snapshots",
     "joint changes",
@@ -42,12 +42,12 @@ FEATURES: Final = (
     CUT_OVERS,
     CONFIRMS_RELEASE,
 )
-"""The features that a member reports. Members of the first release use each of them only where all members have it."""
+"""The features that a member reports. Members of the first release use one only if all members have it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One member, past or present. address: host:port for other servers. about: what system tables show of it."""
+    """A current or former member. `address` is its host:port; `about` holds details for system tables."""
 
     member_id: int
     cluster_id: str
@@ -59,23 +59,23 @@ class Member:
     features: tuple[str, ...] = ()
     joined_ms: int = 0
     about: Mapping[str, Any] = field(default_factory=dict)
-    first_name: str = field(default="", compare=False)  # what it was named when it came; known to the reader only
+    first_name: str = field(default="", compare=False)  # its name when it joined; derived, not stored
 
     @property
     def is_removed(self) -> bool:
         return self.wanted == REMOVED
 
     def effect(self) -> Effect:
-        """The effect that writes this document."""
+        """Returns the effect that writes this document."""
         document = {**asdict(self), "features": list(self.features), "about": dict(self.about)}
         del document["first_name"]
         return (int(Kind.PUT_SYSTEM), MEMBERS, str(self.member_id), document)
 
 
 def members_of(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
-    """All members that a cluster ever had, by id, under the names that they have now (`server_config` changes them).
+    """Returns all current and former members by ID, with their current names from `server_config`.
 
-    Documents of another cluster, in restored data, do not count.
+    Ignores documents of another cluster, which restored data may contain.
     """
     found = {}
     servers = catalog.documents(SERVERS)
@@ -92,7 +92,7 @@ _FIELDS: Final = frozenset(Member.__dataclass_fields__)
 
 
 def foreign_effects(catalog: Catalog, cluster_id: str) -> list[Effect]:
-    """The effects that drop the documents of the cluster from which restored data come."""
+    """Returns the effects that delete the members and invitations of the cluster from which data was restored."""
     documents = catalog.documents(MEMBERS).items()
     foreign = [key for key, document in documents if document.get("cluster_id") != cluster_id]
     invitations = list(catalog.documents(INVITATIONS)) if foreign else []
@@ -102,18 +102,18 @@ def foreign_effects(catalog: Catalog, cluster_id: str) -> list[Effect]:
 
 
 def next_member_id(members: Mapping[int, Member], conf: ConfState) -> int:
-    """An id that no member has had."""
+    """Returns an ID that has never been used."""
     return max([0, *members, *conf.voters, *conf.learners, *conf.voters_outgoing, *conf.learners_next]) + 1
 
 
 def free_name(name: str, members: Iterable[Member], member_id: int) -> str:
-    """The name, or a similar one if another member has it."""
+    """Returns `name`, with the member ID appended if another member has it."""
     taken = {member.name for member in members if not member.is_removed and member.member_id != member_id}
     return name if name not in taken else f"{name}_{member_id}"
 
 
 def role_of(member_id: int, conf: ConfState) -> str:
-    """voter, learner, or "" for none of them."""
+    """Returns "voter", "learner", or "" if the member is not in the configuration."""
     if member_id in conf.voters or member_id in conf.voters_outgoing:
         return VOTER
     return LEARNER if member_id in (*conf.learners, *conf.learners_next) else ""
@@ -121,7 +121,7 @@ def role_of(member_id: int, conf: ConfState) -> str:
 
 @dataclass(frozen=True, slots=True)
 class OwnMember:
-    """What this server is, in the cluster. address: host:port that the others find it at."""
+    """This server's identity in the cluster. `address` is its advertised host:port."""
 
     cluster_id: str
     member_id: int
@@ -129,12 +129,12 @@ class OwnMember:
     name: str
     address: str
     version: str
-    peers: Mapping[int, str]  # where others were when this server joined
+    peers: Mapping[int, str]  # the other members' addresses when this server joined
 
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """What the leader knows of another member's log: how far it is, and whether the member is silent."""
+    """The leader's view of another member: its match index and whether it responds."""
 
     match: int
     is_active: bool
@@ -143,9 +143,9 @@ class Reach:
 def next_changes(
     members: Mapping[int, Member], conf: ConfState, reach: Mapping[int, Reach], last_index: int, me: int
 ) -> list[Change]:
-    """What the leader `me` is to change next in Raft's configuration; nothing while a change is under way.
+    """Returns the next Raft configuration changes for the leader `me`, or none during a joint configuration.
 
-    Its own removal or demotion is not among it: it hands over the lead first, then the next leader does it.
+    The leader never removes or demotes itself: it transfers leadership, and its successor makes the change.
     """
     if conf.voters_outgoing:
         return []
@@ -170,15 +170,15 @@ def _change_of(member: Member, role: str, reach: Reach | None, last_index: int) 
 
 
 def has_to_step_aside(members: Mapping[int, Member], conf: ConfState, me: int) -> bool:
-    """Whether the leader is to be removed or to vote no more, so that another one has to lead."""
+    """Whether the leader must transfer leadership because it is to be removed or demoted."""
     mine = members.get(me)
     return mine is not None and mine.wanted != VOTER and me in conf.voters
 
 
 def refusal_to_leave(member: Member, conf: ConfState, active: Iterable[int]) -> str:
-    """Why a member may not leave the voters now, or "": the others must be able to go on without it.
+    """Returns why a voter cannot leave now, or "". The remaining voters must have a reachable quorum.
 
-    active: the members that answer, the leader among them.
+    `active` lists the responsive members, including the leader.
     """
     if member.member_id not in conf.voters:
         return ""
@@ -196,20 +196,20 @@ def refusal_to_leave(member: Member, conf: ConfState, active: Iterable[int]) -> 
 
 
 def successor(conf: ConfState, reach: Mapping[int, Reach], unfit: Iterable[int], me: int) -> int | None:
-    """The voter that should lead instead of `me`: of those that are not silent, the one with the longest log."""
+    """Returns the responsive voter with the longest log, other than `me` and `unfit`."""
     bad = {me, *unfit}
     fit = [voter for voter in conf.voters if voter not in bad and voter in reach and reach[voter].is_active]
     return max(fit, key=lambda voter: (reach[voter].match, -voter), default=None)
 
 
 def renewed(member: Member, told: Mapping[str, Any]) -> Member:
-    """The document with what the member reported at its start."""
+    """Returns the member updated with the details that it reported at startup."""
     fresh = {name: told[name] for name in ("address", "version", "about") if name in told}
     return replace(member, **fresh, features=tuple(told.get("features", member.features)))
 
 
 def split_address(address: str) -> tuple[str, int] | None:
-    """(host, port) of `host:port` or `[host]:port`; None if it is neither."""
+    """Parses `host:port` or `[host]:port`. Returns None if it is neither."""
     host, colon, port = address.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -220,5 +220,5 @@ def split_address(address: str) -> tuple[str, int] | None:
 
 
 def ordered(members: Mapping[int, Member]) -> Sequence[Member]:
-    """The present members, the oldest first."""
+    """Returns the current members, oldest first."""
     return [members[member_id] for member_id in sorted(members) if not members[member_id].is_removed]

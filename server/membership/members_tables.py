@@ -1,11 +1,12 @@
-"""The system tables `members` and `invitations`, which show and change the cluster.
+"""The system tables `members` and `invitations`, which show and change the cluster's membership.
 
-    members        delete a row: the member leaves; update `wanted`: "voter" or "learner"; `is_leader`: true: it leads
-    invitations    insert {"hours", "learner"}: the answer's `new_val` has the token with which a server may join; or
-                   {"id", "key", "hours", "learner"}: a server that has the secret of the key may
+- `members`: delete a row to remove the member; set `wanted` to "voter" or "learner" to change its role; set `is_leader`
+  to true to make it the leader.
+- `invitations`: insert {"hours", "learner"} to get a join token in the result's `new_val`, or {"id", "key", "hours",
+  "learner"} to admit a server that knows the secret of that key.
 
-One rule: a write returns when the cluster has changed, or says why that takes longer. Every write goes through the
-log, so that any leader carries it out.
+A write returns once the change has taken effect, or reports that it is still pending. Writes go through the log, so any
+leader can complete them.
 """
 
 from __future__ import annotations
@@ -42,17 +43,17 @@ from rewinddb.server.system_tables import Change, Row, SystemTable
 from rewinddb.server.system_tables.site import SERVERS
 
 SERVER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
-WAIT_S: Final = 20.0  # for a change to be carried out; it goes on behind that
+WAIT_S: Final = 20.0  # how long a write waits for its change, which continues afterwards
 STEP_S: Final = 0.05
 MAX_HOURS: Final = 24 * 30
 MAX_INVITATIONS: Final = 100
-TOLD: Final = frozenset({"address", "version", "features", "about"})  # what a member says of itself
-STARTED_AS: Final = "started_as"  # a member's word, too: the name that it was started with
+TOLD: Final = frozenset({"address", "version", "features", "about"})  # fields that a member reports itself
+STARTED_AS: Final = "started_as"  # also self-reported: the name that the member was started with
 DECIDED: Final = frozenset({"wanted", "is_leader"})
 
 
 def members_table(cluster: Cluster) -> SystemTable:
-    """`members`: ours and not RethinkDB's, so it can be used, but is not listed."""
+    """Returns `rethinkdb.members`. RethinkDB has no such table, so it is usable but not listed."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         for member in members_of(env.data.catalog, cluster.cluster_id).values():
@@ -93,7 +94,7 @@ def _member_row(cluster: Cluster, member: Member) -> Row:
 
 
 def _rename(change: Change, members: Mapping[int, Member], member: Member) -> Row | None:
-    """A member says that it was started with another name than the cluster knows it by."""
+    """Renames a member that was started with a different name."""
     name = (change.new or {})[STARTED_AS]
     if name.__class__ is not str or not SERVER_NAME.match(name):
         raise ReqlOpFailedError("The `name` of a member has letters, digits, `_` and `-` only.")
@@ -107,7 +108,7 @@ def _rename(change: Change, members: Mapping[int, Member], member: Member) -> Ro
 
 
 def _add(cluster: Cluster, change: Change, members: Mapping[int, Member]) -> Row | None:
-    """A server that was invited, as the member that it asked lets it in."""
+    """Adds an invited server, on behalf of the member that received its join request."""
     given = change.new or {}
     document = change.catalog.documents(INVITATIONS).get(str(given.get("invitation")))
     if document is None:
@@ -208,7 +209,7 @@ def _request_change(cluster: Cluster, change: Change, member_id: int, wanted: st
 
 
 def _carry_out(cluster: Cluster, env: Env, is_done: Callable[[], bool], row: Row | None) -> Row | None:
-    """Waits until Raft's configuration is as wanted. Raises ReqlOpFailedError where that takes long."""
+    """Waits until `is_done`. Raises ReqlOpFailedError after WAIT_S."""
     cluster.reconcile()
     waited_s = 0.0
     while not is_done():
@@ -223,7 +224,10 @@ def _carry_out(cluster: Cluster, env: Env, is_done: Callable[[], bool], row: Row
 
 
 def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
-    """`invitations`: the key is never shown, a token only to who made the invitation. has_port: for those who join."""
+    """Returns `rethinkdb.invitations`. Keys are never shown, and a token only to its creator.
+
+    `has_port` says whether the cluster port is enabled.
+    """
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         for invitation_id, document in env.data.catalog.documents(INVITATIONS).items():

@@ -1,6 +1,6 @@
-"""Renames a member that is started with another name (`--name`) than the cluster knows.
+"""Renames a member that is started with a new `--name`.
 
-One rule: only a name that differs from that of the last start counts, so the same command does not undo a change in
+Only a name that differs from the previous startup's counts, so a plain restart does not undo a rename made in
 `server_config`.
 """
 
@@ -17,11 +17,11 @@ from rewinddb.server.membership.members_tables import STARTED_AS
 
 log = logging.getLogger("rewinddb.server")
 
-PATIENCE: Final = 20  # attempts, one a second: there may be no leader yet
+PATIENCE: Final = 20  # attempts, one per second; there may be no leader yet
 
 
 class Naming:
-    """One per server. wished: the name of the settings; "" if they have none."""
+    """Applies the configured name `wished`, which is "" if none is set."""
 
     def __init__(self, cluster: Cluster, folder: DataFolder, wished: str) -> None:
         self._cluster = cluster
@@ -31,12 +31,12 @@ class Naming:
         self._is_asking = False
 
     def tick(self) -> None:
-        """Each second."""
+        """Called once per second."""
         cluster = self._cluster
         if not self._wished or self._is_asking or cluster.leader_id is None or cluster.member_id not in cluster.members:
             return
         if cluster.members[cluster.member_id].first_name == self._wished:
-            self._done()  # as it was named when it came into the cluster
+            self._done()  # it joined under this name
             return
         self._is_asking = True
         cluster.fibers.run_task(self._ask).addErrback(self._failed)

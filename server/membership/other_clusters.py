@@ -1,7 +1,7 @@
-"""Whether servers of `cluster.peers` belong to another cluster than this one, which makes two databases out of one.
+"""Reports servers in `cluster.peers` that belong to a different cluster.
 
-That happens where they ran alone before they had the list. One rule: it is told, and nothing is done about it: both may
-have data that somebody needs.
+This happens if they ran alone before they were given the list. Nothing is repaired automatically, because both clusters
+may hold data that is needed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FIRST_S: Final = 5
 
 
 class OtherClusters:
-    """Asks all names now and then. Who does not answer counts as before."""
+    """Polls all peers periodically. A peer that does not respond keeps its last known cluster."""
 
     def __init__(self, names: tuple[str, ...], caller: PeerCaller, cluster_id: str) -> None:
         self._names = names
@@ -30,31 +30,31 @@ class OtherClusters:
         self._looking: asyncio.Task[None] | None = None
 
     def tick(self) -> None:
-        """Each second."""
+        """Called once per second."""
         self._wait_s -= 1
         if any(self.issues()):
-            self._wait_s = min(self._wait_s, FIRST_S)  # during a recovery it is over soon
+            self._wait_s = min(self._wait_s, FIRST_S)  # during a recovery the mismatch is brief
         if self._wait_s <= 0 and (self._looking is None or self._looking.done()):
             self._wait_s = EVERY_S
             self._looking = asyncio.get_running_loop().create_task(self.look())
 
     def stop(self) -> None:
-        """Asks no more."""
+        """Cancels a poll in progress."""
         if self._looking is not None:
             self._looking.cancel()
 
     async def look(self) -> None:
-        """Asks all names."""
+        """Polls all peers once."""
         for name in self._names:
             try:
                 answer = await self._caller.ask(name, Look())
             except PROBLEMS:
-                continue  # the members' own alarms tell who is not there
+                continue  # unreachable members have their own issue
             if isinstance(answer, Standing):
                 self._found[name] = answer.cluster_id
 
     def issues(self) -> Iterator[Issue]:
-        """One for each server of another cluster."""
+        """Yields an issue for each peer in another cluster."""
         for name, cluster_id in self._found.items():
             if cluster_id not in ("", self._cluster_id):
                 text = (

@@ -1,7 +1,7 @@
-"""What a member answers servers that look for a cluster among the names of `cluster.peers`.
+"""A member's responses to servers that search `cluster.peers` for a cluster.
 
-One rule: whoever comes with an empty disk to the address of a member takes that member's place, as a new one. The
-cluster decides it as any other change of members, so without a majority nobody comes in.
+An empty server at a member's address replaces that member under a new ID. This is an ordinary membership change, so it
+needs a quorum.
 """
 
 from __future__ import annotations
@@ -34,12 +34,19 @@ from rewinddb.server.membership.members import LEARNER
 
 log = logging.getLogger("rewinddb.server")
 
-HOURS: Final = 1  # an invitation that was left behind by a crash ends then
+HOURS: Final = 1  # lifetime of an invitation that a crash left behind
 KEY_BYTES: Final = 32
 
 
 class PeerAnswers:
-    """Answers for one member. names: its `cluster.peers`."""
+    """Answers peer discovery requests.
+
+    Args:
+        secret: the cluster's secret.
+        names: this member's `cluster.peers`.
+        last_entry: returns (raft_term, index) of the last log entry.
+        predecessor: see `Standing`.
+    """
 
     def __init__(
         self,
@@ -49,7 +56,6 @@ class PeerAnswers:
         last_entry: Callable[[], tuple[int, int]],
         predecessor: str,
     ) -> None:
-        """secret: the cluster's own. last_entry: (raft_term, index) of the log's. predecessor: see `Standing`."""
         self._last_entry = last_entry
         self._predecessor = predecessor
         self._cluster = cluster
@@ -57,7 +63,7 @@ class PeerAnswers:
         self._names = names
 
     def answer(self, question: bytes) -> Deferred[bytes]:
-        """The answer to a question. Never fails."""
+        """Returns the encoded response to a request. Never fails."""
         try:
             asked = decode_question(question)
         except UNDECODABLE:
@@ -79,7 +85,7 @@ class PeerAnswers:
         return NotEntered(error.message)
 
     def _let_in(self, ask: Enter) -> Entered:
-        """In a fiber. Raises JoinRefused or what the leader said."""
+        """Runs in a fiber. Raises JoinRefused or the leader's error."""
         cluster = self._cluster
         if cluster.member_id not in cluster.members:
             raise JoinRefused("This member has just started.")

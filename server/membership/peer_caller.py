@@ -1,4 +1,4 @@
-"""Asks other servers that know the secret of `cluster.secret_file`, over their cluster port."""
+"""The client side of peer discovery: sends requests to cluster ports, authenticated by `cluster.secret_file`."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from rewinddb.server.membership.sealed_exchange import GREETING_BYTES, Caller, U
 
 ANSWER_S: Final = 3.0
 PROBLEMS: Final = (OSError, EOFError, RewindError, *UNDECODABLE)
-"""What `ask` raises where there is no answer."""
+"""The errors that `ask` raises when it gets no valid response."""
 
 
 class PeerCaller:
-    """Makes a connection for each question."""
+    """Opens one connection per request."""
 
     def __init__(self, key: bytes, tls: Tls) -> None:
-        """key: stands for the secret."""
+        """`key` is derived from the shared secret."""
         self._key = key
         self._tls = tls_to_members(tls) if tls.is_on else None
 
     async def ask(self, name: str, question: Question, answer_s: float = ANSWER_S) -> Answer:
-        """The answer of the server that a name leads to. Raises one of PROBLEMS."""
+        """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""
         place = split_address(name)
         if place is None:
             raise BadSetting(f"cluster.peers: {name} is no address")

@@ -1,6 +1,6 @@
-"""A server without a cluster looks for one among the names of `cluster.peers`, and answers others that do the same.
+"""Peer discovery: searches `cluster.peers` for a cluster to join or found, and answers other servers that do the same.
 
-One rule: what it has promised or accepted is on disk before it answers.
+Invariant: promises and accepted proposals are durable before they are reported.
 """
 
 from __future__ import annotations
@@ -37,29 +37,29 @@ Bootstrap = Callable[[], Awaitable[bool | None]]
 
 
 class Surroundings(Protocol):
-    """What a search needs of the server."""
+    """The I/O that a search needs."""
 
     def ask(self, name: str, question: Question) -> Deferred[Answer | None]:
-        """Asks the server that a name leads to; None if it does not answer. Never fails."""
+        """Sends a request to the server at `name`. Gives None if it does not respond. Never fails."""
 
     def keep(self, vote: Vote) -> None:
         """Writes the vote to disk."""
 
     def rest(self) -> Deferred[None]:
-        """A pause before the next look."""
+        """Waits before the next poll."""
 
     def say(self, text: str) -> None:
-        """Tells people what is waited for."""
+        """Shows a status message to the operator."""
 
     def new_cluster(self) -> tuple[str, bytes]:
-        """A cluster id and a secret that nobody had before."""
+        """Returns a new cluster ID and secret."""
 
 
 class PeerSearch:
-    """One server's search. standing: what it says of itself. host: the one of its names that this machine has.
+    """One server's search. `standing` is its own state, `host` the entry of `cluster.peers` that matches its host name.
 
-    Right after a start, names may lead where they led before, also to this server if it has the address of another one
-    now. So only its own name counts, where the machine knows it.
+    Right after a restart, stale DNS records may lead another server's name to this one. So if `host` is known, no other
+    name is accepted as this server's address.
     """
 
     def __init__(
@@ -72,10 +72,10 @@ class PeerSearch:
         self._host = host
         self._said = ""
         self.address = ""
-        """The name that leads here, once it is known."""
+        """The entry of `cluster.peers` that leads to this server, once known."""
 
     def answer(self, question: Question) -> Answer:
-        """What this server answers to another one, or to itself. Raises what writing raises."""
+        """Handles a request from another server or from this one. Propagates errors from storing the vote."""
         vote = self.standing.vote
         if isinstance(question, Promise):
             vote = vote.promise(question.ballot)
@@ -89,10 +89,10 @@ class PeerSearch:
         return self.standing
 
     async def run(self, bootstrap: Bootstrap | None = None) -> Entered | None:
-        """Returns once this server is a member of a cluster; None if it is to found one with restored data.
+        """Returns this server's membership, or None if it must found a cluster with restored data.
 
-        The server whose turn it is to propose an empty cluster calls `bootstrap` first. A restore may take long, so
-        all servers are asked again after it.
+        The proposer calls `bootstrap` before it proposes an empty cluster. A restore can take long, so all servers are
+        polled again afterwards.
         """
         is_restored: bool | None = None if bootstrap is not None else False
         while True:
@@ -119,11 +119,11 @@ class PeerSearch:
             await self._surroundings.rest()
 
     async def look(self) -> Standings:
-        """What all names answer now."""
+        """Polls all peers."""
         return await self._ask_all(Look())
 
     async def find_address(self, looks: int) -> str:
-        """The name that leads to this server; "" if that many looks find none."""
+        """Returns the name that leads to this server, or "" if `looks` polls find none."""
         for _ in range(looks):
             if address := self._own_address(await self._ask_all(Look())):
                 return address
@@ -136,14 +136,14 @@ class PeerSearch:
         return next((name for name in here if self._host in ("", name)), "")
 
     async def _propose(self, ballot: Ballot) -> bool:
-        """Proposes a cluster to all; whether they took part."""
+        """Runs one ballot. Returns whether all servers promised."""
         cluster = proposal(ballot, await self._ask_all(Promise(ballot)), *self._surroundings.new_cluster())
         if cluster is not None:
             await self._ask_all(Accept(ballot, cluster))
         return cluster is not None
 
     async def _enter(self, names: Iterable[str]) -> Entered | None:
-        """Asks members, one after the other, to be let in."""
+        """Requests admission from each member in turn."""
         own = self.standing
         question = Enter(own.server_id, name_for(own.name, self.address), self.address, self._program, self._features)
         for name in names:
@@ -160,7 +160,7 @@ class PeerSearch:
         return {name: one if isinstance(one, Standing) else None for name, one in zip(names, answers, strict=True)}
 
     def say_once(self, text: str) -> None:
-        """Reports what is waited for, unless that is unchanged."""
+        """Shows a status message unless it repeats the last one."""
         if text != self._said:
             self._said = text
             self._surroundings.say(text)

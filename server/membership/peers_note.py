@@ -11,11 +11,13 @@ from rewinddb.server.membership.first_members import Vote
 
 
 class Note(msgspec.Struct, frozen=True):
-    """address: the name of `cluster.peers` that leads to this server.
+    """The content of peers.json.
 
-    listed: the names of this start and of earlier ones, until their members are removed. had_flag: whether the last
-    start had `--as-new-cluster`; None if its version did not record that. predecessor: the ID of the lost cluster that
-    this directory was recovered from.
+    Attributes:
+        address: the entry of `cluster.peers` that leads to this server.
+        listed: the entries at this and earlier startups, until their members are removed.
+        had_flag: whether the last startup had `--as-new-cluster`; None if its version did not record that.
+        predecessor: the ID of the lost cluster that this directory was recovered from.
     """
 
     address: str = ""
@@ -26,7 +28,7 @@ class Note(msgspec.Struct, frozen=True):
 
 
 def note_in(folder: DataFolder) -> Note:
-    """The directory's note; an empty one if it has none."""
+    """Reads the directory's note, or returns an empty one."""
     text = folder.peers_note
     return msgspec.json.decode(text, type=Note) if text else Note()
 

@@ -10,11 +10,11 @@ class Links(Protocol):
     """The connections to the other servers (`server.membership.links`)."""
 
     def send_query(self, member: int, payload: bytes) -> bool:
-        """Something beside Raft to a member; False if there is no link to it."""
+        """Sends a non-Raft message to a member. Returns False if there is no link."""
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """Whom to be linked to; links to others end."""
+        """Sets the members to connect to, and closes other links."""
 
     def is_linked(self, member: int) -> bool: ...
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
-        """(bytes that arrived, bytes in all) of a snapshot that is being sent to a member."""
+        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""

@@ -1,7 +1,7 @@
-"""What `--as-new-cluster` means for a member with `cluster.peers`, where all servers may have the same command line.
+"""Decides what `--as-new-cluster` does on a member with `cluster.peers`, where every server may have the flag.
 
-The flag asks for a new cluster only if the old one has lost its majority, and only one server may found it: the
-survivor with the newest log. DESIGN.md has the rules. This module does no I/O.
+A new cluster is founded only if the old one has lost its quorum, and only by the survivor with the newest log.
+DESIGN.md has the rules. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.server.membership.first_members import Standing, Wait
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """Start as the member that this server is."""
+    """Start normally, as a member of the existing cluster."""
 
     why: str
 
@@ -35,16 +35,18 @@ class Rejoin:
 def recovery_step(
     own: Standing, conf: ConfState, seen: Mapping[str, Standing], has_waited: bool, is_flag_new: bool
 ) -> Wait | Resume | Found | Rejoin:
-    """The next step of a member that was started with the flag.
+    """Returns the next step of a member that was started with the flag.
 
-    seen: the last answer of each name that has answered since the start. has_waited: the time for silent servers is
-    over. is_flag_new: the previous start was without the flag, so an operator has just decided that they are lost.
+    Args:
+        seen: the latest response of each peer that has responded since startup.
+        has_waited: the wait for unresponsive peers has expired.
+        is_flag_new: the previous startup had no flag, so an operator has just declared those peers lost.
     """
     others = {name: one for name, one in seen.items() if one.server_id != own.server_id}
     survivors = {name: one.replica for name, one in others.items() if one.cluster_id == own.cluster_id}
     replicas = {name: replica for name, replica in survivors.items() if replica is not None}
     if len(replicas) < len(survivors) or any(replica.has_leader for replica in replicas.values()):
-        return Resume("its cluster is running")  # or has members of a version that does not say
+        return Resume("its cluster is running")  # or has members of a version that does not report it
     assert own.replica is not None
     silent = [name for name in own.names if name not in seen]
     foreign = {name: one for name, one in others.items() if one.cluster_id not in ("", own.cluster_id)}

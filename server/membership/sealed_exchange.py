@@ -1,10 +1,10 @@
-"""One question and its answer between two servers that know the same secret, from `cluster.secret_file`.
+"""One encrypted request and response between two servers that share the secret in `cluster.secret_file`.
 
-    caller    "RDBS", public key, code of both     called    public key, code of both keys
-    caller    length, sealed question              called    length, sealed answer
+    client    "RDBS", public key, HMAC of both     server    public key, HMAC of both keys
+    client    length, encrypted request            server    length, encrypted response
 
-One rule: nothing but fresh public keys is sent in clear. Both sides derive the key for the rest from them and from the
-secret. So nobody can change or repeat an exchange, and whoever records one and finds the secret later learns nothing.
+Only ephemeral public keys are sent in clear text. Both sides derive the session key from them and from the secret. An
+exchange cannot be altered or replayed, and a recording stays secret even if the shared secret leaks later.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ _ANSWER: Final = b"\1" + bytes(11)
 
 
 class Unproved(RewindError):
-    """The other side does not know the secret, or is no server of this kind."""
+    """The other side does not know the secret or does not speak this protocol."""
 
     def __init__(self) -> None:
         super().__init__("It has another secret in cluster.secret_file, or none.")
 
 
 def key_of(secret: str) -> bytes:
-    """The key that stands for the secret."""
+    """Derives the shared key from the secret."""
     return blake2b(secret.encode(), digest_size=32, person=b"rewinddb peers").digest()
 
 
 class _Side:
-    """What both sides do."""
+    """Key agreement and encryption, common to both sides."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
@@ -52,7 +52,7 @@ class _Side:
         return hmac.digest(self._key, b"".join(parts), "sha256")
 
     def _agree(self, public: bytes, both: bytes) -> None:
-        """Derives the key of this exchange. both: the public keys in the order in which they were sent."""
+        """Derives the session key. `both` holds the two public keys in the order in which they were sent."""
         try:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
         except ValueError:
@@ -71,15 +71,15 @@ class _Side:
 
 
 class Caller(_Side):
-    """The side that asks."""
+    """The client side."""
 
     @property
     def greeting(self) -> bytes:
-        """What is sent first."""
+        """The first message."""
         return MAGIC + self._public + self._code(MAGIC, self._public)
 
     def question(self, greeting: bytes, question: bytes) -> bytes:
-        """What is sent after the other side's greeting. Raises Unproved."""
+        """Verifies the server's greeting and returns the encrypted request. Raises Unproved."""
         public, code = greeting[:KEY_BYTES], greeting[KEY_BYTES:]
         if not hmac.compare_digest(code, self._code(self._public, public)):
             raise Unproved
@@ -87,22 +87,22 @@ class Caller(_Side):
         return self._sealed(_QUESTION, question)
 
     def answer(self, sealed: bytes) -> bytes:
-        """What was answered, without its length. Raises Unproved."""
+        """Decrypts the response, given without its length prefix. Raises Unproved."""
         return self._open(_ANSWER, sealed)
 
 
 class Called(_Side):
-    """The side that answers. It takes bytes as they come."""
+    """The server side, which parses its input incrementally."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(key)
         self._data = b""
         self._has_greeted = False
         self.question: bytes | None = None
-        """The question, once all of it is there."""
+        """The decrypted request, once it is complete."""
 
     def receive(self, data: bytes) -> bytes:
-        """Takes bytes, from the magic ones on; what is to be sent now. Raises Unproved."""
+        """Consumes input, starting with the magic bytes, and returns the bytes to send. Raises Unproved."""
         self._data += data
         reply = b""
         if not self._has_greeted and len(self._data) >= len(MAGIC) + GREETING_BYTES:
@@ -126,5 +126,5 @@ class Called(_Side):
         return self._public + self._code(public, self._public)
 
     def answer(self, answer: bytes) -> bytes:
-        """The bytes of the answer."""
+        """Encrypts and frames the response."""
         return self._sealed(_ANSWER, answer)

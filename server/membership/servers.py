@@ -1,6 +1,6 @@
-"""The servers of the cluster as RethinkDB's system tables show them, from what members report of themselves.
+"""Describes the members as servers for RethinkDB's system tables, from their own reports.
 
-One rule: tables stay on a server that does not answer until it is removed.
+An unreachable server still counts as a replica of all tables until it is removed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _TOLD: Final = frozenset(Site.__dataclass_fields__) - {"server_id", "name"}
 
 
 def servers_of(cluster: Cluster, site: Site, catalog: Catalog) -> list[Server]:
-    """All servers that are members, by id. `site` is this one's, which the others may not have yet."""
+    """Returns all members, sorted by server ID. `site` describes this server and may be newer than its document."""
     members, conf = cluster.members, cluster.conf
     ids = {member_id: member.server_id for member_id, member in members.items()}
     found = []
@@ -40,7 +40,7 @@ def servers_of(cluster: Cluster, site: Site, catalog: Catalog) -> list[Server]:
 
 
 def _site_of(member: Member) -> Site:
-    """The site of another server, from its document."""
+    """Builds another server's `Site` from its member document."""
     nothing: dict[str, Any] = dict.fromkeys(_TOLD, 0) | {"hostname": "", "version": member.version, "argv": ()}
     told = {name: value for name, value in member.about.items() if name in _TOLD}
     host = member.address.rpartition(":")[0].strip("[]")

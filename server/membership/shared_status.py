@@ -1,6 +1,6 @@
-"""Status that members send each other every second for people and monitoring, beside `member_status`.
+"""Broadcasts monitoring data by subject to the other members every second, in addition to `member_status`.
 
-One rule: a member reports only what it knows itself. Old reports are dropped.
+A member reports only what it knows first-hand. Stale reports are ignored.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ STATUS: Final = MARK + b"B"
 
 
 class SharedStatus:
-    """One per server. seconds: a clock that only goes forward."""
+    """Publishes this member's values and holds those of the others. `seconds` is a monotonic clock."""
 
     def __init__(self, links: Cluster, seconds: Callable[[], float]) -> None:
         self._links = links
@@ -27,11 +27,11 @@ class SharedStatus:
         links.add_handler(STATUS, self._on_message)
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None:
-        """Sends `values()` to the others from now on: what MessagePack can hold."""
+        """Sends `values()`, which MessagePack must be able to encode, to the other members on every tick."""
         self._subjects[subject] = values
 
     def tick(self) -> None:
-        """Once per second."""
+        """Called once per second."""
         others = [member for member in self._links.members if member != self._links.member_id]
         if others:
             message = STATUS + msgspec.msgpack.encode({name: values() for name, values in self._subjects.items()})
@@ -39,12 +39,12 @@ class SharedStatus:
                 self._links.send(member, message)
 
     def of(self, member: int, subject: str) -> Any:
-        """What a member reported lately; None if nothing."""
+        """Returns a member's recent value for a subject, or None."""
         told_s, values = self._heard.get(member, (0.0, {}))
         return values.get(subject) if values and self._seconds() - told_s <= FRESH_S else None
 
     def all_of(self, subject: str) -> dict[int, tuple[float, Any]]:
-        """What all members reported lately: member -> (how many seconds ago, the values)."""
+        """Returns all recent values for a subject: member -> (age in seconds, value)."""
         now_s = self._seconds()
         return {
             member: (now_s - told_s, values[subject])

@@ -1,7 +1,6 @@
-"""Lets a leader hand over the lead if it is slow most of the time, since every write waits for it.
+"""Makes a persistently slow leader step down, because every write waits for it.
 
-One rule: the lead moves only to a member that is not slow itself, and only if the slowness lasts. If all are slow, it
-stays.
+It steps down only if another member is not slow.
 """
 
 from __future__ import annotations
@@ -13,14 +12,14 @@ from typing import Final
 from rewinddb.server.membership.cluster import Cluster
 
 LOOKED_BACK_S: Final = 20
-SLOW_S: Final = 14  # of them
+SLOW_S: Final = 14  # slow seconds within LOOKED_BACK_S that trigger a transfer
 KEPT_S: Final = 60
-STALL_MS: Final = 250.0  # in which the server serves nobody, or waits for its disk
-SOUND_MS: Final = 100.0  # the longest such time in a minute of a member that may take the lead
+STALL_MS: Final = 250.0  # a second is slow if it has a longer event loop stall or fsync
+SOUND_MS: Final = 100.0  # a healthy member has no stall or fsync this long in a minute
 
 
 class Slowness:
-    """One per server. take_longest_sync_s(): the longest sync of its log since the last call."""
+    """Tracks this server's slowness. `take_longest_sync_s()` returns the longest WAL fsync since its last call."""
 
     def __init__(self, cluster: Cluster, take_longest_sync_s: Callable[[], float]) -> None:
         self._cluster = cluster
@@ -29,11 +28,11 @@ class Slowness:
         self._slow: deque[bool] = deque(maxlen=LOOKED_BACK_S)
 
     def longest_sync_ms(self) -> float:
-        """In the last minute."""
+        """Returns the longest WAL fsync in the last minute."""
         return max(self._syncs_ms)
 
     def tick(self) -> None:
-        """To be called each second, as far as the server is able to."""
+        """Called once per second, unless the server stalls."""
         sync_ms = self._take_longest_sync_s() * 1000
         self._syncs_ms.append(sync_ms)
         if self._cluster.leader_id != self._cluster.member_id:

@@ -1,11 +1,11 @@
-"""A snapshot as a stream of bytes: a list of a checkpoint's files, then the files one after the other.
+"""The byte stream of a Raft snapshot: a list of a checkpoint's files, followed by their contents.
 
-One rule: the receiver trusts nothing of it. The list is checked against the hash in the Raft message, names and sizes
-before a file is made, and every file is read back and checked against its hash before the snapshot is used. Until
-then what came stays, and the next attempt goes on there.
+The receiver trusts nothing. It checks the list against the hash in the Raft message, validates names and sizes before
+it creates a file, and verifies every file's hash on disk before the snapshot is used. A partial transfer is kept, and
+the next attempt resumes it.
 
-The files are the storage engine's own, with secondary indexes. So neither side encodes, decodes or builds anything,
-and a snapshot that is sent takes only the disk space of what changes meanwhile.
+The files are the storage engine's own, including secondary indexes, so neither side encodes or builds anything. An
+outgoing snapshot takes only the disk space of the data that changes during the transfer.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class StoredFile(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Contents(msgspec.Struct, frozen=True, array_like=True):
-    """What `Snapshot.data` holds: the format, and how the stream's list of files is to be checked."""
+    """The content of `Snapshot.data`: the format, and the size and hash of the file list."""
 
     format: str
     list_bytes: Natural
@@ -60,7 +60,7 @@ _snapshot_decoder: Final = msgspec.msgpack.Decoder(Snapshot)
 
 
 def hash_of(path: Path) -> bytes:
-    """The hash of a file; reads all of it. Other threads run meanwhile."""
+    """Hashes a whole file. Releases the GIL while it works."""
     digest = blake2b(digest_size=HASH_BYTES)
     with path.open("rb") as file:
         while data := file.read(READ_BYTES):
@@ -69,13 +69,13 @@ def hash_of(path: Path) -> bytes:
 
 
 def list_files(folder: Path) -> list[StoredFile]:
-    """The files of a checkpoint, read and hashed; the big ones first, so that a broken stream has most of it."""
+    """Lists and hashes the files of a checkpoint, largest first."""
     found = [StoredFile(path.name, path.stat().st_size, hash_of(path)) for path in folder.iterdir() if path.is_file()]
     return sorted(found, key=lambda file: (-file.size, file.name))
 
 
 def contents_of(snapshot: Snapshot) -> Contents:
-    """What a snapshot says about its stream. Raises Corrupt."""
+    """Decodes and validates `Snapshot.data`. Raises Corrupt."""
     try:
         contents = _contents_decoder.decode(snapshot.data)
     except UNDECODABLE as error:
@@ -91,7 +91,7 @@ def contents_of(snapshot: Snapshot) -> Contents:
 
 
 class Outgoing:
-    """The stream of a checkpoint folder."""
+    """A checkpoint directory as a stream."""
 
     def __init__(self, folder: Path, files: list[StoredFile]) -> None:
         self.folder = folder
@@ -103,7 +103,7 @@ class Outgoing:
         self.data = _encoder.encode(Contents(FORMAT, len(self._list), list_hash))
 
     def open(self) -> OutgoingSource:
-        """The stream, to be read (the `Source` port of consensus/snapshot_transfer)."""
+        """Opens the stream for reading (the `Source` port of consensus/snapshot_transfer)."""
         return OutgoingSource(self)
 
 
@@ -118,7 +118,7 @@ class OutgoingSource:
         self._handle = -1
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset`; fewer at the end of a file. Raises OSError."""
+        """Reads at most `size` bytes at `offset`, stopping at the end of a file. Raises OSError."""
         outgoing = self._outgoing
         head = outgoing._list
         if offset < len(head):
@@ -129,7 +129,7 @@ class OutgoingSource:
         at = offset - outgoing._starts[number]
         if number != self._number:
             self._open(number)
-        if hasattr(os, "posix_fadvise"):  # macOS has none
+        if hasattr(os, "posix_fadvise"):  # not available on macOS
             os.posix_fadvise(self._handle, at + size, READAHEAD_BYTES, os.POSIX_FADV_WILLNEED)
         return os.pread(self._handle, min(size, outgoing._files[number].size - at), at)
 
@@ -145,14 +145,13 @@ class OutgoingSource:
         self._handle = self._number = -1
 
     def close(self) -> None:
-        """Closes the stream."""
         self._shut()
         on_close, self.on_close = self.on_close, _nobody
         on_close()
 
 
 class Incoming:
-    """The folder into which a stream goes; `offset` is how much of it is there, also from an earlier attempt."""
+    """Writes a stream into a directory. `offset` counts the bytes received, including those of earlier attempts."""
 
     def __init__(self, folder: Path, snapshot: Snapshot, size: int) -> None:
         self.folder = folder
@@ -160,15 +159,15 @@ class Incoming:
         self._size = size
         self._contents = contents_of(snapshot)
         self._files: list[StoredFile] = []
-        self._number = -1  # of the file that is written; -1 is the list
-        self._left = self._contents.list_bytes  # of that file
+        self._number = -1  # index of the current file; -1 for the list
+        self._left = self._contents.list_bytes  # bytes remaining in the current file
         self._handle = -1
         self.offset = 0
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._resume()
 
     def _resume(self) -> None:
-        """Finds out what is there. Deletes what does not fit."""
+        """Computes the offset from the files on disk. Deletes any file that is too long."""
         path = self.folder / LIST_NAME
         while True:
             have = path.stat().st_size if path.exists() else 0
@@ -182,7 +181,7 @@ class Incoming:
             path = self.folder / self._files[self._number].name
 
     def _next_file(self) -> bool:
-        """What is written is whole: goes on to the next file that has bytes; False if there is none."""
+        """Advances to the next non-empty file once the current one is complete. Returns False if there is none."""
         self._shut()
         if self._number < 0:
             self._read_list()
@@ -216,7 +215,7 @@ class Incoming:
             raise Corrupt("its files are not as long as was announced.")
 
     def write(self, data: bytes) -> None:
-        """Adds the next bytes of the stream. Raises OSError, Corrupt."""
+        """Appends the next bytes of the stream. Raises OSError or Corrupt."""
         view = memoryview(data)
         while view:
             if not self._left and not self._next_file():
@@ -231,7 +230,7 @@ class Incoming:
             view = view[written:]
 
     def seal(self, whole: Path) -> None:
-        """All is there: checks it, makes it durable and gives the folder the name `whole`. Blocks. Raises Corrupt."""
+        """Verifies and syncs the complete snapshot, then renames its directory to `whole`. Blocks. Raises Corrupt."""
         if self._left or self._next_file():
             raise Corrupt("A snapshot ended before all of it was there.")
         self._shut()
@@ -249,7 +248,7 @@ class Incoming:
         sync_path(whole.parent)
 
     def _sync_file(self, path: Path) -> None:
-        """A file that cannot be synced has to come again: the next sync would pass over what this one did not write."""
+        """Syncs a file and discards the snapshot on failure, because a retried fsync would skip the lost pages."""
         try:
             sync_path(path)
         except OSError:
@@ -267,12 +266,12 @@ class Incoming:
             self._handle = -1
 
     def close(self) -> None:
-        """The attempt was broken off. What was received stays."""
+        """Ends an interrupted attempt, keeping what was received."""
         self._shut()
 
 
 def installed_in(folder: Path) -> Snapshot | None:
-    """The snapshot that a folder of rows came with; None if it did not come with one. Raises Corrupt."""
+    """Returns the snapshot that a storage directory was installed from, or None. Raises Corrupt."""
     path = folder / MARKER_NAME
     try:
         return _snapshot_decoder.decode(path.read_bytes())
@@ -283,4 +282,4 @@ def installed_in(folder: Path) -> Snapshot | None:
 
 
 def _nobody() -> None:
-    """For readers whose end nobody waits for."""
+    """The default `on_close` callback, which does nothing."""

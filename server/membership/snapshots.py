@@ -1,12 +1,11 @@
-"""Snapshots of this server for others, and those of others for this one.
+"""Creates Raft snapshots for lagging members, and receives and installs those of the leader.
 
-One rule: the applied state is replaced in one step by a folder that is complete and synced. The file `rows.current`
-names the folder that counts, and is replaced by a rename. A crash before it leaves the old state, a crash after it
-the new one.
+Invariant: the applied state is replaced atomically by a complete, synced directory. The file `rows.current` names the
+active directory and is replaced by a rename, so a crash leaves either the old or the new state.
 
-    snapshots/made-<index>/      a checkpoint of this server while it is sent: hard links, no copy
-    snapshots/in-<shipment>/     what has come of another server's, also over restarts
-    rows-<index>-<shipment>/     one that was taken in: the rows from then on
+    snapshots/made-<index>/      a checkpoint (hard links) that is being sent
+    snapshots/in-<shipment>/     a partly received snapshot; survives restarts
+    rows-<index>-<shipment>/     a received snapshot, which becomes the storage directory
 """
 
 from __future__ import annotations
@@ -38,8 +37,8 @@ from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.server")
 
-KEEP_S: Final = 60.0  # a snapshot that nobody reads is deleted after this time
-KEEP_PARTS_S: Final = 86_400.0  # when an incomplete snapshot is deleted that nobody sends any more
+KEEP_S: Final = 60.0  # an outgoing snapshot is deleted after this time without readers
+KEEP_PARTS_S: Final = 86_400.0  # an abandoned partial snapshot is deleted after this time
 NICENESS: Final = 10  # priority of the threads that read, hash and check whole snapshots
 
 T = TypeVar("T")
@@ -54,7 +53,7 @@ def _lower_thread_priority() -> None:
 
 
 def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
-    """Runs calls in threads of their own with low priority."""
+    """Returns a function that runs each call in a new low-priority thread."""
 
     def begin(call: Callable[[], Any]) -> Deferred[Any]:
         done: Deferred[Any] = Deferred()
@@ -75,7 +74,7 @@ def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
 
 
 class _Made:
-    """A snapshot of this server that others may read."""
+    """An outgoing snapshot and its reader count."""
 
     def __init__(self, snapshot: Snapshot, outgoing: Outgoing) -> None:
         self.snapshot = snapshot
@@ -85,10 +84,12 @@ class _Made:
 
 
 class Snapshots:
-    """Makes, lends, receives and installs snapshots. All on the reactor's thread but the work on files.
+    """Creates, serves, receives and installs snapshots. Runs on the reactor thread, except for file I/O.
 
-    `conf()` is the configuration as applied; `conf_changed` is to be called when it changes. `open_engine` opens a
-    folder of rows; `switch` makes an engine the one that counts and gives back the old one.
+    Args:
+        conf: returns the applied Raft configuration. Call `conf_changed` when it changes.
+        open_engine: opens a storage directory.
+        switch: activates an engine and returns the previous one.
     """
 
     def __init__(
@@ -119,10 +120,13 @@ class Snapshots:
         self._whole: dict[bytes, Path] = {}
         self._tidy()
 
-    # -- for others
+    # -- outgoing snapshots
 
     def newest(self) -> Snapshot:
-        """A snapshot behind which the log goes on. Raises SnapshotUnavailable while there is none, and makes one."""
+        """Returns a snapshot from which the log continues.
+
+        If there is none, starts one and raises SnapshotUnavailable.
+        """
         made = self._made
         if made is not None and made.snapshot.index >= self._store.first_index() - 1:
             return made.snapshot
@@ -131,13 +135,13 @@ class Snapshots:
         raise SnapshotUnavailable("A snapshot is being made.")
 
     def keep_from(self) -> int | None:
-        """The first entry of the log that a receiver of the newest snapshot will need; None if there is no receiver."""
+        """Returns the first log index that a receiver of the current snapshot needs, or None without a snapshot."""
         if self._made is not None:
             return self._made.snapshot.index + 1
         return None if self._making_from is None else self._making_from + 1
 
     def conf_changed(self) -> None:
-        """To be called when another configuration was applied."""
+        """Called after a new Raft configuration has been applied."""
         self._conf_changes += 1
 
     def _make(self) -> None:
@@ -155,7 +159,7 @@ class Snapshots:
             self._making_from = None
             index, outgoing = result
             if changes != self._conf_changes or index < self._store.first_index() - 1:
-                shutil.rmtree(folder, ignore_errors=True)  # the next request makes it again
+                shutil.rmtree(folder, ignore_errors=True)  # the next request creates a new one
                 return
             snapshot = Snapshot(index, self._store.term(index), conf, outgoing.data)
             self._made = _Made(snapshot, outgoing)
@@ -180,7 +184,7 @@ class Snapshots:
             self._let_go()
 
     def _let_go(self) -> None:
-        """Deletes the newest snapshot, unless somebody reads it."""
+        """Releases the current snapshot. Its files are deleted once it has no readers."""
         made, self._made = self._made, None
         if made is None:
             return
@@ -195,7 +199,7 @@ class Snapshots:
     # -- the port `SnapshotStore` of consensus/snapshot_transfer
 
     def open(self, snapshot: Snapshot) -> OutgoingSource:
-        """The bytes of a snapshot that `newest` gave. Raises SnapshotUnavailable if it is gone."""
+        """Opens a snapshot that `newest` returned. Raises SnapshotUnavailable if it has been released."""
         made = self._made
         if made is None or made.snapshot != snapshot:
             raise SnapshotUnavailable(f"The snapshot of log position {snapshot.index} is not kept any more.")
@@ -213,7 +217,7 @@ class Snapshots:
         return source
 
     def create_sink(self, snapshot: Snapshot, size: int) -> Receipt:
-        """A place for the bytes of another server's snapshot. Raises RewindError, OSError."""
+        """Returns a sink for an incoming snapshot. Raises RewindError or OSError."""
         ship = ship_of(snapshot)
         if ship in self._checking:
             raise RewindError("This snapshot has come and is being checked.")
@@ -225,7 +229,7 @@ class Snapshots:
         return Receipt(self, ship, Incoming(self._folder / f"in-{ship.hex()}", snapshot, size), size)
 
     def check(self, ship: bytes, incoming: Incoming, done: Done) -> None:
-        """A snapshot was received completely: checks it, and says whether it may be installed."""
+        """Verifies a fully received snapshot, then calls `done` with None or the error."""
         whole = self._folders.path / f"rows-{incoming.snapshot.index}-{ship.hex()[:8]}"
         self._checking.add(ship)
 
@@ -244,7 +248,7 @@ class Snapshots:
     # -- installing
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
-        """Replaces the applied state, durably, by a snapshot that has come; then calls `done`."""
+        """Durably replaces the applied state with a received snapshot, then calls `done`."""
         folder = self._whole.pop(ship_of(snapshot), None)
         if folder is None:
             done(RewindError(f"The snapshot of log position {snapshot.index} did not come before its message."))
@@ -292,24 +296,23 @@ class Receipt:
     def __init__(self, snapshots: Snapshots, ship: bytes, incoming: Incoming | None, size: int) -> None:
         self._snapshots = snapshots
         self._ship = ship
-        self._incoming = incoming  # None where all of it is here from an earlier attempt
+        self._incoming = incoming  # None if an earlier attempt received everything
         self.offset = size if incoming is None else incoming.offset
 
     def write(self, data: bytes) -> None:
-        """Adds bytes."""
         assert self._incoming is not None
         self._incoming.write(data)
         self.offset = self._incoming.offset
 
     def finish(self, done: Done) -> None:
-        """All is there: checks it, then calls `done`."""
+        """Verifies the complete snapshot, then calls `done`."""
         if self._incoming is None:
             done(None)
         else:
             self._snapshots.check(self._ship, self._incoming, done)
 
     def close(self) -> None:
-        """The attempt is broken off; what is there stays for the next one."""
+        """Ends an interrupted attempt, keeping what was received for the next one."""
         if self._incoming is not None:
             self._incoming.close()
 

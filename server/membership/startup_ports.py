@@ -24,7 +24,7 @@ class Stopped(Exception):
 
 
 class StartupPorts:
-    """The reactor accepts listeners already, but does not run yet: `run` drives its event loop."""
+    """Serves the ports during startup. The reactor is installed but not running, so `run` drives its event loop."""
 
     def __init__(
         self, settings: Settings, loop: asyncio.AbstractEventLoop, reactor: Any, say: Callable[[str], None]
@@ -35,7 +35,7 @@ class StartupPorts:
         self.say = say
 
     def run(self, work: Coroutine[Deferred[Any], Any, T], for_servers: Factory | None = None) -> T:
-        """Does the work while the web port answers probes, and `for_servers` the cluster port.
+        """Runs `work` while the HTTP port answers health probes and `for_servers` serves the cluster port.
 
         Raises Stopped or RewindError.
         """
@@ -46,7 +46,7 @@ class StartupPorts:
                 tls = cluster_certificate(cluster.tls)
                 ports.append(self._listen("other servers", "cluster", cluster, tls, for_servers))
             if http.enabled:
-                from rewinddb.proxy.probes import probes_site  # Twisted's web server takes long to import
+                from rewinddb.proxy.probes import probes_site  # Twisted's web server is slow to import
 
                 tls = certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
                 path = "".join(f"/{part}" for part in http.path.split("/") if part)
@@ -58,11 +58,10 @@ class StartupPorts:
                 self.loop.run_until_complete(maybeDeferred(port.stopListening).asFuture(self.loop))
 
     def sleep(self, seconds: float) -> Deferred[None]:
-        """Fires after that time."""
         return self.deferred(asyncio.sleep(seconds))
 
     def deferred(self, work: Coroutine[Any, Any, T]) -> Deferred[T]:
-        """Runs a coroutine of asyncio."""
+        """Runs an asyncio coroutine as a Deferred."""
         return Deferred.fromFuture(self.loop.create_task(work))
 
     def _until_done(self, work: Coroutine[Deferred[Any], Any, T]) -> T:

@@ -1,8 +1,10 @@
-"""Data that begin a new cluster: those of a restored moment, of a branch, or of a server that leaves its others.
+"""Starts a new cluster from existing data: a restore, a branch, or a member that leaves its cluster.
 
-    separation   `--as-new-cluster`: a folder whose data stay, with other ids and no other members
-    new_log      the log behind data that come from somewhere else
-    restored     `restore --data-dir`: a folder with the data of a moment
+    separation                 `--as-new-cluster`: keeps a directory's data under new IDs, without other members
+    restored                   `restore --data-dir`: restores a recovery target into a new data directory
+    bootstrap, bootstrap_job   `bootstrap.vault`: restores instead of starting empty
+    new_log                    the first log entry after copied data
+    lineage                    where in a vault the new cluster keeps its backups
 
-One rule: a new cluster can never be taken for the old one.
+Invariant: the new cluster can never be mistaken for the old one.
 """

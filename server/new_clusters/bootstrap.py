@@ -29,20 +29,20 @@ MAX_PAUSE_S: Final = 60.0
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What the child process is to do."""
+    """The input of the child process."""
 
     settings: Bootstrap
     staging: str
 
 
 def access_of(settings: Bootstrap) -> VaultAccess:
-    """Raises BadSetting."""
+    """Returns the settings for opening the bootstrap vault. Raises BadSetting."""
     url = settings.vault if "://" in settings.vault else url_of(settings.vault)
     return access_to_url(url, settings.key_file, settings.passphrase_file, settings.options_file)
 
 
 class Bootstrapper:
-    """Restores into the staging directory of an empty data directory; `DataFolder.adopt_staged` makes it count."""
+    """Restores into the staging directory of an empty data directory. `DataFolder.adopt_staged` activates it."""
 
     def __init__(self, settings: Bootstrap, folder: DataFolder, say: Callable[[str], None]) -> None:
         """Raises BadSetting."""
@@ -54,7 +54,10 @@ class Bootstrapper:
         self._child: subprocess.Popen[bytes] | None = None
 
     async def attempt(self) -> bool | None:
-        """True if data are staged, False if the vault is empty; None after a failure and a pause."""
+        """Returns True if data was staged and False if the vault is empty.
+
+        After a failure, backs off and returns None.
+        """
         self._discard_staged()
         self._say(f"No server has data. Looking for backups in {self._url} ...")
         code = await self._run_child()
@@ -69,7 +72,7 @@ class Bootstrapper:
         return None
 
     def close(self) -> None:
-        """Ends a restore that is running, and removes what was not adopted."""
+        """Kills a running restore and removes any data that was not adopted."""
         if self._child is not None and self._child.poll() is None:
             with suppress(ProcessLookupError):
                 os.killpg(self._child.pid, signal.SIGKILL)
@@ -86,7 +89,7 @@ class Bootstrapper:
             [sys.executable, "-m", JOB], stdin=pipe, stdout=pipe, start_new_session=True
         )
         assert child.stdin is not None and child.stdout is not None
-        with suppress(BrokenPipeError):  # its exit code reports that
+        with suppress(BrokenPipeError):  # the exit code reports the failure
             os.write(child.stdin.fileno(), msgspec.json.encode(self._request) + b"\n")
         while line := await asyncio.to_thread(child.stdout.readline):
             self._say(line.decode("utf-8", "replace").rstrip())

@@ -1,7 +1,7 @@
 """The child process that restores the newest state of `bootstrap.vault` into a staging directory.
 
-It reads a `Request` from the first line of its standard input and ends when that is closed. Each line that it prints
-is for the operator. The exit code is 0 if the vault is empty or was restored; the staging directory tells which.
+It reads a `Request` from the first line of standard input and exits when that is closed. Its output is shown to the
+operator. The exit code is 0 if the vault was restored or is empty; the staging directory exists only in the first case.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ def restore_newest(
     now_s: Callable[[], float] = time.time,
     sleep: Callable[[float], None] = time.sleep,
 ) -> NewCluster | None:
-    """Makes `staging` the data directory of the successor of the vault's cluster; None if the vault is empty.
+    """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
-    cluster: see `current_archive`. Raises RewindError.
+    For `cluster`, see `current_archive`. Raises RewindError.
     """
 
     def open_at(url: str) -> Vault:
@@ -113,11 +113,11 @@ def _progress(say: Callable[[str], None]) -> Callable[[str, int, int], None]:
 
 def _end_with_parent() -> None:
     os.read(0, 1)
-    os.killpg(0, signal.SIGKILL)  # the workers that load rows, too
+    os.killpg(0, signal.SIGKILL)  # includes the worker processes
 
 
 def main() -> int:
-    """Has to be the leader of a process group of its own."""
+    """Must run as the leader of its own process group."""
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=Request)
     threading.Thread(target=_end_with_parent, daemon=True).start()
     say = partial(print, flush=True)

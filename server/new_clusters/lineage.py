@@ -22,7 +22,7 @@ from rewinddb.model.errors import RewindError
 
 CLUSTERS: Final = "clusters"
 ID_DIGITS: Final = 8
-CLOCK_SLACK_MS: Final = 10_000  # between the clocks of a cluster and its successor
+CLOCK_SLACK_MS: Final = 10_000  # tolerated clock skew between a cluster and its successor
 _LOCATION: Final = re.compile(rf"/{CLUSTERS}/[0-9a-f]{{8}}(?:-after-(?P<predecessor>[0-9a-f]{{8}}))?/?\Z")
 
 
@@ -32,7 +32,7 @@ class AmbiguousLineage(RewindError):
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """What one cluster has written into a vault. predecessor: the short ID of the cluster that it succeeds, or ""."""
+    """One cluster's backups in a vault. `predecessor` is the short ID of the cluster that it succeeds, or ""."""
 
     url: str
     cluster_id: str
@@ -54,7 +54,7 @@ def own_place(url: str, cluster_id: str, predecessor: str = "") -> str:
 
 
 def successors_in(vault: Vault) -> list[str]:
-    """The URLs below a vault where clusters that were recovered from it have backups. Raises VaultUnavailable."""
+    """Returns the URLs within a vault at which successor clusters have backups. Raises VaultUnavailable."""
     manifests = (name for name, _ in vault.names(CLUSTERS) if name.endswith("/manifest"))
     locations = {f"{vault.url.rstrip('/')}/{name.partition(f'/{IMAGES}/')[0]}" for name in manifests}
     return sorted(url for url in locations if (found := _LOCATION.search(url)) and found["predecessor"])
@@ -84,9 +84,9 @@ def archives_in(url: str, open_at: Callable[[str], Vault]) -> list[Archive]:
 
 
 def current_archive(archives: Sequence[Archive], url: str, cluster: str = "") -> Archive | None:
-    """The last one with a backup in the chain of successors from `url` on; None if the vault is empty.
+    """Follows the chain of successors from `url` to the last one with a backup. Returns None for an empty vault.
 
-    cluster: the beginning of a cluster's ID, to choose its archive instead. Raises AmbiguousLineage.
+    `cluster`, a prefix of a cluster ID, selects that cluster's archive instead. Raises AmbiguousLineage.
     """
     if not archives and not cluster:
         return None
@@ -110,7 +110,7 @@ def current_archive(archives: Sequence[Archive], url: str, cluster: str = "") ->
 
 
 def _successors(archive: Archive, archives: Sequence[Archive]) -> list[Archive]:
-    """Those with a backup. A successor that was lost before its first backup is passed over."""
+    """Returns the nearest successors that have a backup, skipping any that was lost before its first one."""
     found: list[Archive] = []
     pending, passed = [archive], {archive}
     while pending:

@@ -1,7 +1,7 @@
-"""The log of a new cluster whose data come from another one: of a restored moment, or of a branch.
+"""Initializes the log of a new cluster whose data was restored or branched from another.
 
-One rule: such a cluster can never be taken for the old one. Its log begins behind the data in a later `raft_term`, and
-the first entry removes what belongs to the old cluster: members, vaults, jobs and unfinished restores.
+The log starts after the copied data, in a later `raft_term`. Its first entry removes the old cluster's members, vaults,
+jobs and unfinished restores, so that the two clusters cannot be confused.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DISABLED: Final = (SCHEDULES, TARGETS)
 
 
 def first_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True) -> list[Effect]:
-    """What the first entry of the new log does. Schedules and targets of alerts stay, disabled, or go."""
+    """Returns the effects of the first entry. Schedules and alert targets are disabled if kept, or else deleted."""
     effects = foreign_effects(catalog, cluster_id)
     for database in scratch_databases(catalog):
         effects += drop_effects(database)
@@ -40,16 +40,16 @@ def first_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = Tru
 
 
 def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
-    """The first entry of a cluster that replaces a lost one: vaults, schedules and alerts go on."""
+    """Returns the first effects of a cluster that replaces a lost one. Vaults, schedules and alerts stay active."""
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
     return [*dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]
 
 
 def begin_log(folder: Path, log_index: int, raft_term: int, effects: list[Effect], now_ms: int) -> None:
-    """A new log whose stored data are as of `log_index`: one member, and one entry with the effects.
+    """Creates a single-member log for data as of `log_index`, with one entry that holds `effects`.
 
-    Its raft_term is later than that of the restored entry, so that an entry of the old cluster and one of the new
-    never have both index and raft_term in common. Raises DiskFull or SyncFailed.
+    The entry has a later raft_term than the restored one, so that no entry of the new cluster shares both index and
+    raft_term with one of the old. Raises DiskFull or SyncFailed.
     """
     snapshot = Snapshot(log_index, raft_term, ConfState(voters=(FIRST_MEMBER,)))
     store = LogStore(folder, log_index, installed=snapshot)

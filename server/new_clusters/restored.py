@@ -1,10 +1,9 @@
-"""A moment of the past as the data folder of a new cluster.
+"""Restores a recovery target into the data directory of a new cluster.
 
     <folder>.restoring/    locked; identity.json with fresh ids, rows/, log/   ──renamed──►   <folder>/
 
-One rule: a restored server can never join its old cluster. Cluster, server and log get new ids, the log begins behind
-the restored entry in a later `raft_term`, and its first entry removes the old cluster's members, vaults, jobs and
-unfinished restores. Schedules stay, disabled.
+Invariant: a restored server can never join its old cluster. The cluster, server and log get new IDs, and the log starts
+as described in `new_log`. Schedules are kept but disabled.
 """
 
 from __future__ import annotations
@@ -37,9 +36,11 @@ KEPT_FREE_BYTES: Final = 256 << 20
 
 @dataclass(frozen=True, slots=True)
 class NewCluster:
-    """What a restore into a folder came to. seconds: from the first look at the folder to its name.
+    """The result of a restore into a directory.
 
-    not_back: what it lacks, if the vault holds no backup of the whole server.
+    Attributes:
+        seconds: duration of the whole restore.
+        not_back: what could not be restored, if the vault has no full backup.
     """
 
     data_dir: Path
@@ -52,7 +53,7 @@ class NewCluster:
 
 
 def check_empty(data_dir: Path) -> None:
-    """Raises BadSetting unless a restore may put a data folder there."""
+    """Raises BadSetting unless `data_dir` is absent or an empty directory."""
     if data_dir.exists() and (not data_dir.is_dir() or any(data_dir.iterdir())):
         raise BadSetting(
             f"{data_dir} is there already and not an empty folder.", "Give --data-dir a folder that does not exist."
@@ -62,10 +63,10 @@ def check_empty(data_dir: Path) -> None:
 def restore_folder(
     planned: Planned | Parts, data_dir: Path, progress: Progress, now_ms: Callable[[], int], predecessor: str = ""
 ) -> NewCluster:
-    """Makes `data_dir` the data folder of a new cluster that is at the planned moment, or leaves nothing there.
+    """Atomically creates `data_dir` for a new cluster with the data at the planned recovery target.
 
-    predecessor: the ID of a lost cluster that the new one replaces, with its vaults, schedules and alerts.
-    Raises BadSetting, FolderInUse (another restore into the same folder), UnfitArchive, VaultUnavailable, DiskFull.
+    `predecessor` is the ID of a lost cluster whose vaults, schedules and alerts the new one takes over. Raises
+    BadSetting, FolderInUse (a concurrent restore into the directory), UnfitArchive, VaultUnavailable or DiskFull.
     """
     began_s = time.monotonic()
     data_dir = data_dir.absolute()
@@ -104,7 +105,7 @@ def restore_folder(
 
 
 def _begin(data_dir: Path) -> DataFolder:
-    """A locked folder beside the wanted one, emptied of what an interrupted restore left."""
+    """Locks the staging directory next to `data_dir` and removes the leftovers of an interrupted restore."""
     folder = DataFolder(data_dir.with_name(data_dir.name + ".restoring"))
     for entry in folder.path.iterdir():
         if entry.name not in ("lock", "identity.json"):
@@ -129,7 +130,7 @@ def _catalog_in(rows: Path) -> Catalog:
 
 
 def _tables_of(catalog: Catalog) -> list[dict[str, Any]]:
-    """The tables as `check_definitions` looks at them."""
+    """Describes the tables in the form that `check_definitions` takes."""
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     return [
         {

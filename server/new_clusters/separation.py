@@ -1,15 +1,14 @@
-"""`rewinddb serve --as-new-cluster`: makes the data of a folder those of a new cluster with this server alone.
+"""`rewinddb serve --as-new-cluster`: turns a data directory into a new single-member cluster.
 
-It is for a copy of a running server, and for the last member of a cluster that lost its majority for good. Everything
-in the log stays, also what nobody knows to be committed, since it may have been acknowledged.
+It is meant for a copy of a running server, and for the last member of a cluster that has permanently lost its quorum.
+The whole log is kept, including entries not known to be committed, since they may have been acknowledged.
 
-One rule: the folder gets new ids before anything else changes, and each step can be repeated after a crash. The
-steps:
+The directory gets new IDs before anything else changes, and every step can be repeated after a crash:
 
-    identity.json   new ids and a new secret, so that no member of the old cluster is linked to
-    log             entries that take every other member out of Raft's configuration, which nobody has to agree to
-    documents       once this server leads: the old cluster's members and jobs go, vaults get locations of their own,
-                    and a backup is queued, without which the log in those locations could not be restored
+1. identity.json gets new IDs and a new secret, so that no member of the old cluster can connect.
+2. Entries that remove all other members from the Raft configuration are appended to the log without consensus.
+3. Once this server leads, the old cluster's members and jobs are deleted and the vaults get new locations. A base
+   backup is queued, without which the log archived there could not be restored.
 """
 
 from __future__ import annotations
@@ -63,15 +62,16 @@ OWN_AFFAIRS: Final = (
     COMPARISONS,
     ALERTS,
 )
-"""Collections of documents that mean nothing outside of the old cluster."""
+"""Collections of system documents that are meaningless outside the old cluster."""
 READ_BYTES: Final = 8 << 20
 FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
 
 
 def separate(folder: DataFolder, say: Callable[[str], None], is_recovery: bool = False) -> None:
-    """Makes a directory that of a new cluster, unless it was done there before. Raises Corrupt, DiskFull, SyncFailed.
+    """Turns a directory into a new cluster, unless that was done before. Raises Corrupt, DiskFull or SyncFailed.
 
-    is_recovery: the old cluster is known to have lost its majority. The new one is its successor, also the second time.
+    With `is_recovery`, the old cluster is known to have lost its quorum. The new one is then its successor, and is
+    created even if the directory was separated before.
     """
     if not is_recovery and (folder.is_new or folder.is_own_cluster):
         folder.confirm()
@@ -93,7 +93,7 @@ def separate(folder: DataFolder, say: Callable[[str], None], is_recovery: bool =
 
 @dataclass(frozen=True, slots=True)
 class LogState:
-    """The end of a log. conf: with the changes that are not applied yet. last_ms: its time, or 0."""
+    """The end of a log. `conf` includes unapplied changes; `last_ms` is the last timestamp, or 0."""
 
     conf: ConfState
     raft_term: int
@@ -102,7 +102,7 @@ class LogState:
 
 
 def log_state(folder: DataFolder) -> LogState:
-    """Raises Corrupt."""
+    """Reads the end of a stopped server's log. Raises Corrupt."""
     with _opened_log(folder) as (_, state):
         return state
 
@@ -130,7 +130,10 @@ def _opened_log(folder: DataFolder) -> Iterator[tuple[LogStore, LogState]]:
 
 
 def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
-    """Has the log take all others out of the configuration: (last entry before, its time or 0, who the others were)."""
+    """Appends entries that remove all other members from the Raft configuration.
+
+    Returns the previous last index, its timestamp or 0, and the removed members.
+    """
     with _opened_log(folder) as (store, state):
         hard_state, conf, last_index = store.initial_state()[0], state.conf, state.last_index
         me, raft_term = folder.identity.member_id, hard_state.raft_term + 1
@@ -145,7 +148,7 @@ def leave_others(folder: DataFolder) -> tuple[int, int, list[int]]:
 
 
 def changes_to(me: int, conf: ConfState) -> Iterator[ConfChange]:
-    """The changes that lead from a configuration to one of this member alone."""
+    """Yields the configuration changes that leave `me` as the only member."""
     if conf.voters_outgoing:
         yield ConfChange()
         conf = state_after(conf, [ConfChange()])
@@ -165,9 +168,9 @@ def _entries(store: LogStore, after: int) -> Iterator[Entry]:
 def separation_effects(
     catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = ""
 ) -> list[Effect]:
-    """What the new cluster's first entry does. It may be repeated after a crash.
+    """Returns the effects of the new cluster's first entry. They can be repeated after a crash.
 
-    predecessor: the ID of the lost cluster that this one succeeds. Its open alarms are resolved at their targets.
+    `predecessor` is the ID of the lost cluster that this one succeeds. Its open alerts are resolved at their targets.
     """
     effects = foreign_effects(catalog, cluster_id)
     for collection in OWN_AFFAIRS:

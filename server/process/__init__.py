@@ -1,9 +1,12 @@
-"""A server's process from start to end, built from all other parts.
+"""The server process: assembly of all components, startup and shutdown.
 
-    daemon  lifecycle     start, signals, stop, failures      assemble  applied_changes   the parts, and what they hear
-    check_settings  from_settings  open_ports                 settings that make no sense, and what becomes of others
-    initial_data  reset_password  stored_rows  disk_reserve   the data folder when a server starts
-    branch_preloaded  branch_serving  past_server             servers that belong to another one, or to a moment
+    daemon, lifecycle, as_service                             startup, signals, shutdown, fatal errors
+    assemble, applied_changes, web_wiring                     the components and their callbacks
+    check_settings, from_settings, open_ports                 validating and converting settings
+    cluster_entry                                             finding or founding the cluster
+    initial_data, reset_password, stored_rows, disk_reserve   preparing the data directory
+    branch_preloaded, branch_serving, inherited, past_server  servers for branches and for past states
+    server_process                                            a server as a subprocess, for the demo and tests
 
-One rule: nobody but the command line imports this.
+Only the command line imports this package.
 """

@@ -1,6 +1,6 @@
-"""What a server does when its applied state or its lead has changed.
+"""Notifies a server's components of applied entries, catalog changes, installed snapshots and leader changes.
 
-One rule: the order matters. What answers queries is right before anybody is told to look again.
+The order matters: the state that queries read is updated before any waiter is woken.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from rewinddb.storage.machine import Machine
 
 
 class AppliedChanges:
-    """The parts that are told. `assemble.Assembly` makes them."""
+    """The callbacks of `assemble.Assembly`, which creates these components."""
 
     is_stopping: bool
     reactor: Any
@@ -70,7 +70,7 @@ class AppliedChanges:
         self.wiring.cluster.leadership_changed()
 
     def _state_replaced(self) -> None:
-        """Another server's snapshot has taken the place of everything that was applied."""
+        """Called after a snapshot has replaced the applied state."""
         if self.readers is not None:
             self.readers.restart()
         self.checkpoints.replaced()
@@ -92,7 +92,7 @@ class AppliedChanges:
         self.feeds.poll()
 
     def _document_changed(self, collection: str) -> None:
-        """A system document of that collection was put or deleted."""
+        """Called after a system document in `collection` was written or deleted."""
         if collection == FOLLOWED:
             self.following.protect()
         elif collection == SOURCES:

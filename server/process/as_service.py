@@ -1,6 +1,6 @@
-"""Makes the process a service as scripts for RethinkDB expect it: in the background, as another user, with a pid file.
+"""Daemonizes the process as RethinkDB's init scripts expect: in the background, as another user, with a PID file.
 
-systemd and containers need none of this. One rule: it is done before anything is opened or any thread begins.
+This must happen before any file is opened or thread started. systemd and containers need none of it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 
 
 def take_user(user: str, group: str, folder: Path) -> None:
-    """Goes on as `user` and `group`, where they are given, and makes the data folder theirs if it is not there."""
+    """Switches to `user` and `group`, if given. Creates a missing data directory with them as its owner."""
     try:
         account = pwd.getpwnam(user) if user else None
         group_id = grp.getgrnam(group).gr_gid if group else account.pw_gid if account else -1
@@ -29,7 +29,7 @@ def take_user(user: str, group: str, folder: Path) -> None:
         if group_id >= 0:
             os.setgid(group_id)
         if account is not None:
-            if os.geteuid() == 0 and account.pw_uid:  # a container may not let root choose groups
+            if os.geteuid() == 0 and account.pw_uid:  # a container may not allow root to set groups
                 os.initgroups(user, group_id)
             os.setuid(account.pw_uid)
     except OSError as error:
@@ -40,7 +40,7 @@ def take_user(user: str, group: str, folder: Path) -> None:
 
 
 def go_to_background() -> None:
-    """The caller's process ends with exit code 0; what returns is its child, which no terminal belongs to."""
+    """Forks and detaches from the terminal. The parent exits with code 0, and the call returns in the child."""
     if os.fork():
         os._exit(0)
     os.setsid()
@@ -52,7 +52,7 @@ def go_to_background() -> None:
 
 @contextmanager
 def pid_file(path: str) -> Iterator[None]:
-    """Keeps a file with the process's number as long as this runs. path: "" for none."""
+    """Maintains a PID file for the duration of the block. Does nothing if `path` is ""."""
     if not path:
         yield
         return

@@ -1,9 +1,7 @@
-"""Loads what a server needs, once for all branches: their processes are forks of one that has imported this.
+"""Preloads the server's modules in the fork server from which all branch processes are forked.
 
-A fork serves after a tenth of the processor time of a new process, and takes a third of its memory.
-
-One rule: nothing here starts a thread or opens a file, since a fork has neither the threads nor the locks of its
-parent.
+A fork is ready after a tenth of the CPU time of a new process, and takes a third of its memory. Nothing here may start
+a thread or open a file, since a fork inherits neither its parent's threads nor its locks.
 """
 
 from __future__ import annotations
@@ -19,6 +17,6 @@ import rewinddb.server.process.branch_serving
 import rewinddb.server.process.lifecycle  # noqa: F401
 
 gc.collect()
-gc.freeze()  # the collector would write into each object, and so copy all of it for each fork
+gc.freeze()  # otherwise the collector would touch every object and defeat copy-on-write
 for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-    signal.signal(number, signal.SIG_IGN)  # it ends with the server, whose branches have to stop in good order
+    signal.signal(number, signal.SIG_IGN)  # it exits with the server, whose branches must stop cleanly

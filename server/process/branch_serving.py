@@ -1,6 +1,6 @@
-"""The process of a branch: a server like any other, at a port that its parent has opened.
+"""The process that serves a branch: an ordinary server on a port that its parent opened.
 
-One rule: it never outlives the server that it belongs to. The channel between them ends with either.
+It never outlives its parent server: it exits when the channel between them closes.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ log = logging.getLogger("rewinddb.branches")
 ABANDONED: Final = 3  # exit code: the server is gone
 LOOK_S: Final = 0.02
 DISK_NAME: Final = "What the server leaves to its branches on the disk"
-LOOKS: Final = 10  # at whether anybody is connected, in the time that it may be idle
-OUT_OF_MEMORY: Final = "500"  # of 1000: where memory is short, Linux ends this process before the server
+LOOKS: Final = 10  # checks for connections per idle timeout
+OUT_OF_MEMORY: Final = "500"  # of 1000; makes the Linux OOM killer choose this process before the server
 OOM_FILE: Final = Path("/proc/self/oom_score_adj")
 
 
@@ -49,7 +49,7 @@ def serve(
     room: int,
     refusal: str,
 ) -> None:
-    """Serves a branch until it is idle or told to stop. Ends the process. refusal: see `BranchProcess`."""
+    """Serves a branch until it is idle or stopped, then exits the process. For `refusal`, see `BranchProcess`."""
     code = 1
     try:
         _be_second(log_file)
@@ -69,7 +69,7 @@ def serve(
     finally:
         logging.shutdown()
         sys.stdout.flush()
-        os._exit(code)  # threads that wait for something would hold up an orderly end
+        os._exit(code)  # blocked threads would delay a normal exit
 
 
 def _mark_used(marker: Path) -> None:
@@ -80,7 +80,7 @@ def _mark_used(marker: Path) -> None:
 
 
 def _be_second(log_file: Path) -> None:
-    """The server and its clients go first, and what is printed here is not mixed with what it prints."""
+    """Resets signal handlers, redirects output to the branch's log, and lowers the priority below the server's."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     output = os.open(log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
@@ -93,7 +93,7 @@ def _be_second(log_file: Path) -> None:
 
 
 class Parent:
-    """The server that this branch belongs to. room: bytes that branches may still take of the disk."""
+    """The channel to the parent server. `room` is the disk space in bytes that branches may still use."""
 
     def __init__(self, channel: Connection, room: int) -> None:
         self.room = room
@@ -102,7 +102,7 @@ class Parent:
         self._idle_looks = 0
 
     def follow(self, daemon: Daemon, loop: asyncio.AbstractEventLoop, idle_s: float) -> None:
-        """Does what it says once the reactor runs, and ends the process when nobody was connected for so long."""
+        """Handles the parent's commands, and stops the process after `idle_s` without a connection."""
         self._daemon = daemon
         loop.add_reader(self._channel.fileno(), self._hear)
         looking = LoopingCall(self._look, idle_s)
@@ -114,7 +114,7 @@ class Parent:
         is_used = assembly.clients.connections or assembly.listener.adopting or not assembly.is_started
         self._idle_looks = 0 if is_used else self._idle_looks + 1
         if self._idle_looks == LOOKS:
-            assembly.listener.stop()  # whoever connects from here on waits for the next process
+            assembly.listener.stop()  # later connections wait for the next process
             self._daemon.stop(f"no connection for {idle_s:.0f} s")
 
     def _hear(self) -> None:
@@ -131,7 +131,7 @@ class Parent:
 
     def _link(self, folder: Path) -> None:
         assembly = self._daemon.assembly
-        if not assembly.is_started:  # its rows lack what is only in the log
+        if not assembly.is_started:  # the log has not been replayed yet
             assembly.reactor.callLater(LOOK_S, self._link, folder)
             return
         assembly.checkpoints.link_rows(folder).addCallbacks(

@@ -1,7 +1,7 @@
-"""What a start would refuse, found without starting: for `rewinddb serve --check-config`.
+"""`rewinddb serve --check-config`: runs the startup checks without starting.
 
-One rule: nothing is written, made or opened to others, so that it can be asked beside the running server whose settings
-are about to change. Each check is that of the start itself.
+Nothing is written or served, so it is safe next to the running server whose settings are about to change. The checks
+are the ones that startup uses.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from rewinddb.server.process.open_ports import check_first_password
 
 
 def check_settings(settings: Settings) -> None:
-    """Raises BadSetting with everything that would keep a server with these settings from starting."""
+    """Raises BadSetting with every problem that would prevent startup."""
     problems = []
     for check in (
         _check_logging,
@@ -64,7 +64,7 @@ def _check_folder_and_ports(settings: Settings) -> None:
     try:
         check_folder(Path(settings.server.data_dir))
     except FolderInUse:
-        return  # by the server with these settings, which has the ports, too
+        return  # presumably by the server with these settings, which also holds the ports
     check_free(settings)
 
 

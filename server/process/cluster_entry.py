@@ -1,4 +1,4 @@
-"""How a data directory gets its cluster before the server starts: by recovery, a token, its peers, or a vault."""
+"""Assigns a data directory to a cluster before startup: by recovery, by peer discovery, or from a vault."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 def enter_cluster(
     settings: Settings, folder: DataFolder, loop: asyncio.AbstractEventLoop, say: Callable[[str], None]
 ) -> Settings:
-    """Returns the settings to go on with. Raises Stopped or RewindError."""
+    """Returns the updated settings. Raises Stopped or RewindError."""
     from twisted.internet import reactor
 
     ports = StartupPorts(settings, loop, reactor, say)
     if folder.identity.is_separating:
-        leave_others(folder)  # a crash came between
+        leave_others(folder)  # resume after a crash
     elif settings.cluster.as_new_cluster and settings.cluster.peers:
         _recover_with_peers(ports, folder)
     elif settings.cluster.as_new_cluster and (folder.has_cluster or not settings.bootstrap.vault):
@@ -54,13 +54,13 @@ async def _bootstrap_alone(ports: StartupPorts, bootstrapper: Bootstrapper) -> b
 
 
 def _recover_with_peers(ports: StartupPorts, folder: DataFolder) -> None:
-    """`--as-new-cluster` where every server may have it. A directory without data just looks for its cluster."""
+    """Handles `--as-new-cluster` when every server may have it. Does nothing for a directory without data."""
     identity, say = folder.identity, ports.say
     if not folder.has_cluster or (identity.peers and not identity.is_begun):
         return
     state = log_state(folder)
     if state.conf.voters in ((), (identity.member_id,)) and not state.conf.voters_outgoing:
-        separate(folder, say)  # it has no majority to lose: this is a copy, or was done before
+        separate(folder, say)  # no quorum to lose: this is a copy, or was already separated
         return
     had_flag = note_in(folder).had_flag
     is_flag_new = not (folder.is_own_cluster if had_flag is None else had_flag)

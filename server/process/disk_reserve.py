@@ -1,8 +1,8 @@
-"""Frees space on a full disk, so that a server can start on it.
+"""Frees space on a full disk so that the server can start.
 
-One rule: checkpoints go first, which only the past needs. Then log is removed that the stored rows hold durably, the
-oldest first, and no more than a start needs. It was kept for vaults and other members. Vaults that lack it need a new
-image, members get a snapshot.
+Checkpoints are deleted first, since only point-in-time recovery needs them. Then WAL segments that are durably applied
+are deleted, oldest first and no more than startup needs. They were retained for vaults and other members: a vault that
+lacks them needs a new base backup, and a member gets a snapshot.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from rewinddb.wal.segment import is_spare
 
 log = logging.getLogger("rewinddb.server")
 
-ENOUGH: Final = 2  # times what counts as full
+ENOUGH: Final = 2  # target free space, as a multiple of the reserve
 
 
 def make_room(folder: DataFolder) -> None:
-    """Removes files of the log as long as the disk is full and some may go. Raises OSError, RewindError."""
+    """Deletes checkpoints and WAL segments while the disk is full. Raises OSError or RewindError."""
     free, disk_bytes = disk_of(folder.path)
     if free >= reserved_bytes(disk_bytes):
         return

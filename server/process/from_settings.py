@@ -1,7 +1,4 @@
-"""Turns settings into the plain values that components take, so that they need not know the settings.
-
-One rule: nothing is started here.
-"""
+"""Builds components and plain values from the settings, without starting anything."""
 
 from __future__ import annotations
 
@@ -54,17 +51,17 @@ def listener_of(
     give_away: GiveAway | None,
     sockets: Sequence[socket.socket],
 ) -> DriverListener:
-    """The listener of the driver port; see there."""
+    """Creates the listener of the driver port."""
     tls = certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
     return DriverListener(make, reactor, driver.address, driver.port, tls, give_away, sockets)
 
 
 def fetcher_of(settings: Settings, reactor: Any) -> HttpClient | None:
-    """What fetches for r.http, if it may."""
+    """Creates the HTTP client for r.http, or returns None if that is disabled."""
     reql = settings.reql
     if not reql.http_enabled:
         return None
-    from rewinddb.server.external.http_client import HttpClient  # only here: it takes long to import
+    from rewinddb.server.external.http_client import HttpClient  # slow to import
 
     agent = f"RewindDB/{VERSION}"
     return HttpClient(reactor.callFromThread, reql.http_private_addresses, reql.http_max_bytes, agent)

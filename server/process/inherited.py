@@ -1,7 +1,4 @@
-"""What a server gets from the process that started it, where that is a server, too (server/branches).
-
-One rule: what can be said in settings is said there.
-"""
+"""Resources that a branch inherits from its parent server (server/branches) and that settings cannot express."""
 
 from __future__ import annotations
 
@@ -16,8 +13,12 @@ from rewinddb.server.data.disk_space import DISK_NAME, disk_of
 
 @dataclass(frozen=True, slots=True)
 class Inherited:
-    """sockets: of the driver port, see `proxy.listener.open_sockets`. disk: as `disk_of`, for the part that it may use;
-    disk_name: what errors call that.
+    """Inherited resources.
+
+    Attributes:
+        sockets: listening sockets of the driver port; see `proxy.listener.open_sockets`.
+        disk: like `disk_of`, limited to the space that the server may use.
+        disk_name: the name of that space in error messages.
     """
 
     sockets: Sequence[socket.socket] = ()

@@ -1,6 +1,6 @@
-"""The content of a new server: the database `test`, and the user `admin`.
+"""The initial data of a new server: the database `test` and the user `admin`.
 
-One rule, as in RethinkDB: the initial password of the settings is for an `admin` without one, in old folders, too.
+As in RethinkDB, the configured initial password applies whenever `admin` has none, even in an existing directory.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ log = logging.getLogger("rewinddb.server")
 
 
 def first_effects(catalog: Catalog, settings: Admin) -> Iterator[Effect]:
-    """What is to be written at a start, often nothing. Raises BadSetting if the password cannot be read."""
+    """Yields the effects to write at startup, usually none. Raises BadSetting if the password cannot be read."""
     admin = catalog.documents(USERS).get("admin")
     if admin is None and "test" not in catalog.databases:
         yield (int(Kind.CREATE_DATABASE), str(uuid4()), "test")
@@ -38,13 +38,13 @@ def first_effects(catalog: Catalog, settings: Admin) -> Iterator[Effect]:
 
 
 def initial_password(settings: Admin) -> str:
-    """What the settings say; "" for none. Raises BadSetting if its file cannot be read."""
+    """Returns the configured initial password, or "". Raises BadSetting if its file cannot be read."""
     file = settings.initial_password_file
     return password_in(file, "initial_password_file") if file else settings.initial_password
 
 
 def password_in(file: str, setting: str) -> str:
-    """The first line of a file that a setting of `admin` names. Raises BadSetting."""
+    """Returns the first line of the file named by the setting `admin.<setting>`. Raises BadSetting."""
     try:
         lines = read_text(file).splitlines()
     except OSError as error:

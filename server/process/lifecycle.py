@@ -1,6 +1,6 @@
-"""Starts an assembled server, stops it in good order, and gives up on it after a failure.
+"""Starts an assembled server and shuts it down, gracefully or after a fatal error.
 
-One rule: drivers are listened to last and stopped first.
+The driver port opens after all components are ready, and closes before they stop.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Lifecycle:
         self._server = server
 
     def start(self) -> Deferred[None]:
-        """Joins the log, applies what has to be recovered, fills a new folder, then listens."""
+        """Starts Raft, replays the log, initializes a new cluster, then opens the driver port."""
         return ensureDeferred(self._start())
 
     async def _start(self) -> None:
@@ -39,7 +39,7 @@ class Lifecycle:
         file = server.settings.admin.reset_password_file
         new_password = password_in(file, "reset_password_file") if file else ""
         server.system.site = replace(server.system.site, cluster_port=server.wiring.listen())
-        if server.web is not None:  # which tells probes of the start, and no more before its end
+        if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
         await server.wiring.expected()
         server.node.start()
@@ -72,8 +72,7 @@ class Lifecycle:
         server.is_started = True
 
     async def _fill(self) -> None:
-        """Writes what a new cluster begins with, if this server leads. Where others have founded it with this one, the
-        lead may change meanwhile: then the next leader does it."""
+        """Writes the initial data if this server leads. With several founders, any later leader may do it instead."""
         server, wiring = self._server, self._server.wiring
         while True:
             effects = (
@@ -103,11 +102,11 @@ class Lifecycle:
             server.folder.separated()
 
     def refuse_writes(self, why: str) -> None:
-        """Lets drivers only read from now on. `why` is the error of a write."""
+        """Makes the server read-only for drivers. `why` is the error message for writes."""
         self._server.replica.refusal = why
 
     def announcements(self) -> Iterator[str]:
-        """What is printed once the server is ready, in RethinkDB's order: programs wait for the last line."""
+        """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""
         server = self._server
         applied = server.node.applied_index
         recovered = server.recovered_to - server.recovered_from
@@ -122,11 +121,11 @@ class Lifecycle:
         yield f'Server ready, "{server.system.site.name}" {server.folder.identity.server_id}'
 
     def note(self, line: str) -> None:
-        """Puts what is printed into the system table `logs`."""
+        """Adds a printed line to the system table `logs`."""
         self._server.recent_log.note(line)
 
     def drain(self, timeout_s: float) -> Deferred[None]:
-        """Stops in good order: no new connections, queries end, everything is on disk."""
+        """Shuts down gracefully: refuses new connections, lets queries finish and flushes to disk."""
         return ensureDeferred(self._drain(timeout_s))
 
     async def _drain(self, timeout_s: float) -> None:
@@ -144,7 +143,7 @@ class Lifecycle:
         await maybeDeferred(server.wiring.stop)
 
     def abandon(self, error: BaseException, grace_s: float) -> Deferred[None]:
-        """After a failure: waiting queries get an error, then all connections end. Nothing more is promised."""
+        """Shuts down after a fatal error: fails waiting queries and closes all connections, without flushing."""
         self._server.building.stop()
         self._stop_tasks()
         return ensureDeferred(self._abandon(grace_s))
@@ -158,7 +157,7 @@ class Lifecycle:
         await maybeDeferred(server.wiring.stop)
 
     def close(self) -> None:
-        """Closes the files; the reactor has stopped."""
+        """Closes all files. Called after the reactor has stopped."""
         server = self._server
         stop_calling()
         if server.readers is not None:
@@ -174,21 +173,21 @@ class Lifecycle:
         close_rows(server.folder, server.machine)
 
     def reopen(self) -> None:
-        """Log files and certificates may have been replaced."""
+        """Makes branches and reader processes reopen their log files and certificates."""
         self._server.branches.reopen()
         if self._server.readers is not None:
             self._server.readers.reopen()
 
-    # -- inside
+    # -- internals
 
     async def _stop_listening(self) -> None:
-        """No process of the server takes new connections."""
+        """Stops accepting connections in all of the server's processes."""
         if self._server.readers is not None:
             self._server.readers.accept_no_more()
         await self._server.listener.stop()
 
     async def _end_connections(self, timeout_s: float) -> None:
-        """Queries may end within that time, those of readers' drivers, too."""
+        """Gives queries, including those in reader processes, `timeout_s` to finish."""
         server = self._server
         others = None if server.readers is None else server.readers.drain(timeout_s)
         await server.clients.drain(timeout_s)

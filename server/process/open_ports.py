@@ -1,6 +1,6 @@
-"""Whether other machines may reach a server whose `admin` has no password.
+"""Refuses or warns when other machines can reach a server whose `admin` has no password.
 
-One rule: `admin.require_password` is obeyed before drivers can connect, and for a new server before its folder is made.
+`admin.require_password` is enforced before drivers can connect and, for a new server, before its directory is created.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ log = logging.getLogger("rewinddb.server")
 
 
 def check_first_password(settings: Settings) -> None:
-    """Raises BadSetting if a new server would lack the password that it needs. A member gets the cluster's users."""
+    """Raises BadSetting if a new server would lack a required password. A joining server gets the cluster's users."""
     is_new = not (Path(settings.server.data_dir) / "identity.json").exists()
     if is_new and not settings.cluster.join:
         check_password(settings, bool(initial_password(settings.admin)))
 
 
 def check_password(settings: Settings, has_password: bool) -> None:
-    """Raises BadSetting if the settings want a password for `admin`, and there is none."""
+    """Raises BadSetting if `admin.require_password` is set, `admin` has none and a port is exposed."""
     if settings.admin.require_password and not has_password and (address := _open_address(settings)):
         raise BadSetting(
             f"The user admin has no password, and other machines could connect to {address}: "
@@ -34,7 +34,7 @@ def check_password(settings: Settings, has_password: bool) -> None:
 
 
 def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> None:
-    """Says in the log that anybody can change the data. port: where drivers connect."""
+    """Logs a warning if the driver port is exposed and `admin` has no password."""
     if not has_password and not _is_loopback(settings.driver.address):
         log.warning(
             "the user admin has no password, and drivers can connect from other machines: anybody who reaches "
@@ -45,7 +45,7 @@ def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> N
 
 
 def _open_address(settings: Settings) -> str:
-    """Where other machines can log in; "" for nowhere."""
+    """Returns a non-loopback address on which clients can log in, or ""."""
     addresses = [settings.driver.address, *([settings.http.address] if settings.http.enabled else [])]
     return next((address for address in addresses if not _is_loopback(address)), "")
 

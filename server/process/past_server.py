@@ -1,7 +1,6 @@
-"""Serves a moment of the past, read-only, over the driver protocol: `rewinddb at`.
+"""`rewinddb at`: serves the data at a recovery target, read-only, over the driver protocol.
 
-One rule: it is a normal server on a temporary copy of the data, whose log accepts nothing from drivers. So every
-query that reads means what it meant then.
+It is an ordinary server on a temporary restore that rejects writes, so every read behaves as it did at that time.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from rewinddb.server.new_clusters.restored import NewCluster, restore_folder
 
 @dataclass(frozen=True, slots=True)
 class PastServerOptions:
-    """Where the past is served. scratch: the folder for its copy; None for the system's folder of temporary files."""
+    """Options of `rewinddb at`. `scratch` is the parent directory of the copy; None for the system's default."""
 
     driver_port: int
     address: str
@@ -41,7 +40,7 @@ def serve_past(
     now_ms: Callable[[], int],
     on_ready: Callable[[NewCluster], None],
 ) -> int:
-    """Rebuilds the moment, builds its indexes, serves it until told to stop; the exit code."""
+    """Restores the target, builds its indexes and serves it until stopped. Returns the exit code."""
     with scratch_folder(place.scratch) as scratch:
         made = restore_folder(planned, scratch / "data", progress, now_ms)
         build_indexes(made.data_dir / "rows", progress)
@@ -51,7 +50,7 @@ def serve_past(
 
 @contextmanager
 def scratch_folder(parent: Path | None) -> Iterator[Path]:
-    """A new folder that is removed at the end, also when the process is stopped before it serves."""
+    """Creates a temporary directory that is removed on exit, even on SIGTERM during the restore."""
 
     def stop(number: int, frame: Any) -> None:
         raise KeyboardInterrupt

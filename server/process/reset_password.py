@@ -1,7 +1,7 @@
-"""The way back from a lost password: `rewinddb serve --reset-password-file FILE` gives `admin` a new one.
+"""`rewinddb serve --reset-password-file FILE`: replaces a lost `admin` password.
 
-Whoever can start a server on its data folder may do that. One rule: it is a write like any other, so that all members
-of a cluster get it, whichever of them was started so.
+Anyone who can start a server on its data directory may do this. The change is an ordinary replicated write, so it can
+be made on any member.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ AGAIN_S: Final = 1.0
 
 
 async def reset_password(password: str, evaluator: Evaluator, fibers: FiberPool, reactor: IReactorTime) -> None:
-    """Sets the password of `admin`; waits for a leader as long as there is none."""
+    """Sets the password of `admin`, retrying until there is a leader."""
     users = [Term.TABLE, [[Term.DB, [SYSTEM_DB]], "users"]]
     body = orjson.dumps([1, [Term.UPDATE, [[Term.GET, [users, ADMIN]], {"password": password}]], {}])
     context = QueryContext(ADMIN, ("127.0.0.1", 0), 0, fibers)

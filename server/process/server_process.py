@@ -1,6 +1,6 @@
-"""A server in a process of its own, for the demo, benchmarks and integration tests.
+"""Runs a server as a subprocess, for the demo, benchmarks and integration tests.
 
-One rule: it is used only once its ready line has been read, and it is never left behind.
+The constructor returns only after the ready line, and kills a server that fails to start.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from typing import Any, Final
 
 from rewinddb.model.errors import RewindError
 
-DEADLINE_S: Final = 180.0  # for a start or a stop; both take seconds, but not on a busy machine
+DEADLINE_S: Final = 180.0  # for startup or shutdown, which take seconds unless the machine is busy
 COMMAND: Final = [sys.executable, "-m", "rewinddb"]
-"""The program, where none is named."""
+"""The default command."""
 
 DRIVER_PORT = re.compile(r"Listening for client driver connections on port (\d+)$")
-READY = re.compile(r'Server ready, ".*" [0-9a-f-]{36}$')  # the last line of a start
+READY = re.compile(r'Server ready, ".*" [0-9a-f-]{36}$')  # the last line of startup
 
 
 class DidNotStart(RewindError):
-    """The server ended, or was silent for too long. The message holds what it printed."""
+    """The server exited or timed out during startup. The message includes its output."""
 
 
 class ServerProcess:
-    """`rewinddb serve` on free ports and the given folder. As a context manager it is killed at the end.
+    """`rewinddb serve` on free ports. As a context manager, it kills the server on exit.
 
-    limit: called in the child before it starts, to set resource limits.
+    `limit` is called in the child before exec, to set resource limits.
     """
 
     def __init__(
@@ -77,13 +77,13 @@ class ServerProcess:
         return self._process.poll() is None
 
     def connect(self, **options: Any) -> Any:
-        """A connection of the official driver."""
+        """Opens a connection with the official driver."""
         from rethinkdb import r
 
         return r.connect(host="127.0.0.1", port=self.port, **options)
 
     def kill(self) -> None:
-        """`kill -9`; returns when the process is gone."""
+        """Sends SIGKILL and waits for the process to exit."""
         if self.is_running:
             self._process.kill()
         self._process.wait()
@@ -95,7 +95,7 @@ class ServerProcess:
         return self.wait(deadline_s)
 
     def wait(self, deadline_s: float = DEADLINE_S) -> int:
-        """The exit code, once the process has ended by itself."""
+        """Waits for the process to exit and returns its exit code."""
         code = self._process.wait(deadline_s)
         self._reader.join(deadline_s)
         return code

@@ -1,6 +1,6 @@
-"""Opens the stored rows of a data folder when a server starts, and closes them when it stops.
+"""Opens the storage engine at startup and closes it at shutdown.
 
-One rule: what lies beside the rows only saves time. Without it, a changefeed that goes on from before the start
+The file REPLACED_NAME next to the rows is only a cache. Without it, a changefeed that resumes from before the restart
 (`resume_after`) reads more of the log.
 """
 
@@ -20,19 +20,19 @@ from rewinddb.storage.rocks_options import RocksSettings
 
 log = logging.getLogger("rewinddb.server")
 
-PACKED_ROWS_TURN_S: Final = 0.002  # so long packed rows are written before queries have a turn
+PACKED_ROWS_TURN_S: Final = 0.002  # time slice for applying packed rows before yielding to queries
 REPLACED_NAME: Final = "replaced.msgpack"  # see `storage.replaced`
 
 
 def rocks_settings(folder: DataFolder, cache_bytes: int, compression: str) -> RocksSettings:
-    """The storage engine's sizes for a data folder."""
+    """Returns the storage engine's settings for a data directory."""
     return RocksSettings(cache_bytes, memtable_bytes(folder.path), compression=compression, is_main=True)
 
 
 def open_rows(
     folder: DataFolder, rocks: RocksSettings, listeners: Listeners | None = None, watched: set[int] | None = None
 ) -> Machine:
-    """Raises RewindError if the engine cannot open them."""
+    """Opens the storage engine and its state machine. Raises RewindError."""
     engine = RocksEngine(folder.rows, rocks)
     machine = Machine(engine, index_function, listeners=listeners, watched=watched, turn_s=PACKED_ROWS_TURN_S)
     try:
@@ -43,7 +43,7 @@ def open_rows(
 
 
 def close_rows(folder: DataFolder, machine: Machine) -> None:
-    """Nobody may use them any more."""
+    """Closes the storage engine, which must no longer be in use."""
     try:
         machine.replaced.save(folder.rows / REPLACED_NAME, machine.engine.applied_index)
     except OSError as error:

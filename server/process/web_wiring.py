@@ -1,6 +1,6 @@
-"""Connects the web port to a server.
+"""Assembles a server's HTTP listener.
 
-One rule: only servers with a web port import it, since loading Twisted's web server takes a fifth of a start.
+Import this only if the HTTP port is enabled: loading Twisted's web server takes a fifth of the startup time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def wire_web(
     reactor: Any,
     state: Callable[[], State],
 ) -> HttpListener:
-    """The web port, which does not listen yet."""
+    """Creates the HTTP listener without starting it."""
     tls = certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
     pages = stats.pages(BackupCollector(backups), FollowingCollector(following), health)
     pages = replace(pages, environment=http.environment, state=state)
