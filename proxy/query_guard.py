@@ -24,7 +24,7 @@ log = logging.getLogger("rewinddb.proxy")
 
 EVERY_S: Final = 0.05
 LONG_STEP_S: Final = 0.03
-MAX_STEP_S: Final = 1.0  # of processor time that one query may take without yielding
+MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 MIN_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
 
 _ROOT: Final = __name__.rpartition("proxy.")[0]

@@ -141,7 +141,7 @@ class SystemTables(Protocol):
         """The row of `table_config` for a stored table, identified by names."""
 
     def planned_config_row(self, env: Env, table: CatalogTable, shards: int) -> dict[str, Any]:
-        """The row of `table_config` that a stored table would have with so many shards."""
+        """The row of `table_config` that a stored table would have with this number of shards."""
 
     def table_status_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
         """The row of `table_status` for a stored table, identified by names."""

@@ -81,7 +81,7 @@ def _literal_object(raw: dict[str, Any]) -> Any:
                 continue
         elif kind is bool or value is None:
             continue
-        else:  # a list, or a Parameter, which is no literal
+        else:  # a list, or a Parameter, which is not a literal
             value = literal(value)
         if value is MISSING:
             return MISSING

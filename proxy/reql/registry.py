@@ -134,7 +134,7 @@ def special(
     traits: int = 0,
     lifts: range = FIRST,
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Declares a term that compiles itself: the function takes (compiler, raw term, path) and gives a Node."""
+    """Declares a term with its own compile function, which takes (compiler, raw term, path) and returns a Node."""
 
     def declare(compile: Callable[..., Any]) -> Callable[..., Any]:
         low, high = _bounds(args)

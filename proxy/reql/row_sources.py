@@ -214,7 +214,7 @@ class Aggregating:
 
 
 def run_terminal(env: Env, stream: Stream, terminal: Terminal) -> Any:
-    """Pulls the stream to its end; a grouped stream gives Grouped with one result per group."""
+    """Aggregates a whole stream. A grouped stream returns Grouped with one result per group."""
     aggregating = Aggregating(env, terminal, stream.grouped)
     read_all(env, stream, aggregating)
     return aggregating.value(env)

@@ -118,7 +118,7 @@ def check_new_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
 
 
 def check_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
-    """Raises unless `new` may take the place of `old` under this key (rcheck_row_replacement)."""
+    """Raises unless `new` may replace `old` under this key (rcheck_row_replacement)."""
     if (
         old is not None
         and new.__class__ is dict

@@ -210,7 +210,7 @@ _SHORTCUTS = {"_SHORTCUT_": as_integer, "_EVAL_FLAGS_": as_integer}
 
 @special(Term.FUNCALL, "funcall", "1..*", optargs=_SHORTCUTS, traits=QUICK, lifts=ALL)
 def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """Calls a function (or gives a constant); maps over groups of its second argument (terms/control.cc)."""
+    """Calls a function or returns a constant. Maps over the groups of its second argument (terms/control.cc)."""
     arguments, raw_optargs = compiler.split(raw, path)
     spec = TERMS[Term.FUNCALL]
     compiler.compile_optargs(spec, raw_optargs, path)  # validated only; they are internal to RethinkDB

@@ -62,7 +62,7 @@ def _reads(func: Func, emit: Func | None) -> Fields | None:
 
 
 class Folded(Stream):
-    """What `emit(old accumulator, row, new accumulator)` gives for each row, and `final_emit(accumulator)` last."""
+    """The rows from `emit(old accumulator, row, new accumulator)`, then those from `final_emit(accumulator)`."""
 
     __slots__ = ("_accumulator", "_emit", "_final_emit", "_func", "inner")
 

@@ -84,7 +84,7 @@ class Group(Operation):
 
 
 def _put(groups: Groups, group: Any, row: Any) -> Any:
-    """Adds a row to its group, and gives the group's key."""
+    """Adds a row to its group, and returns the group's key."""
     key = order.hashable_key(group)
     found = groups.get(key)
     if found is None:

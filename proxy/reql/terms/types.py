@@ -57,7 +57,7 @@ _HEX: Final = re.compile(r"\s*[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\
 
 
 def name_of(env: Env, value: Any) -> str:
-    """The type of any value as `type_of` and `info` give it."""
+    """Returns a value's type name, as `type_of` and `info` report it."""
     if not isinstance(value, Value):
         return d.type_name(value)
     if isinstance(value, Stream):
@@ -116,7 +116,7 @@ def _start_name(value: Any) -> str:
 
 
 def _is_convertible(env: Env, value: Any, target: str) -> bool:
-    """Whether the value already counts as a `target` that is no datum (val_t::type_t::is_convertible)."""
+    """Whether the value already counts as the non-datum type `target` (val_t::type_t::is_convertible)."""
     kinds: dict[str, Any] = {
         "DB": Db,
         "TABLE": Table,
