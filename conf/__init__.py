@@ -1,1 +1,1 @@
-"""The settings of a server: YAML files, and the frozen dataclasses that they become."""
+"""Server settings: YAML files and the frozen dataclasses built from them."""

@@ -1,7 +1,7 @@
-"""Turns the values of a file and of the command line into frozen dataclasses, or says exactly what is wrong.
+"""Validates settings from a file and the command line, and builds frozen dataclasses from them.
 
-One rule: nothing is guessed. A wrong key, type or value is refused with its path, what was found and what is allowed.
-All mistakes of a file are reported at once.
+An invalid key, type or value is rejected with its path, the value found and the values allowed. All errors are reported
+together.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _SAY = {bool: "true or false", str: "text"}
 
 
 def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
-    """A copy of `raw` with the value at a dotted path replaced; the sections on the way are made."""
+    """A copy of `raw` with the value at a dotted path replaced. Missing sections are created."""
     head, _, rest = path.partition(".")
     section = raw.get(head)
     changed = override(section if isinstance(section, Mapping) else {}, rest, value) if rest else value
@@ -71,7 +71,7 @@ def _section(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
 
 
 def _sections(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
-    """A list of sections that are alike."""
+    """Builds a list of sections of type `cls`."""
     if raw is None:
         raw = []
     if not isinstance(raw, list):
@@ -81,7 +81,7 @@ def _sections(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
 
 
 def _texts(raw: Any, at: str, mistakes: list[str]) -> tuple[str, ...]:
-    """A list of texts, or one text with commas."""
+    """Parses a list of strings, or one comma-separated string."""
     parts = [part.strip() for part in raw.split(",")] if isinstance(raw, str) else [] if raw is None else raw
     if not isinstance(parts, list) or not all(isinstance(part, str) for part in parts):
         mistakes.append(f"{at}: found {say_found(raw)}; allowed: a list of texts")
@@ -90,7 +90,7 @@ def _texts(raw: Any, at: str, mistakes: list[str]) -> tuple[str, ...]:
 
 
 def _wrong(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
-    """What would be allowed, if `value` is not; else an empty text."""
+    """Describes the allowed values if `value` is invalid; otherwise returns an empty string."""
     if get_origin(kind) in (Union, UnionType):
         wrongs = [_wrong(one, value, limits) for one in get_args(kind)]
         return "" if "" in wrongs else " or ".join(wrongs)
@@ -108,10 +108,10 @@ def _wrong(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
 
 
 def _left_open(value: Any, limits: Mapping[str, Any]) -> str:
-    """What would be allowed, if a variable in `value` was not filled in; else an empty text."""
+    """Describes the allowed values if `value` has an unexpanded variable; otherwise returns an empty string."""
     if not isinstance(value, str):
         return ""
-    if limits.get("secret"):  # which may hold anything
+    if limits.get("secret"):  # a secret may contain any characters
         is_open = VARIABLE.fullmatch(value) is not None
     elif limits.get("is_file"):
         is_open = has_variable(value) and not Path(value).exists()
@@ -121,7 +121,7 @@ def _left_open(value: Any, limits: Mapping[str, Any]) -> str:
 
 
 def say_found(value: Any) -> str:
-    """A value as messages show it."""
+    """Formats a value for an error message."""
     kind = {bool: "", int: "", str: "the text ", float: "the number ", type(None): "nothing"}.get(type(value))
     if kind is None:
         return "a list" if isinstance(value, list) else "a section" if isinstance(value, dict) else f"{value}"

@@ -1,7 +1,7 @@
-"""Every setting of a server, with its type, default and limits.
+"""All server settings, with their types, defaults and limits.
 
-One rule: only `conf` knows the tree of settings; components take the plain values that they need. conf/single.yaml
-explains each setting, and a test compares the two.
+Components take the plain values that they need, not the settings tree. conf/single.yaml documents each setting, and a
+test keeps the two consistent.
 """
 
 from __future__ import annotations
@@ -25,28 +25,28 @@ GIB = 1 << 30
 
 
 def whole(default: int, low: int, high: int) -> Any:
-    """A field that holds a whole number within limits, both inclusive."""
+    """An integer field with inclusive limits."""
     return field(default=default, metadata={"low": low, "high": high})
 
 
 def port(default: int) -> Any:
-    """A field that holds a TCP port; 0 takes any free one."""
+    """A TCP port field; 0 selects any free port."""
     return whole(default, 0, 65535)
 
 
 def text(default: str) -> Any:
-    """A field that holds text that is not empty."""
+    """A non-empty string field."""
     return field(default=default, metadata={"needed": True})
 
 
 def file_name(default: str = "") -> Any:
-    """A field that names a file or a folder; empty only if that is the default."""
+    """A path field. It may be empty only if the default is."""
     return field(default=default, metadata={"needed": bool(default), "is_file": True})
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """Files in PEM format. Both a certificate and its key switch TLS on; a CA file asks peers for certificates."""
+    """PEM files. A certificate and its key enable TLS; a CA file makes peer certificates required."""
 
     certificate_file: str = file_name()
     key_file: str = file_name()
@@ -199,7 +199,7 @@ class Branches:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A server whose tables are followed. only: DB and DB.TABLE, with commas."""
+    """A server to replicate from. `only` is a comma-separated list of DB and DB.TABLE."""
 
     url: str = ""
     password_file: str = file_name()
@@ -244,7 +244,7 @@ class Settings:
 
 
 def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Settings:
-    """Settings from a YAML file (None: defaults only), with values at dotted paths put over it.
+    """Loads settings from a YAML file (None for defaults only), then applies `overrides` by dotted path.
 
     An override of None means that the flag was not given. Raises BadSetting.
     """

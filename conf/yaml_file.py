@@ -1,4 +1,4 @@
-"""Reads a file of settings. One rule: only a start with such a file imports this, since YAML takes long to import."""
+"""Reads a YAML settings file. Imported only when there is one, because the YAML library is slow to import."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
 
 
 class _StrictLoader(yaml.SafeLoader):
-    """YAML in which a key may stand only once in a section, and whose errors all name their line."""
+    """A YAML loader that rejects duplicate keys and reports a line number with every error."""
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:

@@ -1,1 +1,1 @@
-"""The data types that all folders share. They import nothing of the others."""
+"""Data types shared by all packages. This package imports no other RewindDB package."""

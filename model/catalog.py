@@ -1,7 +1,7 @@
-"""The catalog: which databases, tables, indexes and system documents exist at one log index.
+"""The catalog: the databases, tables, indexes and system documents that exist at one log index.
 
-One rule: it changes only through `apply`, one effect at a time, so every server and every restore gets the same
-catalog. Storage keys use short numbers (`table_id`, `index_id`); drivers see UUIDs.
+Invariant: it changes only through `apply`, one effect at a time, so every server and every restore gets the same
+catalog. Storage keys use short numeric IDs (`table_id`, `index_id`); drivers see UUIDs.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Database:
 
 
 class Catalog:
-    """All names at one log index. `next_id` is the smallest number that no table or index ever had."""
+    """The catalog at one log index. `next_id` is above every ID ever given to a table or index."""
 
     def __init__(self) -> None:
         self.databases: dict[str, Database] = {}  # by name
@@ -53,15 +53,15 @@ class Catalog:
         self.tables_by_uuid: dict[str, Table] = {}
         self.system: dict[str, dict[str, dict[str, Any]]] = {}  # collection -> key -> document
         self.next_id = 1
-        self.compiled_hooks: dict[int, Any] = {}  # by table, made by those who run them; forgotten with the hook
-        self.revision = 0  # grows with every change, so that what is compiled against names knows when it is stale
+        self.compiled_hooks: dict[int, Any] = {}  # cache of compiled write hooks by table ID; cleared with the hook
+        self.revision = 0  # incremented on every change, to invalidate compiled queries
 
     def documents(self, collection: str) -> dict[str, dict[str, Any]]:
         """The system documents of a collection by key; empty if there are none."""
         return self.system.get(collection, {})
 
     def apply(self, effect: Effect) -> None:
-        """Makes one catalog effect's change; effects on rows are none of its business."""
+        """Applies one catalog effect. Row effects must not be passed."""
         _RULES[effect[0]](self, *effect[1:])
         self.revision += 1
 

@@ -1,6 +1,6 @@
-"""What an effect does to the catalog, in words for people: "dropped table shop.items".
+"""Describes a catalog effect for users, such as "dropped table shop.items".
 
-One rule: it is told by names alone. What is in a document, such as a user's password, is never told.
+Descriptions contain only names, never the contents of a system document such as a password.
 """
 
 from __future__ import annotations
@@ -22,13 +22,16 @@ DATABASE: Final = "database"
 TABLE: Final = "table"
 INDEX: Final = "index"
 WRITE_HOOK: Final = "write hook"
-KEPT_BESIDE: Final = frozenset({"backup_log", "dropped_rights"})  # documents that follow from others
+KEPT_BESIDE: Final = frozenset({"backup_log", "dropped_rights"})  # derived collections, not reported
 
 
 class CatalogChange(NamedTuple):
-    """what: a database, table, index or write hook, or the system table of which a row changed.
+    """A description of one catalog change.
 
-    name: the new one, if there are two. definition: of a dropped index.
+    Attributes:
+        what: DATABASE, TABLE, INDEX, WRITE_HOOK, or the system table in which a row changed.
+        name: The object's name; the new one after a rename.
+        definition: The definition of a dropped index.
     """
 
     change: str
@@ -38,7 +41,7 @@ class CatalogChange(NamedTuple):
 
 
 def described(catalog: Catalog, effect: Effect) -> CatalogChange | None:
-    """What comes of an effect. catalog: as it is before. None of what is not seen, such as unfinished restores."""
+    """Describes `effect`, given the catalog before it. None for hidden objects, such as unfinished restores."""
     kind = effect[0]
     if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
         return _of_document(catalog, effect)

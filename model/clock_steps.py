@@ -1,9 +1,8 @@
-"""What the log tells of its own time, and which times in it are wrong by that.
+"""Records steps of the log clock, and computes from them which entries have wrong timestamps.
 
-The leader writes a document each time when it sets the log's time (`model.log_clock`). Whoever reads the log works out
-from them which entries had a wrong time, and by how much. The clock that is believed now is taken for right.
-
-One rule: pure. Entries of which nothing is told have the time that they show.
+The leader writes a system document whenever it steps the log clock (`model.log_clock`). Readers of the log derive from
+these which entries had a wrong timestamp and by how much, assuming that the current clock is correct. All other entries
+keep their recorded timestamps. The module is pure.
 """
 
 from __future__ import annotations
@@ -16,16 +15,18 @@ from typing import Any, Final
 from rewinddb.model.effect import Effect, Kind
 
 CLOCK_STEPS: Final = "clock_steps"
-"""The collection of these documents. Versions that do not know it keep it, and take times as they are written."""
+"""The system collection of clock steps. Older versions preserve it and use timestamps as recorded."""
 MOST_STEPS: Final = 200
-SAME_MS: Final = 5000  # clocks that are not further apart, after some steps, show the same time again
+SAME_MS: Final = 5000  # steps whose sum is within this tolerance cancel out
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class ClockStep:
-    """After the entry `last_index` the log's time was set by `by_ms`.
+    """The log clock was stepped by `by_ms` after entry `last_index`.
 
-    first_index: since when it had been as it was. doubted_index: since when other clocks showed the new time.
+    Attributes:
+        first_index: The first entry written with the clock setting before the step.
+        doubted_index: The entry from which other clocks showed the new time.
     """
 
     first_index: int
@@ -36,7 +37,7 @@ class ClockStep:
 
 @dataclass(frozen=True, slots=True)
 class Wrong:
-    """Entries that were written with a time `ahead_ms` later than the right one; negative: earlier."""
+    """A range of entries whose timestamps are `ahead_ms` too late (too early if negative)."""
 
     first_index: int
     last_index: int
@@ -44,7 +45,7 @@ class Wrong:
 
 
 def steps_in(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
-    """The steps in the collection, in the order of the log. What is none is left out: a vault may be forged."""
+    """Parses step documents, in log order. Invalid ones are skipped, since a vault's contents are untrusted."""
     found = []
     for document in documents:
         numbers = [document.get(name) for name in ClockStep.__slots__]
@@ -55,24 +56,24 @@ def steps_in(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
 
 
 def steps_told(effects: Iterable[Effect], known: Iterable[ClockStep] = ()) -> list[ClockStep]:
-    """The steps that effects of the log, or of an image's catalog, tell of, with those that were known."""
+    """Merges `known` with the steps recorded by effects from the log or from a base backup's catalog."""
     put = (effect[3] for effect in effects if effect[0] == Kind.PUT_SYSTEM and effect[1] == CLOCK_STEPS)
     return sorted({*known, *steps_in(put)})
 
 
 def step_effects(known: Mapping[str, object], step: ClockStep) -> list[Effect]:
-    """The effects that tell of one more step. known: the documents that there are."""
+    """The effects that record `step` and prune the oldest of the existing documents `known`."""
     surplus = sorted(known)[: max(len(known) + 1 - MOST_STEPS, 0)]
     told: Effect = (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
     return [*((int(Kind.DELETE_SYSTEM), CLOCK_STEPS, key) for key in surplus), told]
 
 
 def wrong_times(steps: Sequence[ClockStep]) -> list[Wrong]:
-    """Which entries had a wrong time, the newest first.
+    """The ranges of entries with wrong timestamps, newest first.
 
-    Where steps lead back to a time that the log had before, that one was right, and those between were not. Else a step
-    back shows that the clock had been ahead since it was set. A step ahead may also mean that the machine stood still:
-    then only what came after that is behind.
+    If a series of steps returns to an earlier setting, that setting was right and those in between were wrong.
+    Otherwise, a backward step shows that the clock had been ahead since it was last set. A forward step may mean that
+    the machine was paused, so only the entries from `doubted_index` on count as behind.
     """
     found, end, ahead_ms = [], len(steps), 0
     while end:
@@ -95,5 +96,5 @@ def wrong_times(steps: Sequence[ClockStep]) -> list[Wrong]:
 
 
 def right_ms(wrong: Iterable[Wrong], log_index: int, time_ms: int) -> int:
-    """The right time of an entry."""
+    """The corrected timestamp of an entry."""
     return time_ms - next((one.ahead_ms for one in wrong if one.first_index <= log_index <= one.last_index), 0)

@@ -1,10 +1,12 @@
-"""Data: whatever comes in is made canonical once, so that later code can rely on it.
+"""ReQL values (datums): canonical form, JSON encoding and merging.
 
-A datum is canonical when whole numbers of at most 2**53 are ints (but -0.0 stays a float), all others finite floats,
-and its pseudo-types are valid and in their one form. One rule: whatever comes from a driver goes through `canonical`.
-What is read back from storage was canonical when it was written, and is only parsed (`loads`).
+In a canonical datum, integers of magnitude up to 2**53 are ints (except -0.0), all other numbers are finite floats, and
+pseudo-types are valid and normalized.
 
-Other modules import this one; behind it are `kinds` (names), `printing` (text) and `pseudo_*`.
+Invariant: all driver input passes through `canonical`. Stored rows were canonical when written and are only parsed
+(`loads`).
+
+This module also re-exports names from `kinds`, `printing` and `pseudo_*`.
 """
 
 from __future__ import annotations
@@ -86,9 +88,9 @@ __all__ = [
     "type_name",
 ]
 
-MAX_INT: Final = 2**53  # the largest number up to which every whole double is exact
+MAX_INT: Final = 2**53  # doubles represent every integer up to this exactly
 
-ABSENT: Final = object()  # what a literal without a value comes to: the field is dropped
+ABSENT: Final = object()  # the value of an empty `r.literal()`: the field is removed
 
 
 def number(value: int | float) -> int | float:
@@ -112,7 +114,7 @@ def number(value: int | float) -> int | float:
 
 
 def to_int(value: int | float) -> int:
-    """The whole number in a NUMBER datum; raises `Number not an integer ...`."""
+    """Converts a NUMBER datum to an int, or raises `Number not an integer ...`."""
     if type(value) is int:
         return value
     if value == 0:
@@ -122,9 +124,9 @@ def to_int(value: int | float) -> int:
 
 
 def canonical(value: Any) -> Datum:
-    """What a JSON parser gave, as a datum. Containers are changed in place; literals may stay anywhere.
+    """Converts parsed JSON to a canonical datum, modifying containers in place. Literals are allowed anywhere.
 
-    Raises ReqlQueryLogicError for numbers beyond a double and for invalid pseudo-types.
+    Raises ReqlQueryLogicError for numbers outside the range of a double and for invalid pseudo-types.
     """
     kind = type(value)
     if kind is dict:
@@ -159,7 +161,7 @@ def canonical(value: Any) -> Datum:
 
 
 def checked_object(datum: dict[str, Any], literal_ok: bool = False) -> dict[str, Any]:
-    """An object just put together: if it claims to be a pseudo-type, it is validated and put in its one form.
+    """Validates and normalizes a newly built object if it claims to be a pseudo-type.
 
     Raises RethinkDB's error for an unknown or invalid pseudo-type, and for a literal unless `literal_ok`.
     """
@@ -194,13 +196,11 @@ def _refuse(value: Any) -> Any:
     raise TypeError(type(value).__name__)
 
 
-_text: Final = (
-    msgspec.json.Encoder().encode
-)  # the same bytes as orjson gives, four times as fast where there are quotes
+_text: Final = msgspec.json.Encoder().encode  # same output as orjson, and four times as fast for strings with quotes
 
 
 def dumps(datum: Datum) -> bytes:
-    """JSON with sorted keys, as a driver is sent it and as a row is stored.
+    """Encodes JSON with sorted keys, as sent to drivers and stored in rows.
 
     Extrema raise ReqlQueryLogicError, more than 1024 levels ReqlResourceLimitError.
     """
@@ -212,10 +212,10 @@ def dumps(datum: Datum) -> bytes:
         return orjson.dumps(datum, option=orjson.OPT_SORT_KEYS)
     except TypeError:
         _find_extremum(datum)
-        # Deeper than orjson writes (254 levels): the standard library is slower and goes on.
+        # orjson stops at 254 levels; the standard library is slower but goes deeper.
         text = json.dumps(datum, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode()
     try:
-        orjson.loads(text)  # what is written has to be readable
+        orjson.loads(text)  # the output must be readable again
     except orjson.JSONDecodeError:
         raise ReqlResourceLimitError("A value cannot be nested more than 1024 levels deep.") from None
     return text
@@ -232,7 +232,7 @@ def _find_extremum(datum: Datum) -> None:
             _find_extremum(datum[key])
 
 
-loads: Final = orjson.loads  # a stored row: canonical already
+loads: Final = orjson.loads  # for stored rows, which are already canonical
 
 
 def parse_json(text: bytes | str) -> Datum:
@@ -241,7 +241,7 @@ def parse_json(text: bytes | str) -> Datum:
 
 
 def has_literals(datum: Datum) -> bool:
-    """Whether there is a literal at any depth. Data have none, but for the arguments of merge and update."""
+    """Whether a literal occurs at any depth. Only the arguments of merge and update may contain one."""
     kind = type(datum)
     if kind is dict:
         if PTYPE_KEY in datum:
@@ -259,9 +259,9 @@ def has_literals(datum: Datum) -> bool:
 
 
 def drop_literals(datum: Datum) -> Datum:
-    """The datum with every literal replaced by its value; ABSENT if it is itself a literal without one.
+    """Replaces every literal with its value. Returns ABSENT if the datum is itself an empty literal.
 
-    The argument is left alone; it is the result if there are no literals in it.
+    The argument is not modified, and is returned as it is if it has no literals.
     """
     if not has_literals(datum):
         return datum
@@ -275,7 +275,7 @@ def drop_literals(datum: Datum) -> Datum:
 
 
 def merge(left: Datum, right: Datum) -> Datum:
-    """`left` with `right` laid over it, objects into objects at every depth; literals in `right` replace outright.
+    """Recursively merges `right` into `left`. Literals in `right` replace the value instead of merging.
 
     Neither argument is changed. ABSENT if `right` is a literal without a value and there is nothing to merge into.
     """
@@ -286,7 +286,7 @@ def merge(left: Datum, right: Datum) -> Datum:
     merged = {**left, **right}
     deep = [key for key, item in right.items() if type(item) is dict or type(item) is list]
     if len(deep) > 1:
-        deep.sort()  # of several values that cannot be merged, the first by name is told
+        deep.sort()  # so that an error names the first offending field in key order
     for key in deep:
         item = right[key]
         if type(item) is dict and key in left and item.get(PTYPE_KEY) != LITERAL and is_object(item):
@@ -301,13 +301,13 @@ def merge(left: Datum, right: Datum) -> Datum:
 
 
 def check_layer(layer: Datum) -> None:
-    """Raises RethinkDB's error for a whole object of a pseudo-type that is to be merged into another object."""
+    """Raises RethinkDB's error if a pseudo-type object is to be merged into another object."""
     if type(layer) is dict and PTYPE_KEY in layer and is_object(layer) and layer[PTYPE_KEY] != LITERAL:
         raise ReqlQueryLogicError(f"Cannot merge objects of type `{type_name(layer)}`.")
 
 
 def merge_plain(left: Datum, right: Datum) -> Datum:
-    """`merge` where it is known that there are no literals in `right`: only fields that both have are looked at."""
+    """Fast path of `merge` for a `right` without literals. Recurses only into fields that both have."""
     if type(left) is not dict or type(right) is not dict or PTYPE_KEY in left or PTYPE_KEY in right:
         return merge(left, right)
     merged = {**left, **right}

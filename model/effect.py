@@ -1,14 +1,13 @@
-"""What the log holds: effects, the changes that a query led to, never the query itself.
+"""The payload format of log entries: effects, which are the changes that a query produced, never the query itself.
 
-An effect is a tuple whose first item is its kind. A `Batch` is the effects of one commit, applied together or not at
-all. Replaying batches in log order gives the same state on every server and at every restore, with code that knows no
-ReQL.
+An effect is a tuple whose first item is its kind. A `Batch` holds the effects of one commit, applied atomically.
+Replaying batches in log order gives the same state on every server and in every restore, without evaluating ReQL.
 
-Payload format, version 1 (MessagePack): [1, time_ms, [effect, ...]], each effect an array in the order of the tuples
-below. Version 2 has one effect, PUT_ROWS. Readers refuse a version that they do not know.
+Format version 1 (MessagePack) is [1, time_ms, [effect, ...]], where each effect is an array with the fields listed in
+`Kind`. Version 2 holds a single PUT_ROWS effect. Readers reject unknown versions.
 
-PUT_ROWS is many PUT_ROW in one. `decode` gives the single rows; `decode_stored` gives it as it is stored, for callers
-with a faster way for many rows.
+PUT_ROWS packs many PUT_ROW effects. `decode` expands it; `decode_stored` leaves it packed, for callers with a bulk
+path.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ PUT_ROWS: Final = int(Kind.PUT_ROWS)
 
 
 class Batch(NamedTuple):
-    """The effects of one commit and the leader's wall clock when it was made."""
+    """The effects of one commit, with the leader's timestamp."""
 
     time_ms: int
     effects: list[Effect]
@@ -87,16 +86,16 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 _PACKED_HEAD: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of three items, in MessagePack
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[tuple[Any, ...]]])
 _HEAD_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
-_MAX_BUFFER_BYTES: Final = 1 << 20  # a buffer that became longer is not kept
+_MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 
 
-# Buffers for payloads. An encoder's own buffer is new memory each time, and grows in copies: the 280 KB of 200 rows
-# then take 116 µs in place of 15. An encoder takes one out while it works, so no two threads ever use the same.
+# A pool of encoding buffers. A new buffer grows by copying, so 200 rows (280 KB) would take 116 µs instead of 15. A
+# buffer is removed from the pool while in use, so threads never share one.
 _BUFFERS: Final[deque[bytearray]] = deque()
 
 
 def encode(effects: list[Effect], time_ms: int) -> bytes:
-    """The payload of one log entry."""
+    """Encodes the payload of one log entry."""
     version = PACKED_FORMAT_VERSION if effects and effects[0][0] == PUT_ROWS else FORMAT_VERSION
     try:
         buffer = _BUFFERS.pop()
@@ -110,9 +109,9 @@ def encode(effects: list[Effect], time_ms: int) -> bytes:
 
 
 def decode(payload: bytes) -> Batch:
-    """The batch in a log entry's payload, packed rows unpacked; raises Corrupt if it is not one.
+    """Decodes a log entry's payload and expands packed rows. Raises Corrupt.
 
-    Arrays inside effects come as lists.
+    Arrays inside effects are decoded as lists.
     """
     batch = decode_stored(payload)
     effects = batch.effects
@@ -120,7 +119,7 @@ def decode(payload: bytes) -> Batch:
 
 
 def decode_of(payload: bytes, table_ids: Container[int]) -> Batch:
-    """As `decode`, for readers of some tables only: packed rows of others are left out."""
+    """Like `decode`, but omits packed rows of tables that are not in `table_ids`."""
     batch = decode_stored(payload)
     effects = batch.effects
     if not effects or effects[0][0] != PUT_ROWS:
@@ -143,7 +142,7 @@ def decode_stored(payload: bytes) -> Batch:
             "Start a newer RewindDB on this data folder.",
         )
     for effect in effects:
-        is_put = len(effect) > 3 and effect[0] == PUT_ROW  # nearly all, so they are checked without a call
+        is_put = len(effect) > 3 and effect[0] == PUT_ROW  # the common case, checked inline
         if is_put and effect[1].__class__ is int and effect[2].__class__ is effect[3].__class__ is bytes:
             continue
         _check_effect(effect, version)
@@ -151,7 +150,7 @@ def decode_stored(payload: bytes) -> Batch:
 
 
 def _check_effect(effect: Effect, version: int) -> None:
-    """Raises Corrupt unless an effect begins with the items of its kind. Further items, such as marks, may follow."""
+    """Raises Corrupt unless an effect has the fields of its kind. Extra items, such as origin marks, may follow."""
     kind = effect[0] if effect and effect[0].__class__ is int else None
     types = _ITEM_TYPES.get(kind)
     if types is None:
@@ -162,17 +161,17 @@ def _check_effect(effect: Effect, version: int) -> None:
 
 
 def is_packed(payload: bytes) -> bool:
-    """Whether a log entry's payload holds packed rows, which do not get smaller when they are compressed again."""
+    """Whether a payload holds packed rows, which are already compressed."""
     return payload.startswith(_PACKED_HEAD)
 
 
 def rows_of(effect: Effect) -> list[Effect]:
-    """The PUT_ROW effects that a PUT_ROWS effect stands for. Raises Corrupt."""
+    """Expands a PUT_ROWS effect into PUT_ROW effects. Raises Corrupt."""
     return [(PUT_ROW, effect[1], key, row) for key, row in zip(*unpacked(effect), strict=True)]
 
 
 def with_rows(effect: Effect, keys: list[bytes], rows: list[bytes]) -> Effect:
-    """A PUT_ROWS effect with its unpacked rows, so that nobody has to unpack it again; never to be stored."""
+    """Attaches the unpacked rows to a PUT_ROWS effect to avoid unpacking again. The result must not be stored."""
     return (*effect, keys, rows)
 
 
@@ -182,15 +181,15 @@ def unpacked(effect: Effect) -> tuple[list[bytes], list[bytes]]:
 
 
 def holds_rows(payload: bytes) -> bool:
-    """Whether the batch in a log entry's payload begins with an effect on rows, without decoding it; raises Corrupt.
+    """Whether a payload holds row effects, without decoding them. Raises Corrupt.
 
-    Then all of its effects are on rows.
+    Only the first effect is checked: if it is a row effect, all are.
     """
     try:
         effects = memoryview(_HEAD_DECODER.decode(payload)[2])
     except UNDECODABLE as error:
         raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error
-    first = {0xDC: 3, 0xDD: 5}.get(effects[0], 1)  # behind the head of the list, in MessagePack
+    first = {0xDC: 3, 0xDD: 5}.get(effects[0], 1)  # skip the MessagePack array header
     return len(effects) > first + 1 and effects[first + 1] in (PUT_ROW, DELETE_ROW, PUT_ROWS)
 
 

@@ -1,19 +1,19 @@
-"""Every error that crosses a folder, on one page.
+"""The exception classes shared between packages.
 
-There are two families. `ReqlError` and its children are what a driver receives: RethinkDB's classes, numbers and
-messages, with the path (backtrace) of the term that failed. `RewindError` and its children are errors inside; only
-`proxy/fibers` turns them into ReQL errors.
+There are two hierarchies. `ReqlError` and its subclasses are sent to drivers, with RethinkDB's classes, codes and
+messages and the path (backtrace) of the failing term. `RewindError` and its subclasses are internal; only
+`proxy/fibers` converts them to ReQL errors.
 
     ReqlError
-    ├── ReqlClientError            16: the driver broke the protocol
-    ├── ReqlCompileError           17: the query does not make sense before it runs
+    ├── ReqlClientError            16: the driver violated the protocol
+    ├── ReqlCompileError           17: the query is invalid before it runs
     └── ReqlRuntimeError           18
         ├── ReqlInternalError              1000000
         ├── ReqlResourceLimitError         2000000
         ├── ReqlQueryLogicError            3000000
-        │   └── ReqlNonExistenceError      3100000: the one that `default` catches
-        ├── ReqlOpFailedError              4100000: surely not done
-        ├── ReqlOpIndeterminateError       4200000: may have been done
+        │   └── ReqlNonExistenceError      3100000: caught by `default`
+        ├── ReqlOpFailedError              4100000: definitely not performed
+        ├── ReqlOpIndeterminateError       4200000: may have been performed
         ├── ReqlUserError                  5000000
         └── ReqlPermissionError            6000000
 """
@@ -42,10 +42,12 @@ def shortened(message: str, limit: int) -> str:
 
 
 class ReqlError(Exception):
-    """What a driver is told. `path` is None until the failing term's place is known.
+    """An error sent to the driver.
 
-    `at` names the argument (index) or optarg (name) of the running term that is to blame; the compiler turns
-    it into a path. Without it the term itself is to blame, and with THE_TERM, too, whichever argument it looked at.
+    Attributes:
+        path: The backtrace of the failing term, or None until it is known.
+        at: The argument index or optarg name of the running term that caused the error; the compiler turns it into a
+            path. None blames the term itself. THE_TERM does too, whichever argument was being examined.
     """
 
     response_type: ClassVar[int] = 18
@@ -60,7 +62,7 @@ class ReqlError(Exception):
         self.at = at
 
     def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlError:
-        """The same error in other words, and perhaps of another place."""
+        """An error of the same class with a new message and location."""
         return type(self)(message, path, at)
 
 
@@ -113,9 +115,9 @@ class ReqlPermissionError(ReqlRuntimeError):
 
 
 class RewindError(Exception):
-    """Something inside failed. `hint` is the operator's next step, in one sentence.
+    """An internal error. `hint` is the operator's next step, in one sentence.
 
-    is_of_source: the vault, archive or log that was read is the reason, so another one that has the same may do.
+    `is_of_source` means that the vault, archive or log being read is at fault, so another copy may work.
     """
 
     is_of_source = False
@@ -129,7 +131,7 @@ class RewindError(Exception):
         return f"{self.message} {self.hint}".strip()
 
     def as_plain(self) -> dict[str, str | bool]:
-        """For another process."""
+        """Serializes the error for another process."""
         kind, is_of_source = type(self).__name__, self.is_of_source
         return {"kind": kind, "message": self.message, "hint": self.hint, "is_of_source": is_of_source}
 
@@ -139,11 +141,11 @@ class BadSetting(RewindError):
 
 
 class FolderInUse(RewindError):
-    """Another process holds the data folder."""
+    """Another process has locked the data directory."""
 
 
 class FolderGone(RewindError):
-    """The data folder of a server that runs is not there any more."""
+    """The data directory of a running server has disappeared."""
 
 
 class Corrupt(RewindError):
@@ -153,11 +155,11 @@ class Corrupt(RewindError):
 
 
 class DiskFull(RewindError):
-    """The disk, a quota or a read-only folder refuses writes."""
+    """A write failed because of a full disk, a quota or a read-only directory."""
 
 
 class NoSpace(DiskFull):
-    """The stored rows have no free space to grow into. Whoever can wait may write the same again later."""
+    """The storage engine is out of disk space. The write can be retried later."""
 
 
 class SyncFailed(RewindError):
@@ -165,26 +167,26 @@ class SyncFailed(RewindError):
 
 
 class Overloaded(RewindError):
-    """A bounded queue is full; the caller may try again later. Surely not done."""
+    """A bounded queue is full. The operation was not performed and can be retried."""
 
 
 class Unfinished(Overloaded):
-    """Much is to be done, and others shall have their turn before it goes on. The caller calls again soon."""
+    """A long operation yielded to the event loop. The caller must call it again soon."""
 
 
 class NotLeader(RewindError):
-    """This server does not lead, so the proposal was not made. Surely not done."""
+    """This server is not the leader. The operation was not performed."""
 
 
 class LeadershipLost(RewindError):
-    """The proposal was made but its fate is unknown. May have been done."""
+    """The proposal was made but its outcome is unknown."""
 
 
 class UnfitArchive(RewindError):
-    """A dump, image or log slice is damaged, hostile, or of a format that this version does not read."""
+    """A dump, base backup or archived segment is damaged, malicious, or in an unsupported format."""
 
     is_of_source = True
 
 
 class ToolFailed(RewindError):
-    """A command such as dump or restore could not do what was asked; nothing is wrong with the server's data."""
+    """A command such as dump or restore failed. The server's data is not at fault."""

@@ -1,8 +1,7 @@
-"""Bytes that take only as much memory as they hold, for values that are kept.
+"""Copies encoder output into exactly sized bytes objects, for values that are cached or otherwise retained.
 
-One rule: whoever keeps what an encoder made keeps a copy from here. Encoders reserve more memory than a value needs
-and never return the rest: orjson's 1.4 KB of a row take 8 KB, msgspec's 2.2 KB. That is harmless while a query lasts.
-In a cache it would be six times the memory that is counted.
+Encoders over-allocate and never release the excess: a 1.4 KB row takes 8 KB from orjson and 2.2 KB from msgspec. That
+is harmless for the duration of a query, but a cache would use up to six times the memory that it accounts for.
 """
 
 from __future__ import annotations
@@ -11,5 +10,5 @@ _join = b"".join
 
 
 def exact(data: bytes) -> bytes:
-    """A copy of `data` without unused memory around it; 0.2 µs for 1.4 KB."""
-    return _join((data, b""))  # of one piece alone, `join` gives the very piece
+    """A copy of `data` without spare capacity; 0.2 µs for 1.4 KB."""
+    return _join((data, b""))  # `join` of a single item would return the same object

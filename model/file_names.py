@@ -1,7 +1,7 @@
-"""Names of files and folders as people write them.
+"""Expands `~` in user-supplied paths, and detects unexpanded template variables in them.
 
-One rule: `~` at the beginning is a home folder, as in a shell, wherever the name comes from: a setting, a flag or a
-row. A shell replaces it only where no quote and no `=` stands before it.
+A leading `~` means the home directory, whether the path comes from a setting, a flag or a row. This cannot be left to
+the shell, which does not expand it after a quote or `=`.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from typing import Final
 from rewinddb.model.errors import BadSetting
 
 VARIABLE: Final = re.compile(r"\{\{.*?\}\}|<%.*?%>|\$\{.*?\}|<[\w -]+>")
-"""As in templates that nobody filled in: {{ host }}, <% host %>, ${HOST}, <host>."""
+"""Matches unexpanded template variables: {{ host }}, <% host %>, ${HOST}, <host>."""
 _AT_NAME = re.compile(r"(^|/)\$[A-Za-z_]")
 
 
 def has_variable(name: str) -> bool:
-    """Whether a file's name holds a variable, such as $HOME/data. Here nobody fills it in."""
+    """Whether a path contains a variable, such as $HOME/data. RewindDB does not expand variables."""
     return bool(VARIABLE.search(name) or _AT_NAME.search(name))
 
 
 def with_home(name: str) -> str:
-    """The name with the home folder in the place of `~` or `~user`. Raises BadSetting if nobody knows the home.
+    """Expands a leading `~` or `~user`. Raises BadSetting if the current account has no home directory.
 
-    A name that only begins like that, as of a user that there is not, stays as it is.
+    `~name` is left unchanged if there is no such user.
     """
     if not name.startswith("~"):
         return name

@@ -1,9 +1,8 @@
-"""The binary form in which RethinkDB hands out the functions of secondary indexes and write hooks.
+"""Encodes and decodes RethinkDB's binary format for the functions of secondary indexes and write hooks.
 
-`index_status` and `get_write_hook` give it to drivers, `rethinkdb dump` keeps it in its archives, and
-`index_create` and `set_write_hook` take it back: so RewindDB reads what any RethinkDB since 1.16 wrote,
-and writes what RethinkDB 2.4 reads. One rule: a blob may come from anybody, so its length and its depth
-are bounded before its content is looked at, and whatever is wrong with it is an UnfitArchive.
+`index_status` and `get_write_hook` return these blobs, `rethinkdb dump` archives them, and `index_create` and
+`set_write_hook` accept them. RewindDB reads those of RethinkDB 1.16 and later, and writes those of RethinkDB 2.4. Blobs
+are untrusted: length and depth are limited before parsing, and any defect raises UnfitArchive.
 
     index  "$reql_index_function$"       int8 cluster version (2 = 1.14 … 9 = 2.4), 3 int8 ReQL versions,
                                          function, int8 multi, int8 geo (geo is missing in 1.14)
@@ -13,12 +12,13 @@ are bounded before its content is looked at, and whatever is wrong with it is an
                int8 1 = JavaScript: string source, uint64 timeout in ms, uint32 backtrace id
     scope      varint count, (int64 name, datum)*, uint32 implicit depth, if that is 1: int8, datum if it is 1
     arguments  varint count, int64*
-    term tree  int32 length, JSON text with a NUL at its end (since 2.2); a protobuf before that
+    term tree  int32 length, NUL-terminated JSON text (since 2.2); a protobuf before that
 
-In the JSON every term ends with the id of its backtrace frame: `[type, [args], {optargs}, id]`, and a
-datum is `[1, value, id]`. In `FunctionBlob.body` those ids are gone: it is what a driver would send.
-Source: RethinkDB's `rdb_protocol/btree.cc` (serialize_sindex_info), `wire_func.cc`, `var_types.cc`,
-`term_storage.cc`, `version.hpp`.
+In the JSON, every term ends with the ID of its backtrace frame: `[type, [args], {optargs}, id]`, and a datum is `[1,
+value, id]`. `FunctionBlob.body` omits those IDs, so it matches what a driver would send.
+
+Source: RethinkDB's `rdb_protocol/btree.cc` (serialize_sindex_info), `wire_func.cc`, `var_types.cc`, `term_storage.cc`,
+`version.hpp`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ NO_VALUE: Any = object()
 
 _CLUSTER_1_14, _CLUSTER_2_1, _CLUSTER_2_2, _CLUSTER_2_4 = 2, 6, 7, 9
 _REQL_1_16, _REQL_2_4 = 2, 7
-# The four term numbers that have a meaning for the form itself; all others pass through unseen.
+# The term types that this format interprets; all others pass through unchanged.
 _DATUM, _MAKE_ARRAY, _MAKE_OBJ, _VAR, _IMPLICIT_VAR, _FUNC = 1, 2, 3, 10, 13, 69
 # The variable that RethinkDB uses for an index on a field, and the term that reads the field.
 _FIELD_VARIABLE, _GET_FIELD = -19, 31
@@ -52,9 +52,11 @@ _FIELD_VARIABLE, _GET_FIELD = -19, 31
 class FunctionBlob:
     """A stored function. Either `arg_ids` and `body` (ReQL) or `js_source` is set.
 
-    body: term tree as a driver sends it. captured: values of variables from around the function, by
-    variable number. implicit: what `r.row` was around the function, or NO_VALUE. multi, geo: of the
-    index; False for a write hook.
+    Attributes:
+        body: The term tree, as a driver sends it.
+        captured: The values of variables from enclosing scopes, by variable number.
+        implicit: The value of `r.row` in the enclosing scope, or NO_VALUE.
+        multi, geo: The index options; False for a write hook.
     """
 
     arg_ids: tuple[int, ...] = ()
@@ -68,7 +70,7 @@ class FunctionBlob:
     geo: bool = False
 
     def func_term(self) -> list[Any]:
-        """The function as a term that needs nothing from around it: captured values are put in as constants."""
+        """The function as a self-contained term, with captured values substituted as constants."""
         if self.js_source is not None:
             return [11, [self.js_source], {"timeout": self.js_timeout_ms / 1000}]
         body = self.body
@@ -89,13 +91,13 @@ def from_func_term(term: Any, multi: bool = False, geo: bool = False) -> Functio
 
 
 def field_function(name: str, multi: bool = False, geo: bool = False) -> FunctionBlob:
-    """What RethinkDB makes of `index_create(name)` without a function: an index on the field of that name."""
+    """The function of `index_create(name)` without a function argument, as RethinkDB builds it."""
     body = [_GET_FIELD, [[_VAR, [_FIELD_VARIABLE]], name]]
     return FunctionBlob(arg_ids=(_FIELD_VARIABLE,), body=body, multi=multi, geo=geo)
 
 
 def decode_index_function(blob: bytes) -> FunctionBlob:
-    """The function in an index's blob. Raises UnfitArchive, with RethinkDB's words where it has some."""
+    """Decodes an index function blob. Raises UnfitArchive, with RethinkDB's message where it has one."""
     if not blob.startswith(INDEX_PREFIX):
         raise UnfitArchive(
             "Cannot create an sindex except from a reql_index_function returned from "
@@ -132,7 +134,7 @@ def decode_write_hook(blob: bytes) -> FunctionBlob:
 
 
 def encode_index_function(function: FunctionBlob) -> bytes:
-    """The blob that RethinkDB 2.4 gives out and takes."""
+    """Encodes an index function in the format of RethinkDB 2.4."""
     head = bytes([_CLUSTER_2_4, _REQL_2_4, _REQL_2_4, _REQL_2_4])
     return INDEX_PREFIX + head + _function_bytes(function) + bytes([function.multi, function.geo])
 
@@ -142,7 +144,7 @@ def encode_write_hook(function: FunctionBlob) -> bytes:
 
 
 class ObsoleteFunction(UnfitArchive):
-    """The blob is fine, but of a RethinkDB too old; the message says what to do."""
+    """The blob is from an unsupported old RethinkDB version. The message explains how to upgrade it."""
 
 
 def _reader(blob: bytes, prefix: bytes) -> SerialReader:
@@ -202,7 +204,7 @@ def _read_function(reader: SerialReader, version: int) -> dict[str, Any]:
 
 
 def _pass_backtrace(reader: SerialReader, version: int) -> None:
-    """A number since 2.1, a protocol buffer before."""
+    """Skips a backtrace: a number since 2.1, a protocol buffer before."""
     number = reader.integer(4, signed=True)
     if version < _CLUSTER_2_1:
         reader.read_bytes(number)
@@ -280,10 +282,10 @@ def _json_bytes(tree: list[Any]) -> bytes:
 
 
 def _with_backtraces(term: Any) -> list[Any]:
-    """A driver's term as RethinkDB stores it, with frame 0, the empty one, everywhere.
+    """Converts a driver's term to RethinkDB's stored form, with the empty frame 0 everywhere.
 
-    RethinkDB looks frames up in the query that uses the blob, where any other number would point at a
-    foreign frame or at none.
+    RethinkDB looks frames up in the query that uses the blob, where any other number would refer to an unrelated or
+    missing frame.
     """
     if isinstance(term, dict):
         return [_MAKE_OBJ, {key: _with_backtraces(item) for key, item in term.items()}, 0]
@@ -301,7 +303,7 @@ def _with_backtraces(term: Any) -> list[Any]:
 
 
 def _with_constants(term: Any, captured: Mapping[int, Any], implicit: Any) -> Any:
-    """`term` with captured variables and a captured row replaced by what they were."""
+    """`term` with captured variables and a captured row replaced by their values."""
     if isinstance(term, dict):
         return {key: _with_constants(item, captured, implicit) for key, item in term.items()}
     if not isinstance(term, list) or term[0] == _DATUM:

@@ -1,8 +1,8 @@
-"""The decimal digits of a double as RethinkDB finds them: Grisu2, in the form that its rapidjson has.
+"""Converts a double to decimal digits exactly as RethinkDB does, with rapidjson's variant of Grisu2.
 
-One rule: the digits read back as the same double, and are letter for letter RethinkDB's. Those are
-not always the shortest or the nearest ones: of numbers that need 17 digits a quarter ends in another
-digit than `repr` gives (5/3 is 1.6666666666666668), and one short number in a thousand gets 17.
+The digits round-trip and match RethinkDB's exactly. They are not always the shortest or nearest: a quarter of the
+numbers that need 17 digits end differently from `repr` (5/3 is 1.6666666666666668), and one short number in a thousand
+gets 17 digits.
 
 Source: F. Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010.
 """
@@ -14,14 +14,14 @@ from functools import cache
 from typing import Final
 
 _HIDDEN_BIT: Final = 1 << 52  # the leading one of a normal double, which is not stored
-_BITS: Final = 64  # of a significand while it is computed with
-_FIRST_POWER: Final = -348  # the table's powers of ten lie eight apart from here on
+_BITS: Final = 64  # working precision of a significand
+_FIRST_POWER: Final = -348  # the cached powers of ten start here and are eight apart
 _LOG10_OF_2: Final = 0.30102999566398114
 _LEAST_EXPONENT: Final = -1074
 _SIGNIFICANDS: Final = float(1 << 53)
-_ONLY_ONE: Final = 15  # no two decimals of so many digits are as near to each other as two doubles
-_MOST_PLACES: Final = 23  # with which the quick check is worth its while
-_ROUNDED_PLACES: Final = 10  # so many places behind the point are rounded; the table of the original ends there
+_ONLY_ONE: Final = 15  # at most one decimal with this many digits maps to a given double
+_MOST_PLACES: Final = 23  # decimal places up to which the fast check pays off
+_ROUNDED_PLACES: Final = 10  # rounding covers this many decimal places, where rapidjson's table ends
 
 
 def digits_of(value: float) -> tuple[str, int]:
@@ -38,11 +38,11 @@ def digits_of(value: float) -> tuple[str, int]:
     if exponent < _LEAST_EXPONENT:  # a subnormal number has fewer bits
         significand >>= _LEAST_EXPONENT - exponent
         exponent = _LEAST_EXPONENT
-    # The neighbours' midpoints, and the number itself, on the scale of the upper one.
+    # The midpoints to the neighbouring doubles, and the number itself, scaled like the upper midpoint.
     upper = (significand << 1) + 1
     shift = _BITS - upper.bit_length()
     factor, point, power = _scaling(exponent - 1 - shift)
-    # Of each product the upper 64 bits, rounded.
+    # Keep the upper 64 bits of each product, rounded.
     top = (((upper << shift) * factor >> _BITS - 1) + 1 >> 1) - 1
     lower = (upper - 2) << shift if significand != _HIDDEN_BIT else ((upper << 1) - 3) << (shift - 1)
     bottom = ((lower * factor >> _BITS - 1) + 1 >> 1) + 1
@@ -53,15 +53,14 @@ def digits_of(value: float) -> tuple[str, int]:
 
 @cache
 def _scaling(scale: int) -> tuple[int, int, int]:
-    """For numbers on this scale: what they are multiplied by, the bits that stand behind the binary point then, and
-    the power of ten by which they are too large."""
+    """For a binary exponent, returns (multiplier, fractional bits of the product, power of ten applied)."""
     index = (math.ceil((-61 - scale) * _LOG10_OF_2 + 347) >> 3) + 1
     factor, factor_exponent = _power_of_ten(index)
     return factor, -(scale + factor_exponent + _BITS), _FIRST_POWER + (index << 3)
 
 
 def _shortest(value: float) -> tuple[str, int]:
-    """The same for the fewest digits that read back as the number, of which Python knows the nearest."""
+    """Like `digits_of`, but returns Python's shortest round-trip digits."""
     text, _, exponent = repr(value).partition("e")
     whole, _, part = text.partition(".")
     digits = (whole + part).lstrip("0")
@@ -70,7 +69,7 @@ def _shortest(value: float) -> tuple[str, int]:
 
 
 def _is_well_within(digits: int, place: int, value: float) -> bool:
-    """Whether it is certain that a decimal lies between the midpoints, of which Grisu2 knows only 64 bits."""
+    """Whether a decimal certainly lies between the midpoints, which Grisu2 knows only to 64 bits."""
     if not -_MOST_PLACES < place <= 0:
         return False
     fraction, exponent = math.frexp(value)
@@ -95,10 +94,10 @@ def _power_of_ten(index: int) -> tuple[int, int]:
 
 
 def _digits_between(top: int, width: int, gap: int, point: int, place: int) -> tuple[str, int]:
-    """The fewest digits that stay within `width` below `top`, then moved towards what lies `gap` below it.
+    """Generates the fewest digits within `width` below `top`, rounded towards the value `gap` below `top`.
 
-    `point`: how many of the bits stand behind the binary point. `place`: that of the last digit if there are as few as
-    possible. Returns the digits and the place of the last.
+    `point` is the number of fractional bits, and `place` the highest decimal exponent to try for the last digit.
+    Returns the digits and the exponent of the last one.
     """
     while place >= 0:
         step = 10**place << point
@@ -118,7 +117,7 @@ def _digits_between(top: int, width: int, gap: int, point: int, place: int) -> t
 
 
 def _moved(digits: str, width: int, rest: int, step: int, gap: int) -> str:
-    """The last digit counted down while that comes nearer to the number and stays within the width."""
+    """Decrements the last digit while that gets closer to the number and stays within `width`."""
     down = 0
     while rest < gap and width - rest >= step and (rest + step < gap or gap - rest > rest + step - gap):
         down += 1

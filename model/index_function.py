@@ -1,7 +1,4 @@
-"""The interface between those who compile index functions and the storage, which keeps the entries.
-
-One rule: only types; neither side imports the other.
-"""
+"""The interface between the compiler of index functions and the storage layer, so that neither imports the other."""
 
 from __future__ import annotations
 
@@ -9,18 +6,18 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 Fields = frozenset[str]
-"""The names of a row's fields, where not all of them are meant."""
+"""A subset of a row's field names."""
 
 Rows = list[Any]
-"""Rows, with as much of them decoded as was asked for."""
+"""Rows, decoded at least as far as the requested fields."""
 
 Decode = Callable[[Sequence[bytes]], Rows]
-"""Rows' JSON texts -> rows."""
+"""Decodes rows from their JSON texts."""
 
 
 class IndexFunction(NamedTuple):
     """How the keys of one index are computed."""
 
-    keys_of: Callable[[Rows], list[list[bytes]]]  # for each row the encoded index keys; [] for one without a value
-    fields: Fields | None  # that alone decide a row's keys; None: it may be any
-    decoder: Callable[[Fields | None], Decode]  # what decodes these fields; None: all
+    keys_of: Callable[[Rows], list[list[bytes]]]  # each row's encoded index keys; [] if it has none
+    fields: Fields | None  # the only fields that affect a row's keys; None if unknown
+    decoder: Callable[[Fields | None], Decode]  # builds a decoder for the given fields; None means all

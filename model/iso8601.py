@@ -1,6 +1,6 @@
-"""Parses ISO 8601 dates, times and zones exactly as RethinkDB does, with its messages.
+"""Parses ISO 8601 dates, times and zones exactly as RethinkDB does, with its error messages.
 
-One rule: nothing here knows the calendar; it only says which numbers were written.
+This module handles syntax only. Calendar validation is in `pseudo_time`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _POSIX_ZONE: Final = re.compile(r"([A-Za-z<>]*)(?:([+-])?([0-9]+)(?::([0-9]+))?)
 
 @dataclass(slots=True)
 class Parts:
-    """What the text says. `day_of_year` is set for `2020-123`; `zone` is None if the text has none."""
+    """The parsed fields. `day_of_year` is set for `2020-123`; `zone` is None if the text has none."""
 
     year: int
     month: int = 1
@@ -32,7 +32,7 @@ class Parts:
 
 
 class _Reader:
-    """A text and a place in it."""
+    """A cursor over a string."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -115,7 +115,7 @@ def _time(text: str, parts: Parts) -> None:
 
 @lru_cache(maxsize=256)
 def zone(text: str) -> str:
-    """A time zone in its one form, `+hh:mm`; raises RethinkDB's errors."""
+    """Normalizes a time zone to `+hh:mm`. Raises RethinkDB's errors."""
     if text in ("-00", "-00:00"):
         raise ReqlQueryLogicError(f"`{text}` is not a valid time offset.")
     if text == "Z":
@@ -138,7 +138,7 @@ def zone(text: str) -> str:
 
 
 def zone_or_none(text: str) -> str | None:
-    """A time zone in its one form, or None if it is not one."""
+    """Normalizes a time zone, or returns None if it is invalid."""
     try:
         return zone(text)
     except ReqlQueryLogicError:
@@ -162,7 +162,7 @@ def default_zone(text: str) -> str:
 
 
 def parse(text: str, default_timezone: str) -> Parts:
-    """The parts of a date, or of a date and time parted by `T`."""
+    """Parses a date, or a date and time separated by `T`."""
     day, separator, rest = text.partition("T")
     parts = _date(day)
     if separator:

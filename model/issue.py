@@ -1,4 +1,4 @@
-"""A problem that needs attention, as the part that knows of it tells it."""
+"""An issue: a problem that needs an operator's attention, listed in `current_issues`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ISSUES: Final = UUID("c9b12f02-7d0d-44b7-a1d3-7d1f1ea1c8c2")
 
 @dataclass(frozen=True, slots=True)
 class Issue:
-    """kind: RethinkDB's types are known to monitors. about: tells issues of one kind apart."""
+    """`kind` is the issue type, RethinkDB's where one exists. `about` distinguishes issues of one kind."""
 
     kind: str
     about: str
@@ -21,5 +21,5 @@ class Issue:
 
     @property
     def id(self) -> str:
-        """The same as long as the issue is there, on every server."""
+        """A stable ID, the same on every server for as long as the issue lasts."""
         return str(uuid5(ISSUES, f"{self.kind} {self.about}"))

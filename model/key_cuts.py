@@ -1,6 +1,6 @@
-"""Cuts a range of keys into pieces, without a look at what is in it. Pure.
+"""Splits a key range into subranges without reading its contents.
 
-One rule: keys are taken to be spread evenly. Where they are not, pieces are of different size, but never wrong.
+Keys are assumed to be uniformly distributed. If they are not, the subranges differ in size but remain correct.
 """
 
 from __future__ import annotations
@@ -10,21 +10,21 @@ from typing import Final
 
 from rewinddb.model.keys import double_from_key, double_key
 
-DIGITS: Final = 8  # bytes of a key that are reckoned with, behind those that all keys have in common
+DIGITS: Final = 8  # key bytes used for interpolation, after the common prefix
 ALPHABETS: Final = (b"0123456789", b"0123456789abcdef", b"0123456789ABCDEF", bytes(range(256)))
-"""What texts are made of: numbers with leading zeros, UUIDs, anything."""
+"""The alphabets tried for string keys: zero-padded numbers, UUIDs, arbitrary bytes."""
 
 Range = tuple[bytes, bytes]
-"""Keys from the first one on, up to before the second one."""
+"""A half-open key range [low, high)."""
 
 
 def ranges_between(keys: Range, marks: list[bytes]) -> list[Range]:
-    """A range in pieces, of which all but the first begin at the marks."""
+    """Splits the range `keys` at `marks`."""
     return list(zip([keys[0], *marks], [*marks, keys[1]], strict=True))
 
 
 def cut(low: bytes, high: bytes, count: int) -> list[bytes]:
-    """Where up to `count` pieces of [low, high) begin, but for the first one; in order."""
+    """The ascending split points that divide [low, high) into at most `count` subranges."""
     marks: list[bytes] = []
     for mark in _marks(low, high, [at / count for at in range(1, count)]):
         if (marks[-1] if marks else low) < mark < high:

@@ -1,13 +1,15 @@
-"""Keys of bytes that sort as the data do, for rows and secondary indexes.
+"""Order-preserving byte encoding of primary and secondary index keys.
 
-Format 1: a letter for the type, then
+Format 1 is a type letter followed by the value:
+
     A items, 00 | B f or t | N eight bytes, a double made sortable | PB bytes, 00 | PT eight bytes, the epoch |
     S UTF-8, 00 | @ minval | [ maxval
-with 00 and 01 in text and binaries written as 01 01 and 01 02. The letters are RethinkDB's, the order is
-that of `model.order`.
 
-One rule: no key is the beginning of another one, so a key can be followed by anything, and all that begins
-with a key lies in one `prefix_range`. Unlike RethinkDB's, index keys are never cut short.
+In strings and binaries, 00 and 01 are escaped as 01 01 and 01 02. The letters are RethinkDB's, and the order is that of
+`model.order`.
+
+Invariant: no key is a prefix of another, so a key can be followed by any suffix, and everything that starts with a key
+lies in one `prefix_range`. Unlike in RethinkDB, index keys are never truncated.
 """
 
 from __future__ import annotations
@@ -32,10 +34,8 @@ from rewinddb.model.printing import print_datum, printf_g, quoted_bytes, trunc_p
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.pseudo_time import make_time
 
-MAX_PRIMARY_KEY: Final = (
-    128  # bytes in RethinkDB's own writing of a key: the message says 127, without its first letter
-)
-_LOOKED_AT: Final = 250  # RethinkDB looks at no item of an array beyond so many bytes
+MAX_PRIMARY_KEY: Final = 128  # bytes in RethinkDB's key encoding; its message says 127, excluding the type letter
+_LOOKED_AT: Final = 250  # RethinkDB ignores array items beyond this many bytes
 
 _pack_double: Final = struct.Struct(">d").pack
 _unpack_double: Final = struct.Struct(">d").unpack
@@ -53,7 +53,7 @@ def double_key(value: int | float) -> bytes:
 
 
 def double_from_key(raw: bytes) -> int | float:
-    """The number that `double_key` made sortable."""
+    """Inverse of `double_key`."""
     value: float
     if raw[0] & 0x80:
         value = abs(_unpack_double(raw)[0])
@@ -75,10 +75,10 @@ def _unescape(raw: bytes) -> bytes:
 
 
 def _encode(datum: Datum) -> bytes:
-    """Key bytes of what a key may hold, extrema included; callers have refused null and plain objects."""
+    """Encodes a key, including extrema. The caller must have rejected null and plain objects."""
     kind = type(datum)
     if kind is str:
-        if len(datum) < MAX_PRIMARY_KEY and datum.isascii() and datum.isprintable():  # a third of what follows
+        if len(datum) < MAX_PRIMARY_KEY and datum.isascii() and datum.isprintable():  # fast path: a third of the time
             return f"S{datum}\0".encode()
         raw: bytes = datum.encode()
         return b"S" + (_escape(raw) if b"\x00" in raw or b"\x01" in raw else raw) + b"\x00"
@@ -95,7 +95,7 @@ def _encode(datum: Datum) -> bytes:
     return b"PB" + _escape(binary_bytes(datum)) + b"\x00"
 
 
-# ---- what may be a key -----------------------------------------------------------------------------------------
+# ---- key validation
 
 
 def _check_ptype(datum: dict[str, Any]) -> None:
@@ -141,7 +141,7 @@ def _check_items(items: list[Datum], extrema_ok: bool, nulls_ok: bool) -> None:
 
 
 def _rethinkdb_size(datum: Datum, before: int = 0) -> int:
-    """How many bytes RethinkDB's own key of the datum has, after `before` bytes; past its limit any number does."""
+    """`before` plus the size of the datum in RethinkDB's key encoding. Inexact once past the limit."""
     kind = type(datum)
     if kind is str:
         return before + 1 + len(datum.encode())
@@ -183,7 +183,7 @@ def primary_key_bytes(datum: Datum) -> bytes:
     """The storage key of the row with this primary key; raises RethinkDB's errors for what cannot be one."""
     kind = type(datum)
     if kind is str:
-        if len(datum) < MAX_PRIMARY_KEY and datum.isascii() and datum.isprintable():  # a third of what follows
+        if len(datum) < MAX_PRIMARY_KEY and datum.isascii() and datum.isprintable():  # fast path: a third of the time
             return f"S{datum}\0".encode()
         raw: bytes = datum.encode()
         if len(raw) < MAX_PRIMARY_KEY and b"\x00" not in raw:
@@ -217,7 +217,7 @@ def index_key_bytes(datum: Datum) -> bytes:
 
 
 def index_keys(value: Datum, multi: bool) -> list[bytes]:
-    """All index keys for what an index function gave: items that cannot be indexed are left out, as RethinkDB does."""
+    """The index keys for an index function's result. As in RethinkDB, unindexable items are skipped."""
     keys: list[bytes] = []
     for item in value if multi and type(value) is list else (value,):
         try:
@@ -227,11 +227,11 @@ def index_keys(value: Datum, multi: bool) -> list[bytes]:
     return keys
 
 
-# ---- bounds ----------------------------------------------------------------------------------------------------
+# ---- bounds
 
 
 def bound_key(datum: Datum, primary: bool) -> bytes:
-    """The key of a bound of `between`, or of what `get_all` looks for in an index. Extrema are welcome anywhere."""
+    """Encodes a bound of `between` or a key of `get_all`. Extrema are allowed at any depth."""
     if primary:
         _check_primary(datum)
         return _encode(datum)
@@ -250,13 +250,13 @@ def bound_key(datum: Datum, primary: bool) -> bytes:
 
 
 def after_prefix(key: bytes) -> bytes:
-    """The first bytes after everything that begins with `key` (which is never all FF)."""
+    """The exclusive upper bound of the keys that start with `key`, which must not be all FF."""
     trimmed = key.rstrip(b"\xff")
     return trimmed[:-1] + bytes((trimmed[-1] + 1,))
 
 
 def prefix_range(key: bytes) -> tuple[bytes, bytes]:
-    """[low, high) of all that begins with `key`: the entries of an index with that very key."""
+    """The range [low, high) of everything that starts with `key`: the index entries with exactly that key."""
     return key, after_prefix(key)
 
 
@@ -268,11 +268,11 @@ def key_range(
     return (after_prefix(low_key) if low_open else low_key, high_key if high_open else after_prefix(high_key))
 
 
-# ---- back to data ----------------------------------------------------------------------------------------------
+# ---- decoding
 
 
 def key_end(raw: bytes, at: int = 0) -> int:
-    """Where the key that begins at `at` ends."""
+    """The end offset of the key that starts at `at`."""
     letter = raw[at : at + 1]
     if letter == b"S":
         return raw.index(0, at) + 1
@@ -312,7 +312,7 @@ def _decode(raw: bytes, at: int) -> tuple[Datum, int]:
 
 
 def key_from_bytes(raw: bytes) -> Datum:
-    """The datum at the beginning of `raw`, equal to what was encoded; zones of times and the sign of 0 are not kept.
+    """Decodes the key at the start of `raw`. Time zones and the sign of zero are not preserved.
 
     Raises Corrupt.
     """

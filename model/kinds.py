@@ -1,7 +1,7 @@
-"""What kinds of data there are, and the names that RethinkDB gives them.
+"""The ReQL data types and their names in RethinkDB.
 
-One rule: a datum is a plain Python value (None, bool, int, float, str, list, dict); only the two
-extrema have a class of their own. Pseudo-types are dicts with a `$reql_type$`.
+A datum is a plain Python value (None, bool, int, float, str, list, dict); only the two extrema have their own class.
+Pseudo-types are dicts with a `$reql_type$` key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""UUIDs that always belong to the same text: what `r.uuid(text)` gives.
-
-One rule: RethinkDB's own namespace, so that a text has the same UUID there and here.
-"""
+"""Name-based UUIDs for `r.uuid(text)`, in RethinkDB's namespace so that both give the same result."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ _NAMESPACE: Final = bytes.fromhex("91461c99f89d49d2af96d8e2e14e9b58")
 
 
 def uuid_of(name: str) -> str:
-    """The UUID that always belongs to this name (version 5)."""
+    """The version 5 UUID of `name`."""
     digest = bytearray(hashlib.sha1(_NAMESPACE + name.encode(), usedforsecurity=False).digest()[:16])
     digest[6] = digest[6] & 0x0F | 0x50
     digest[8] = digest[8] & 0x3F | 0x80

@@ -1,6 +1,6 @@
-"""Which of the known names a mistyped one was probably meant to be.
+""" "Did you mean" suggestions for mistyped names.
 
-One rule: the answer takes about a millisecond, however many names there are and however long they are.
+Input sizes are capped so that a suggestion takes about a millisecond, whatever the number and length of the names.
 """
 
 from __future__ import annotations
@@ -9,18 +9,18 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-LONGEST: Final = 64  # characters of a name that is looked for
-MOST: Final = 500  # known names that are compared
+LONGEST: Final = 64  # longer input gets no suggestion
+MOST: Final = 500  # maximum candidates compared
 
 
 def did_you_mean(given: str, known: Iterable[str]) -> str:
-    """``Did you mean `...`?``, or an empty text if no known name is near."""
+    """Returns ``Did you mean `...`?``, or an empty string if no known name is close."""
     from difflib import get_close_matches
 
     if len(given) > LONGEST:
         return ""
     known = list(known)
-    prefix = given[: given.rfind(".") + 1]  # a database that is right says nothing about the table
+    prefix = given[: given.rfind(".") + 1]  # if the database name is right, compare only the table names
     own = [name for name in known if name.startswith(prefix)]
     if prefix and own:
         near = did_you_mean(given.removeprefix(prefix), (name.removeprefix(prefix) for name in own))

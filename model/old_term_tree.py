@@ -1,10 +1,10 @@
-"""Term trees as RethinkDB stored them until 2.1: protocol buffers in place of JSON.
+"""Decodes the protocol buffer term trees that RethinkDB stored up to version 2.1.
 
-The messages `Term` and `Datum` of RethinkDB's `ql2.proto`, as far as functions of indexes hold them, turned into the
-form that 2.2 and later store (`term_storage.cc`, convert_term_tree). One rule: the bytes come from archives of
-strangers, so fields that are not known are passed over, and lengths and depth are bounded.
+Converts the `Term` and `Datum` messages of RethinkDB's `ql2.proto`, as far as index functions use them, to the form
+stored by 2.2 and later (`term_storage.cc`, convert_term_tree). The input is untrusted: unknown fields are skipped, and
+lengths and depth are limited.
 
-    Term   1 type, 2 datum, 3 arguments, 4 options (1 key, 2 value); backtraces have numbers of their own
+    Term   1 type, 2 datum, 3 arguments, 4 options (1 key, 2 value); backtraces use other field numbers
     Datum  1 type, 2 boolean, 3 number, 4 string, 5 elements, 6 members (1 key, 2 value)
 """
 
@@ -107,7 +107,7 @@ def _fields(data: bytes | memoryview) -> Message:
 
 
 def _one(message: Message, number: int, kind: type) -> Any:
-    """The field's value; the last one counts, as everywhere in protocol buffers."""
+    """The value of a field. If it is repeated, the last one wins, as usual in protocol buffers."""
     if number not in message:
         raise UnfitArchive(f"A term of the function lacks its field {number}.")
     return _typed(message[number][-1], kind)

@@ -1,12 +1,13 @@
-"""The one order of all data.
+"""The total order and equality of ReQL values.
 
-Types come in the order of their names (ARRAY, BOOL, NULL, NUMBER, OBJECT, PTYPE<BINARY>, PTYPE<GEOMETRY>,
-PTYPE<TIME>, STRING), minval before and maxval after all. Arrays compare item by item, objects field by field in the
-order of their keys, strings and binaries by bytes, times by their epoch whatever the zone, geometries as objects.
-RethinkDB also compares a geometry with an object as two objects, which makes its order circular (object < binary <
-geometry, which may be before the object). Here a geometry is after every object.
+Types are ordered by name (ARRAY, BOOL, NULL, NUMBER, OBJECT, PTYPE<BINARY>, PTYPE<GEOMETRY>, PTYPE<TIME>, STRING), with
+minval first and maxval last. Arrays compare item by item, objects field by field in key order, strings and binaries by
+bytes, times by epoch regardless of zone, and geometries as objects.
 
-One rule: `compare`, `sort_key`, `hashable_key` and the key bytes of `model.keys` always agree (tests/laws).
+RethinkDB also compares a geometry with an object as two objects, which makes its order cyclic (object < binary <
+geometry, which may be before the object). Here a geometry sorts after every object.
+
+Invariant: `compare`, `sort_key`, `hashable_key` and the key bytes of `model.keys` always agree (tests/laws).
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ _STRINGS: Final = frozenset((str,))
 
 
 def sort_keys(data: Sequence[Datum]) -> Sequence[Any]:
-    """Keys for all of the data at once; where all are numbers or all are strings, the data themselves."""
+    """Sort keys for all of `data`. If all are numbers or all are strings, they are their own keys."""
     kinds = set(map(type, data))
     if kinds <= _NUMBERS or kinds <= _STRINGS:
         return data
@@ -99,7 +100,7 @@ _PLAIN: Final = frozenset((int, float, str))
 
 
 def equal(left: Datum, right: Datum) -> bool:
-    """Whether RethinkDB calls the two equal: 1 and 1.0 and -0.0 and 0 are, 1 and true are not."""
+    """ReQL equality: 1 equals 1.0 and -0.0 equals 0, but 1 does not equal true."""
     kind, other = type(left), type(right)
     if kind in _PLAIN or other in _PLAIN:
         return bool(left == right) and (kind is other or (kind in _NUMBERS and other in _NUMBERS))
@@ -116,6 +117,6 @@ def equal(left: Datum, right: Datum) -> bool:
 
 
 def hashable_key(datum: Datum) -> Any:
-    """A key for sets and dicts, the same for equal data and for no others; strings and numbers are their own."""
+    """A key for sets and dicts that is equal exactly for equal data. Strings and numbers are their own keys."""
     kind = type(datum)
     return datum if kind in _PLAIN else sort_key(datum)

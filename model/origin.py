@@ -1,22 +1,23 @@
-"""Who wrote the effects in the log, from where, and with which query.
+"""Write provenance in the log: records which user, address and query produced each effect, and defines query IDs.
 
-An effect on a row may have one item more than `model/effect` says, its mark. Readers that know no marks never look that
-far. It counts for the effects behind it, too, up to the next mark; effects before the first one are of unknown queries.
+A row effect may have one extra item beyond those in `model/effect`: its origin mark, which older readers ignore. A mark
+also applies to the following effects, up to the next mark. Effects before the first mark have an unknown origin.
 
-    0                                  of an unknown query
-    [client, text, new, entry, place]  of a client's query; zeros at the end are left out
-        client      a number, or [number, user, address], which describes it
-        text        a number, or [number, text]
-        new         how many of the query's rows in this entry were not there before
-        entry       the log index of the query's first write, if that was an earlier entry; place: of that effect in it
+    0                                  an unknown query
+    [client, text, new, entry, place]  a client's query; trailing zeros are omitted
+        client      a number, or [number, user, address] to define that number
+        text        a number, or [number, text] to define that number
+        new         how many of the query's rows in this entry did not exist before
+        entry       the log index of the query's first write, if that was in an earlier entry
+        place       the position of that first write within its entry
 
-One rule: a number means what was described last, and in each chapter of 4096 entries or 8 MB everything is described
-anew. So whoever begins to read one chapter earlier knows all queries, and a log that was shortened nearly all.
+A number refers to its latest definition. All definitions are repeated in each chapter of the log (4096 entries or 8
+MB). A reader that starts one chapter early can therefore resolve every query, and a truncated log resolves nearly all.
 
-Effects on the catalog take no mark. Before them is one that deletes a system document which never was:
+Catalog effects carry no mark. They are preceded by the deletion of a system document that never existed:
 
     [DELETE_SYSTEM, "origins", key]    key: [user, address, text, entry, place, what] as JSON
-        what        [change, what, name] of something that is not in the catalog, such as a branch, else left out
+        what        optional: [change, what, name] of an object outside the catalog, such as a branch
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from rewinddb.model.errors import BadSetting
 
 CHAPTER_ENTRIES: Final = 4096
 CHAPTER_BYTES: Final = 8 << 20
-ENTRY_BYTES: Final = CHAPTER_BYTES // CHAPTER_ENTRIES  # what an entry counts beside its size
+ENTRY_BYTES: Final = CHAPTER_BYTES // CHAPTER_ENTRIES  # counted per entry, in addition to its size
 ORIGINS: Final = "origins"
 KEY_DIGEST_BYTES: Final = 6
 
@@ -49,7 +50,7 @@ Mark = tuple[Any, ...] | int
 
 
 class Origin(NamedTuple):
-    """Who wrote, from where, and the query without its data. Empty texts: that is not known."""
+    """The user, client address and query text (without its data) of a write. Empty strings mean unknown."""
 
     user: str = ""
     address: str = ""
@@ -61,12 +62,15 @@ UNKNOWN_MARK: Final = 0
 
 
 class QueryName(NamedTuple):
-    """A query ID: the log index of a query's first write, and the position of that effect in the entry. It means the
-    same on every server, in every vault and after any restart.
+    """A query ID: the log index of a query's first write, and the position of that effect in the entry.
 
-    last: makes it a range, of all queries with the first one's origin that began up to the entry `last`.
-    tables, key, entries: limit it to the writes to these table IDs, to the row with this `key_digest`, and in the
-    entries from one log index to another.
+    It is the same on every server, in every vault and after any restart.
+
+    Attributes:
+        last: Extends the ID to all queries of the same origin that began up to this entry.
+        tables: Limits it to writes to these table IDs.
+        key: Limits it to the row with this `key_digest`.
+        entries: Limits it to an inclusive range of log indexes.
     """
 
     entry: int
@@ -126,7 +130,7 @@ def key_digest(key: bytes) -> str:
 
 
 class QueryEffects(NamedTuple):
-    """What one query did in one entry of the log. new: how many of the rows were not there before."""
+    """The effects of one query in one log entry. `new` counts the rows that did not exist before."""
 
     query: QueryName
     origin: Origin
@@ -135,10 +139,10 @@ class QueryEffects(NamedTuple):
 
 
 class WritingQuery:
-    """A query that writes. client: (user, address).
+    """A write query in progress. `client` is (user, address).
 
-    entry, place: where its first write is in the log; 0 until then. Queries that write once need no place, so those of
-    one client and text may share the object.
+    `entry` and `place` locate its first write in the log, and are 0 until then. Queries that write only once need no
+    position, so those with the same client and text may share one object.
     """
 
     __slots__ = ("chapter", "client", "entry", "marks", "place", "text")
@@ -148,38 +152,38 @@ class WritingQuery:
         self.text = text
         self.entry = 0
         self.place = 0
-        self.chapter: object = None  # in which it has these marks, for no new row and for one
+        self.chapter: object = None  # the chapter for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 
     def began(self, entry: int, place: int) -> None:
-        """A write of it is in the log, and more may come; the first one counts."""
+        """Records the position of a write, if it is the query's first."""
         if not self.entry:
             self.entry, self.place = entry, place
 
 
 class OriginMarks:
-    """Makes the marks, in the order in which the effects get into the log."""
+    """Generates origin marks. Must be called in the order in which the effects enter the log."""
 
     def __init__(self) -> None:
         self.begin_chapter()
 
     def begin_chapter(self) -> None:
-        """Everything is described anew. To be called, too, when marked effects did not get into the log."""
+        """Resets the definitions. Must also be called when marked effects did not reach the log."""
         self._chapter = object()
         self._clients: dict[tuple[str, str], int] = {}
         self._texts: dict[str, int] = {}
         self._left_bytes = CHAPTER_BYTES
 
     def count_entry(self, size: int) -> None:
-        """To be called for every entry, with the bytes of its payload."""
+        """Counts an entry with `size` payload bytes towards the chapter limit. Call for every entry."""
         self._left_bytes -= size + ENTRY_BYTES
         if self._left_bytes < 0:
             self.begin_chapter()
 
     def mark(self, query: WritingQuery, new: int) -> Mark:
-        """The mark of the query's first effect in an entry. new: how many rows there were not there before."""
+        """The mark for the query's first effect in an entry, in which it adds `new` rows."""
         if query.chapter is self._chapter and new < 2 and not query.entry:
-            return query.marks[new]  # as for nearly every write
+            return query.marks[new]  # the common case
         clients, texts = self._clients, self._texts
         client: Any = clients.get(query.client)
         text: Any = texts.get(query.text)
@@ -195,38 +199,37 @@ class OriginMarks:
 
 
 def marked(effect: Effect, mark: Mark) -> Effect:
-    """An effect on a row with its mark."""
     return (*effect, mark)
 
 
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
-    """What stands before a query's effects on the catalog, or tells by itself what was done (change, what, name)."""
+    """The marker that precedes a query's catalog effects, or by itself records `done` (change, what, name)."""
     key: list[Any] = [*query.client, query.text, query.entry, query.place, *([list(done)] if done else ())]
     return (_DELETE_SYSTEM, ORIGINS, json.dumps(key, separators=(",", ":")))
 
 
 KnownOrigins = tuple[int, dict[int, tuple[str, str]], dict[int, str]]
-"""What a reader of the log needs to go on: the next log index, clients and texts by number"""
+"""The state needed to resume reading: the next log index, and the clients and texts by number."""
 
 
 def is_catalog_mark(effect: Effect) -> bool:
-    """Whether an effect only says whose the next ones are."""
+    """Whether an effect only records the origin of the effects after it."""
     return bool(effect[0] == _DELETE_SYSTEM and effect[1] == ORIGINS)
 
 
 def origin_of(effect: Effect) -> Origin:
-    """What the mark of effects on the catalog says."""
+    """The origin recorded in a catalog marker."""
     return Origin(*json.loads(effect[2])[:3])
 
 
 def done_beside(effect: Effect) -> Sequence[str]:
-    """(change, what, name) of what a mark tells by itself; else nothing."""
+    """The (change, what, name) recorded in a catalog marker, or an empty sequence."""
     items = json.loads(effect[2])
     return items[_MARK_ITEMS] if len(items) > _MARK_ITEMS else ()
 
 
 class OriginReader:
-    """Reads the marks of a log, entry by entry. known: from where another reader stopped."""
+    """Decodes origin marks entry by entry. `known` resumes from another reader's state."""
 
     def __init__(self, known: KnownOrigins = (0, {}, {})) -> None:
         self._next_index = known[0]
@@ -235,13 +238,13 @@ class OriginReader:
 
     @property
     def known(self) -> KnownOrigins:
-        """By which another reader goes on behind the last entry."""
+        """The state from which another reader can resume after the last entry read."""
         return self._next_index, self._clients, self._texts
 
     def read(self, log_index: int, effects: Sequence[Effect]) -> list[QueryEffects]:
-        """An entry's effects by query, in their order; packed rows are one effect.
+        """Groups an entry's effects by query, in order. Packed rows count as one effect.
 
-        To be called for every entry. Behind a gap queries are unknown until they are described anew.
+        Must be called for every entry. After a gap, origins are unknown until they are defined again.
         """
         if log_index != self._next_index:
             self._clients.clear()

@@ -1,7 +1,7 @@
-"""Many rows of one table in one block of bytes, as in images and in the log.
+"""Packed rows: a compressed block of rows of one table, as used in base backups and in the log.
 
-Format: a Zstandard frame that says how large it is unpacked, of MessagePack [[key, ...], [row, ...]]. One rule: the
-unpacked size is known and limited before anything is unpacked.
+The format is a Zstandard frame, with its content size, of MessagePack [[key, ...], [row, ...]]. The content size is
+checked against a limit before decompression.
 """
 
 from __future__ import annotations
@@ -15,34 +15,33 @@ from rewinddb.model.errors import Corrupt
 from rewinddb.model.undecodable import UNDECODABLE
 
 MAX_UNPACKED_BYTES: Final = 256 << 20  # a single row may be as large as a query (128 MB)
-PACK_LEVEL: Final = 1  # of zstd, for rows that are packed to be unpacked soon
+PACK_LEVEL: Final = 1  # zstd level, for rows that will be unpacked soon
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]])
 
 
 def pack_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
-    """Rows under their keys."""
     return pack_plain(plain_rows(keys, rows))
 
 
 def unpack_rows(packed: bytes) -> tuple[list[bytes], list[bytes]]:
-    """(keys, rows), as many of the one as of the other. Raises Corrupt."""
+    """Returns (keys, rows) of equal length. Raises Corrupt."""
     return rows_in(unpack_plain(packed))
 
 
 def plain_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
-    """What a frame of these rows unpacks to."""
+    """Encodes rows without compressing them."""
     return _ENCODER.encode((keys, rows))
 
 
 def pack_plain(plain: bytes) -> bytes:
-    """A frame that unpacks to that."""
+    """Compresses the output of `plain_rows`."""
     return zstandard.ZstdCompressor(level=PACK_LEVEL).compress(plain)
 
 
 def unpack_plain(packed: bytes) -> bytes:
-    """What a frame unpacks to. Raises Corrupt."""
+    """Decompresses a frame. Raises Corrupt."""
     try:
         size = zstandard.frame_content_size(packed)
         if not 0 < size <= MAX_UNPACKED_BYTES:
@@ -53,7 +52,7 @@ def unpack_plain(packed: bytes) -> bytes:
 
 
 def rows_in(plain: bytes | memoryview) -> tuple[list[bytes], list[bytes]]:
-    """(keys, rows) of what a frame unpacks to. Raises Corrupt."""
+    """Decodes (keys, rows) from a decompressed frame. Raises Corrupt."""
     try:
         keys, rows = _DECODER.decode(plain)
     except UNDECODABLE as error:

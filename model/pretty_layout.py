@@ -1,9 +1,9 @@
-"""Breaks a text of nested parts into lines of a width, exactly as RethinkDB breaks its printed queries.
+"""The line-breaking algorithm of the query pretty-printer, matching RethinkDB's output exactly.
 
-A document consists of texts, possible breaks and nests. One rule: either all breaks of a nest are taken or none, and
-lines inside it start at the column where it begins. The method is Oppen's, in the streaming form of Kiselyov, Peyton
-Jones and Sabry. RethinkDB's is `pprint/pprint.cc`, whose habits are kept: widths in bytes, arithmetic of 64 bits,
-breaks outside any nest always taken.
+A document consists of strings, optional breaks and nests. Either all breaks of a nest are taken or none, and its lines
+are indented to the column where it starts. The algorithm is Oppen's, in the streaming form of Kiselyov, Peyton Jones
+and Sabry. The quirks of RethinkDB's `pprint/pprint.cc` are kept: widths in bytes, 64-bit arithmetic, and breaks outside
+any nest always taken.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _WORD = 1 << 64
 
 @dataclass(frozen=True, slots=True)
 class Break:
-    """A place for a line break: `flat` is printed without one, `after` on the next line with one. None: always one."""
+    """An optional line break: prints `flat` if not taken, else a newline and `after`. `flat=None` forces it."""
 
     flat: str | None
     after: str = ""

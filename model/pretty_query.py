@@ -1,13 +1,12 @@
-"""The text of a stored function, as `index_status` and `get_write_hook` show it in their field `query`.
+"""Pretty-prints a stored function for the `query` field of `index_status` and `get_write_hook`.
 
-RethinkDB prints functions as its JavaScript driver would write them, in lines of about 80 characters:
-`indexCreate('x', function(var1) { return r.add(var1("a"), 1); })`. Tools compare these texts, so the one rule is to
-print what RethinkDB prints, with its oddities: strings are not escaped, a chain of calls on a row loses the `r.` of
-what is inside its arguments, nothing is printed below 15 terms.
+RethinkDB prints functions in JavaScript driver syntax, in lines of about 80 characters: `indexCreate('x',
+function(var1) { return r.add(var1("a"), 1); })`. Tools compare these strings, so the output must match RethinkDB's,
+including its quirks: strings are not escaped, a call chain on a row drops the `r.` inside its arguments, and terms
+deeper than 15 levels are elided.
 
-There are two steps, as in RethinkDB's `pprint/js_pprint.cc` and `pprint/pprint.cc`: a term becomes a document of
-texts, possible breaks and indentations, and the document is laid out in a width. The caller's `names` maps the
-numbers of terms to the names of the protocol.
+As in RethinkDB's `pprint/js_pprint.cc` and `pprint/pprint.cc`, a term is first converted to a document of strings,
+optional breaks and indentations, which is then laid out. The caller's `names` maps term numbers to protocol names.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ def _words(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-# Not called on what comes before them with a dot: r.eq(a, b), not a.eq(b).
+# Terms printed in prefix form: r.eq(a, b), not a.eq(b).
 _PREFIX_TERMS = _words(
     """ERROR UUID HTTP DB EQ NE LT LE GT GE NOT ADD SUB MUL DIV MOD BIT_AND BIT_OR BIT_XOR BIT_NOT BIT_SAL BIT_SAR
     OBJECT RANGE DB_CREATE DB_DROP DB_LIST BRANCH OR AND JSON ISO8601 EPOCH_TIME NOW TIME MONDAY TUESDAY WEDNESDAY
@@ -48,7 +47,7 @@ Names = Callable[[int], str]
 
 
 def index_query(name: str, function: FunctionBlob, names: Names) -> str:
-    """The `query` of an index in `index_status`. names: number of a term -> its name in the protocol, `GET_FIELD`."""
+    """The `query` of an index in `index_status`. `names` maps a term number to a name such as `GET_FIELD`."""
     options = [f"{option}: true" for option in ("multi", "geo") if getattr(function, option)]
     tail = f", {{{', '.join(options)}}}" if options else ""
     return f"indexCreate('{name}', {function_text(function, names)}{tail})"
@@ -82,7 +81,7 @@ def _variable_name(number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Term:
-    """A term taken apart. value: of a DATUM only."""
+    """A destructured term. `value` is set only for a DATUM."""
 
     name: str
     args: Sequence[Any] = ()
@@ -201,7 +200,7 @@ class _Printer:
         head = Nest(("tion (", Nest(parts), ") {", NEWLINE, body))
         return Nest(("func", head, NEWLINE, "}"))
 
-    # A chain r.a(1).b(2)(3) is collected from its end to its start, then turned around.
+    # A chain r.a(1).b(2)(3) is collected from its end to its start, then reversed.
 
     def chain(self, term: _Term) -> Doc:
         links: list[Doc] = []
@@ -223,7 +222,7 @@ class _Printer:
         return Nest((self.term(raw), *reversed(links)))
 
     def _link(self, term: _Term, links: list[Doc]) -> tuple[bool, Any]:
-        """Adds a link; -> whether the chain needs `r.` if it starts here, and the term to its left or _CHAIN_START."""
+        """Adds a link. Returns whether a chain starting here needs `r.`, and the term to its left or _CHAIN_START."""
         if term.name == "BRACKET":
             outer_expr, self.in_expr = self.in_expr, True
             links.append(")")
@@ -250,7 +249,7 @@ class _Printer:
         if term.options:
             links.append(self.options(term))
         if len(term.args) > 1:
-            # RethinkDB prints the arguments from the last to the first; with its depth counter that shows
+            # RethinkDB visits the arguments in reverse order, which affects its depth counter.
             parts = [self.term(raw) for raw in reversed(term.args[1:])]
             if term.options:
                 links.append(COMMA)

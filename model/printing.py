@@ -1,8 +1,8 @@
-"""Data as text, exactly as RethinkDB prints it in messages, `to_json_string` and `coerce_to`.
+"""Formats data exactly as RethinkDB does in error messages, `to_json_string` and `coerce_to`.
 
-One rule: text for a person or a program to read comes from here. What a driver only parses may be printed faster
-(`model.datum.dumps`). RethinkDB prints with rapidjson, whose floats and escapes differ from other printers, and whose
-pretty printer loses its indentation around binaries.
+Use this module wherever the text itself is visible to users. JSON that a driver only parses can use the faster
+`model.datum.dumps`. RethinkDB prints with rapidjson, whose floats and escapes differ from other encoders, and whose
+pretty printer drops the indentation around binaries.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ TRUNCATE_AT: Final = 300  # bytes of a datum that fit in a message
 
 MOST_KNOWN: Final = 1 << 16
 LONGEST_KNOWN: Final = 64  # bytes
-BYTES_BY_POINT: Final = 64  # in a text with more there are more strings than fractions
+BYTES_BY_POINT: Final = 64  # with more bytes per decimal point, a text has more strings than fractions
 _SAME: Final[set[bytes]] = set()  # fractions that RethinkDB writes with the same digits as orjson
 _SEPARATED: Final = bytes.maketrans(b":[]{}", b",,,,,")
-_NO_NUMBER: Final = bytes(set(range(256)) - set(b'0123456789.e+-:,[]{}"'))  # the letters that are left out
+_NO_NUMBER: Final = bytes(set(range(256)) - set(b'0123456789.e+-:,[]{}"'))  # the bytes to delete
 _FRACTION: Final = re.compile(rb",(-?\d++[.e][^,]*+)")
 _NO_INTEGER: Final = re.compile(rb"-?\d+(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)")
 
@@ -38,7 +38,7 @@ def number_text(number: int | float) -> str:
         return "-0.0" if math.copysign(1, number) < 0 else "0.0"
     sign = "-" if number < 0 else ""
     digits, place = digits_of(abs(number))
-    point = len(digits) + place  # how many digits stand before the decimal point
+    point = len(digits) + place  # digits before the decimal point
     if len(digits) <= point <= 21:
         return f"{sign}{digits}{'0' * place}.0"
     if 0 < point <= 21:
@@ -63,12 +63,12 @@ def string_text(text: str) -> str:
 
 
 def refuse_extremum(datum: Extremum) -> ReqlQueryLogicError:
-    """The error for `r.minval` or `r.maxval` where JSON is wanted."""
+    """The error for `r.minval` or `r.maxval` where JSON is required."""
     return ReqlQueryLogicError(f"Cannot convert `r.{'minval' if datum is MINVAL else 'maxval'}` to JSON.")
 
 
 def json_text(datum: Datum, stored: bytes | None = None) -> str:
-    """Compact JSON with sorted keys, exactly as `to_json_string` gives it. stored: the text of a stored row."""
+    """Compact JSON with sorted keys, as `to_json_string` gives it. `stored` is the row's stored text, if any."""
     if datum.__class__ is float:
         return number_text(datum)
     if stored is not None:
@@ -88,19 +88,21 @@ def json_text(datum: Datum, stored: bytes | None = None) -> str:
 
 
 def _like_rapidjson(raw: bytes) -> bytes:
-    """The text that orjson made of an array or object, with the digits that RethinkDB writes."""
+    """Rewrites the floats in orjson's output for an array or object with RethinkDB's digits."""
     if len(raw) > BYTES_BY_POINT * raw.count(b".") and _has_same_numbers(raw):
         return raw
     pieces = raw.split(b'"')
     if b'\\"' in raw:
         pieces = _joined(pieces)
-    pieces[::2] = map(_BETWEEN.__getitem__, pieces[::2])  # every other piece is in a string
+    pieces[::2] = map(_BETWEEN.__getitem__, pieces[::2])  # the odd pieces are string contents
     return b'"'.join(pieces)
 
 
 def _has_same_numbers(raw: bytes) -> bool:
-    """Whether all fractions are known to have RethinkDB's digits already, which is seen without splitting the text.
-    What only looks like another number, in a string, may make it say no."""
+    """Whether all fractions already have RethinkDB's digits, checked without splitting the text.
+
+    Number-like text inside a string may cause a false negative.
+    """
     found = _FRACTION.findall(raw.translate(_SEPARATED, _NO_NUMBER))
     return _SAME.issuperset(found) or all(map(_is_same, found))
 
@@ -117,7 +119,7 @@ def _is_same(number: bytes) -> bool:
 
 
 class _Between(dict[bytes, bytes]):
-    """What stands between two strings, as RethinkDB writes it. Many come again, and are kept."""
+    """Caches the RethinkDB formatting of the JSON text between two strings."""
 
     def __missing__(self, piece: bytes) -> bytes:
         text = _NO_INTEGER.sub(_digits, piece) if b"." in piece or b"e" in piece else piece
@@ -132,9 +134,9 @@ _BETWEEN: Final = _Between()
 
 
 def _joined(pieces: list[bytes]) -> list[bytes]:
-    """What was split at quotes, put together again where a quote is part of a string."""
+    """Rejoins the pieces that were split at escaped quotes."""
     out = [pieces[0]]
-    is_open = False  # whether the last piece goes on
+    is_open = False  # whether the last piece ends in an escaped quote
     for piece in pieces[1:]:
         if is_open:
             out[-1] += b'"' + piece
@@ -183,7 +185,7 @@ def _scalar_text(datum: Datum) -> str:
 
 
 def print_datum(datum: Datum) -> str:
-    """`pretty_text` for a message, which is written where no query can be ended any more: a long text is left out."""
+    """`pretty_text` for error messages. Omits oversized values, since a size error cannot be raised there."""
     if can_be_shown(datum):
         return pretty_text(datum)
     return f"A value over size limit `{MAX_SHOWN_BYTES}` bytes."
@@ -207,7 +209,7 @@ def _is_binary(datum: Datum) -> bool:
 
 
 def _write_pretty(datum: Datum, out: list[str], depth: int) -> None:
-    """Binaries stand compact, without the line break, indent or tab that would come before them."""
+    """Binaries are printed compactly, without the preceding line break, indent or tab."""
     kind = type(datum)
     if kind is str:
         out.append(string_text(datum))
@@ -237,7 +239,7 @@ def _write_pretty(datum: Datum, out: list[str], depth: int) -> None:
 
 
 def truncate(text: str) -> str:
-    """At most 300 bytes of text; what is longer ends in `...`."""
+    """Truncates `text` to 300 bytes, ending in `...` if it was longer."""
     if len(text) * 4 <= TRUNCATE_AT:
         return text
     raw = text.encode()

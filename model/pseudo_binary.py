@@ -1,7 +1,7 @@
-"""Binaries: `{"$reql_type$": "BINARY", "data": base64}`.
+"""The BINARY pseudo-type: `{"$reql_type$": "BINARY", "data": base64}`.
 
-One rule: `data` is always in the one form that RethinkDB prints (lines of 76 letters parted by
-CR LF, padded), so that equal bytes are equal text.
+Invariant: `data` is normalized to RethinkDB's form (padded, in CRLF-separated lines of 76 characters), so equal bytes
+have equal text.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _LINE: Final = 76
 
 
 def encode_base64(raw: bytes) -> str:
-    """Base64 in lines of 76 letters."""
+    """Base64 in lines of 76 characters."""
     return _in_lines(binascii.b2a_base64(raw, newline=False))
 
 
@@ -31,9 +31,9 @@ def _in_lines(letters: bytes) -> str:
 
 
 def _padded(text: str) -> bytes:
-    """The letters without white space, which may lack their padding. Raises ReqlQueryLogicError.
+    """Strips whitespace from base64 text and adds any missing padding. Raises ReqlQueryLogicError.
 
-    Texts have many megabytes: only calls into C may look at each letter.
+    The input can be many megabytes, so all per-character work must run in C.
     """
     before, _, after = text.partition("=")
     letters = before.encode("ascii", "replace").translate(None, _SPACE)
@@ -49,7 +49,6 @@ def _padded(text: str) -> bytes:
 
 
 def make_binary(raw: bytes) -> dict[str, Any]:
-    """The datum for these bytes."""
     return {PTYPE_KEY: BINARY, "data": encode_base64(raw)}
 
 
@@ -59,7 +58,7 @@ def binary_bytes(datum: dict[str, Any]) -> bytes:
 
 
 def validated(datum: dict[str, Any]) -> dict[str, Any]:
-    """The binary in its one form; raises ReqlQueryLogicError when its fields are not those of a binary."""
+    """Returns the normalized binary. Raises ReqlQueryLogicError if its fields are invalid."""
     letters: bytes | None = None
     for key in sorted(datum):
         if key == PTYPE_KEY:
@@ -70,5 +69,5 @@ def validated(datum: dict[str, Any]) -> dict[str, Any]:
         letters = _padded(datum["data"])
     if letters is None:
         raise ReqlQueryLogicError("Invalid binary pseudotype: lacking `data` key.")
-    end = binascii.b2a_base64(binascii.a2b_base64(letters[-4:]), newline=False)  # its last bits may be set, unused
+    end = binascii.b2a_base64(binascii.a2b_base64(letters[-4:]), newline=False)  # clear unused trailing bits
     return {PTYPE_KEY: BINARY, "data": _in_lines(letters[:-4] + end)}

@@ -1,7 +1,6 @@
-"""Geometries: `{"$reql_type$": "GEOMETRY", "type", "coordinates", "crs"?}`.
+"""The GEOMETRY pseudo-type: `{"$reql_type$": "GEOMETRY", "type", "coordinates", "crs"?}`.
 
-One rule: only the shape of the object is checked here; whether the coordinates make sense is
-checked where a geometry is made or used.
+Only the shape of the object is checked here. Coordinates are validated where a geometry is created or used.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from rewinddb.model.kinds import PTYPE_KEY, expect
 
 
 def validated(datum: dict[str, Any]) -> dict[str, Any]:
-    """The same geometry; raises RethinkDB's errors for missing, extra or mistyped fields."""
+    """Returns `datum`, or raises RethinkDB's errors for missing, extra or mistyped fields."""
     for key in sorted(datum):
         if key == "coordinates":
             expect(datum[key], "ARRAY")

@@ -1,8 +1,8 @@
-"""Times: `{"$reql_type$": "TIME", "epoch_time": seconds, "timezone": "+hh:mm"}`.
+"""The TIME pseudo-type: `{"$reql_type$": "TIME", "epoch_time": seconds, "timezone": "+hh:mm"}`.
 
-One rule: a time is its epoch, in whole milliseconds; the time zone, always a fixed offset, only says how
-it is shown. RethinkDB leaves calendar work to Boost, so its limits are Boost's: the years 1400 to 9999 and
-offsets from -12:00 to +14:00 wherever a calendar is needed; a mere epoch may lie outside.
+A time's value is its epoch, in whole milliseconds; the time zone, always a fixed offset, affects only its display.
+RethinkDB uses Boost for calendar operations, so those have Boost's limits: years 1400 to 9999 and offsets from -12:00
+to +14:00. A time that needs no calendar may lie outside them.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ def to_milliseconds(seconds: float) -> float:
 
 
 def make_time(epoch: float, timezone: str = "+00:00") -> dict[str, Any]:
-    """A time datum from seconds since 1970 and a zone already in its one form."""
-    if 1 <= epoch < _SURELY:  # the usual case of the line below, by fewer steps
+    """A time datum from seconds since 1970 and a normalized zone."""
+    if 1 <= epoch < _SURELY:  # fast path for the common case
         millis = int(epoch * 1000.0 + 0.5)
         seconds = millis / 1000.0 if millis % 1000 else millis // 1000
         return {PTYPE_KEY: TIME, "epoch_time": seconds, "timezone": timezone}
@@ -67,7 +67,7 @@ def make_time(epoch: float, timezone: str = "+00:00") -> dict[str, Any]:
 
 
 def validated(datum: dict[str, Any]) -> dict[str, Any]:
-    """The time in its one form; raises `Invalid time object constructed (...)`."""
+    """Returns the normalized time, or raises `Invalid time object constructed (...)`."""
     epoch, zone = datum.get("epoch_time"), datum.get("timezone")
     if len(datum) == 3 and type(zone) is str and (zone == "+00:00" or _clean(zone)):
         if type(epoch) is int:
@@ -120,7 +120,7 @@ def _calendar_error(reason: str) -> ReqlQueryLogicError:
 
 
 def _checked(micros: int) -> int:
-    """Microseconds since 1970 if they fall into the years that Boost knows."""
+    """Returns `micros` (since 1970) if it is within Boost's range of years, else raises."""
     if not _FIRST <= micros < _END:
         raise _calendar_error("Year is out of valid range: 1400..9999")
     return micros
@@ -128,7 +128,7 @@ def _checked(micros: int) -> int:
 
 @lru_cache(maxsize=256)
 def _offset(zone: str) -> int:
-    """Microseconds east of Greenwich of a zone in its one form; raises when Boost would refuse it."""
+    """The UTC offset of a normalized zone, in microseconds. Raises if Boost would reject it."""
     minutes = int(zone[1:3]) * 60 + int(zone[4:6])
     if zone[0] == "-":
         minutes = -minutes
@@ -144,7 +144,7 @@ def _whole_micros(seconds: float) -> int:
 
 
 def _local(time: dict[str, Any]) -> tuple[int, int]:
-    """(microseconds since 1970 on the clock of the time's own zone, offset in microseconds)."""
+    """Returns (local time in microseconds since 1970, UTC offset in microseconds)."""
     offset = _offset(time["timezone"])
     epoch = time["epoch_time"]
     if 0 <= epoch < _SURELY:
@@ -157,7 +157,7 @@ def _local(time: dict[str, Any]) -> tuple[int, int]:
     return _checked(utc + offset), offset
 
 
-_SURELY: Final = 1e11  # seconds since 1970 that are times of the calendar in any zone
+_SURELY: Final = 1e11  # epochs from 0 up to this are within the calendar's range in every zone
 
 
 def _date_of(micros: int) -> date:
@@ -200,9 +200,9 @@ def from_parts(
 
 
 def _from_plain_iso8601(text: str) -> dict[str, Any] | None:
-    """The time in `YYYY-MM-DDThh:mm:ss.ssssss+hh:mm`, the form that drivers write, with a fraction or without.
+    """Fast path for `YYYY-MM-DDThh:mm:ss.ssssss+hh:mm` (fraction optional), the form that drivers write.
 
-    None if it has any peculiarity: then the long way, which takes ten times as long, tells what of it.
+    Returns None for anything unusual, which the general parser, ten times slower, then handles.
     """
     zone = text[-6:]
     if _PLAIN_ISO8601.match(text) is None or zone == "-00:00":
@@ -219,7 +219,7 @@ def _from_plain_iso8601(text: str) -> dict[str, Any] | None:
 
 
 def from_iso8601(text: str, default_timezone: str = "") -> dict[str, Any]:
-    """`r.iso8601`; raises RethinkDB's errors for what it does not read."""
+    """`r.iso8601`. Raises RethinkDB's errors for invalid input."""
     plain = _from_plain_iso8601(text)
     if plain is not None:
         return plain
@@ -251,7 +251,7 @@ def to_iso8601(time: dict[str, Any]) -> str:
 
 
 def in_timezone(time: dict[str, Any], timezone: Any) -> dict[str, Any]:
-    """The same moment shown in another zone."""
+    """The same instant in another zone."""
     expect(timezone, "STRING")
     return {**time, "timezone": iso8601.zone(timezone)}
 
@@ -272,7 +272,7 @@ def time_of_day(time: dict[str, Any]) -> int | float:
 
 
 def _seconds(time: dict[str, Any], micros: int) -> int | float:
-    # The fraction is the epoch's own, so before 1970 it is negative: that is how RethinkDB answers, too.
+    # The fraction comes from the epoch, so it is negative before 1970, as in RethinkDB.
     fraction = math.modf(float(time["epoch_time"]))[0]
     return _number(micros // _SECOND % 60 + _round_half_away(fraction * 1000) / 1000)
 
@@ -290,8 +290,9 @@ _PORTIONS: Final[dict[str, Callable[[dict[str, Any], int], int | float]]] = {
 
 
 def portion_of(name: str) -> Callable[[dict[str, Any]], int | float]:
-    """What gives a time's year, month, day, day_of_week (1 is Monday), day_of_year, hours, minutes or seconds, in its
-    zone."""
+    """The getter for a time's local year, month, day, day_of_week (Monday is 1), day_of_year, hours, minutes or
+    seconds.
+    """
     found = _PORTIONS[name]
     return lambda time: found(time, _local(time)[0])
 
@@ -300,7 +301,7 @@ def portion_of(name: str) -> Callable[[dict[str, Any]], int | float]:
 
 
 def add_seconds(time: dict[str, Any], seconds: float) -> dict[str, Any]:
-    """The time so many seconds later, in the same zone."""
+    """Adds `seconds` to a time, keeping its zone."""
     return make_time(float(time["epoch_time"]) + seconds, time["timezone"])
 
 

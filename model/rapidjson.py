@@ -1,7 +1,7 @@
-"""Parses JSON, and refuses what RethinkDB's parser (rapidjson) refuses, in its words.
+"""Parses JSON, rejecting the same input as RethinkDB's parser (rapidjson) with the same error messages.
 
-One rule: the fast parser decides whether the text is JSON. The slow one here only finds the message. While they read a
-long text, others have turns.
+A fast parser decides whether the text is valid; the slow one in this module only determines the message. Both yield to
+the event loop while reading long input.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)")
 _FRACTION: Final = re.compile(r"\.([0-9]*)")
 _EXPONENT: Final = re.compile(r"[eE][+-]?([0-9]*)")
 _LETTERS: Final = re.compile(r'[^"\\\x00-\x1f]*')
-_ESCAPE: Final = (  # a whole one; of two halves of a pair, both
+_ESCAPE: Final = (  # one complete escape, or both halves of a surrogate pair
     r'\\(?:["\\/bfnrt]|u(?:(?![dD][89abAB])[0-9A-Fa-f]{4}|[dD][89abAB][0-9A-Fa-f]{2}\\u[dD][c-fC-F][0-9A-Fa-f]{2}))'
 )
-# Atomic groups, since Python before 3.11.5 loses its place where what `)*+` repeats fails behind its first letter.
+# Atomic groups, because Python before 3.11.5 mishandles `)*+` when the group fails after its first character.
 _ESCAPES: Final = re.compile(rf'(?>(?:{_ESCAPE}[^"\\\x00-\x1f]*+){{1,1000}})')
 _GAP: Final = r"[ \n\r\t]*+"
 _TEXT: Final = rf'"(?>(?:[^"\\\x00-\x1f]++|{_ESCAPE}){{0,1000}})"'
@@ -43,12 +43,12 @@ _CONTAINERS: Final = (dict, list)
 _HEX: Final = re.compile(r"[0-9A-Fa-f]{4}")
 _items_of: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _NO_JSON: Final = (*UNDECODABLE, orjson.JSONDecodeError, UnicodeEncodeError)
-PIECE_LETTERS: Final = 256 << 10  # of a long array that are read before others have a turn
+PIECE_LETTERS: Final = 256 << 10  # characters of a long array parsed between yields
 VALUES_A_BREATH: Final = 500
 
 
 def _holding(value: str) -> str:
-    """What matches a value, and arrays and objects of few such values."""
+    """A pattern that matches `value`, or a small array or object of such values."""
     array = rf"\[{_GAP}(?>(?:{value}{_GAP}(?>(?:,{_GAP}{value}{_GAP}){{0,50}}))?)\]"
     member = rf"{_TEXT}{_GAP}:{_GAP}{value}{_GAP}"
     return rf"(?:{value}|{array}|\{{{_GAP}(?>(?:{member}(?>(?:,{_GAP}{member}){{0,50}}))?)\}})"
@@ -56,7 +56,7 @@ def _holding(value: str) -> str:
 
 @cache
 def _faultless(bracket: str) -> re.Pattern[str]:
-    """Matches values that are simple and right in an array or object, with all that stands before the next value."""
+    """A pattern that skips simple valid values in an array or object, up to the start of the next value."""
     simple = _holding(_holding(_PLAIN))
     name = "" if bracket == "[" else rf"{_TEXT}{_GAP}:{_GAP}"
     return re.compile(rf"(?>(?:{simple}{_GAP},{_GAP}{name}){{1,100}})")
@@ -67,11 +67,11 @@ class BadJson(ValueError):
 
 
 def _run_on() -> None:
-    """The `maybe_yield` of callers that cannot let others run."""
+    """The default `maybe_yield`: does nothing."""
 
 
 def parse(text: str, maybe_yield: Callable[[], object] = _run_on) -> Datum:
-    """The datum that the text stands for. Raises BadJson, and ReqlQueryLogicError for JSON that is no datum."""
+    """Parses `text` to a datum. Raises BadJson, or ReqlQueryLogicError for JSON that is not a valid datum."""
     try:
         if len(text) > PIECE_LETTERS and _IS_ARRAY.match(text):
             return _long_array(text, maybe_yield)
@@ -81,7 +81,7 @@ def parse(text: str, maybe_yield: Callable[[], object] = _run_on) -> Datum:
 
 
 def _long_array(text: str, maybe_yield: Callable[[], object]) -> Datum:
-    """The array's items, some of them at a time."""
+    """Parses a long array in chunks, yielding between them."""
     out: list[Datum] = []
     piece: list[str] = []
     size = 0
@@ -103,7 +103,7 @@ def _whole(text: str) -> Datum:
 
 
 def _is_plain(text: str, value: Any) -> bool:
-    """Whether the text is that of the value letter for letter, so that nothing was lost."""
+    """Whether `value` encodes back to exactly `text`, so that parsing lost nothing."""
     try:
         return orjson.dumps(value) == text.encode()
     except TypeError:  # it is too deep
@@ -115,7 +115,7 @@ def _has_lost_names(text: str, value: Any) -> bool:
 
 
 def _count_names(value: Any) -> int:
-    """Of all fields in the value. The text has more names where one comes twice, or where a string looks like one."""
+    """Counts the keys in `value`. The text seems to have more if a key is repeated or a string resembles one."""
     if value.__class__ is dict:
         return len(value) + sum(_count_names(item) for item in value.values() if item.__class__ in _CONTAINERS)
     return sum(map(_count_names, value)) if value.__class__ is list else 0
@@ -137,7 +137,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 class _Fault:
-    """Reads a text as rapidjson does, up to the first fault."""
+    """Scans a text as rapidjson does, up to the first error."""
 
     def __init__(self, text: str, maybe_yield: Callable[[], object] = _run_on) -> None:
         self.text = text
@@ -167,7 +167,7 @@ class _Fault:
         self.at = match.end()
 
     def _values(self) -> None:
-        """One value with all that is in it, without recursion: the text may be deeper than Python goes."""
+        """Scans one value and its contents iteratively, since nesting may exceed Python's recursion limit."""
         open_brackets: list[str] = []
         for count in itertools.count(1):
             if not count % VALUES_A_BREATH:
@@ -198,13 +198,13 @@ class _Fault:
                 return
 
     def _step_over(self, faultless: re.Pattern[str]) -> None:
-        """Passes many values at a time, up to the beginning of one that needs a closer look."""
+        """Skips many values at a time, up to the first that needs detailed scanning."""
         while match := faultless.match(self.text, self.at):
             self.at = match.end()
             self._maybe_yield()
 
     def _after_value(self, open_brackets: list[str]) -> bool:
-        """Steps over what follows a value; False at the end of the outermost one."""
+        """Skips what follows a value. Returns False at the end of the outermost one."""
         while open_brackets:
             self._space()
             letter, is_object = self._next(), open_brackets[-1] == "{"
@@ -273,7 +273,7 @@ class _Fault:
         self.at += 1
 
     def _after_letters(self) -> str:
-        """Steps over all that needs no closer look; what comes then."""
+        """Skips valid string contents and returns the next character."""
         match = _LETTERS.match(self.text, self.at)
         while match is not None:
             self.at = match.end()

@@ -1,8 +1,7 @@
-"""RethinkDB's own binary serialisation of small values, as far as its function blobs contain them.
+"""RethinkDB's binary serialization of datums, as far as it occurs in function blobs.
 
-A function that captured variables carries their values in this form (RethinkDB's
-`rdb_protocol/serialize_datum.cc`). One rule: bytes come from strangers, so every length is checked
-against what is left before anything is taken, and nesting is bounded.
+A function stores the values of its captured variables in this form (RethinkDB's `rdb_protocol/serialize_datum.cc`). The
+input is untrusted: every length is checked against the remaining bytes before use, and nesting is limited.
 
     varint        base 128, low group first, high bit = more follows; at most 64 bits
     string        varint length, bytes
@@ -46,7 +45,7 @@ _VARINT_SHIFT_MAX = 63
 
 
 class SerialReader:
-    """Takes values off the front of `data`; every method raises UnfitArchive where bytes are missing or senseless."""
+    """Reads values sequentially from `data`. Every method raises UnfitArchive on truncated or invalid input."""
 
     def __init__(self, data: bytes | memoryview, offset: int = 0) -> None:
         self.data = data
@@ -91,7 +90,7 @@ class SerialReader:
         return value
 
     def count(self) -> int:
-        """A varint that counts things of at least one byte each, so it cannot exceed what is left."""
+        """Reads an element count. Elements take at least one byte, so it cannot exceed the remaining size."""
         count = self.varint()
         if count > self.remaining:
             raise UnfitArchive(f"{count} elements announced at offset {self.offset}, {self.remaining} bytes are left.")

@@ -1,8 +1,8 @@
-"""Users' texts as a terminal or a log may show them: characters that a person would not see are written out.
+"""Escapes invisible and control characters in user-supplied text before it reaches a terminal or a log.
 
-The name of a backup may hold line breaks, which fake log lines, escapes, which control a terminal, and marks of
-direction, which change the order of a text. One rule: whoever prints a line sends it through here. The escapes are
-those of JSON, so a JSON document stays one.
+A backup's name, for example, may contain line breaks that forge log lines, terminal escape sequences, or bidirectional
+marks that reorder text. All printed lines must pass through this module. The escapes are JSON's, so valid JSON stays
+valid.
 """
 
 from __future__ import annotations
@@ -12,28 +12,28 @@ from typing import Final
 
 _UNSEEN: Final = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # control characters but tab and line feed
-    "\u061c\u200b\u200e\u200f\u202a-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"  # direction, and what has no width
-    "\u2028\u2029\ud800-\udfff\U000e0000-\U000e007f]"  # line ends, halves of characters, tags
+    "\u061c\u200b\u200e\u200f\u202a-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"  # bidirectional and zero-width characters
+    "\u2028\u2029\ud800-\udfff\U000e0000-\U000e007f]"  # line separators, surrogates, tags
 )
 _SHORT: Final = {"\r": "\\r"}
 
 
 def visible(text: str) -> str:
-    """The text with escapes for what cannot be seen; tabs and line feeds stay."""
+    """Escapes invisible characters, except tabs and line feeds."""
     if text.isascii() and text.isprintable():
         return text
     return _UNSEEN.sub(_escape, text)
 
 
 def one_line(text: str) -> str:
-    """The same on one line."""
+    """Like `visible`, but also escapes tabs and line feeds."""
     if text.isascii() and text.isprintable():
         return text
     return visible(text).replace("\n", "\\n").replace("\t", "\\t")
 
 
 def indented(text: str) -> str:
-    """A message of several lines, whose further ones cannot be taken for messages of their own."""
+    """Like `visible`, but indents continuation lines so that they cannot pass for separate messages."""
     return visible(text).replace("\n", "\n    ")
 
 

@@ -1,7 +1,7 @@
-"""Reads text from files that people made: UTF-8, or what the byte-order mark at the beginning says.
+"""Reads user-provided text files as UTF-8, or in the encoding given by a byte order mark (BOM).
 
-Notepad, PowerShell and spreadsheets begin a file with such a mark, which is no part of the text. One rule: nothing is
-guessed. What is neither marked nor UTF-8 is refused with its line.
+Notepad, PowerShell and spreadsheets write a BOM, which is not part of the text. The encoding is never guessed: a file
+without a BOM that is not UTF-8 is rejected, with the line number.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 from rewinddb.model.errors import BadSetting
 
 MARK_BYTES_MAX: Final = 4
-_MARKS: Final = (  # those of UTF-32 first: they begin like those of UTF-16
+_MARKS: Final = (  # UTF-32 before UTF-16, whose BOM is a prefix
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -23,7 +23,7 @@ _MARKS: Final = (  # those of UTF-32 first: they begin like those of UTF-16
 
 
 def marked_encoding(start: bytes) -> tuple[str | None, int]:
-    """(encoding, length of the mark) of a file that begins with these bytes; (None, 0) without a mark."""
+    """Returns (encoding, BOM length) for a file that starts with `start`, or (None, 0) without a BOM."""
     return next(((encoding, len(mark)) for mark, encoding in _MARKS if start.startswith(mark)), (None, 0))
 
 

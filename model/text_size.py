@@ -1,9 +1,9 @@
-"""The length of a datum as JSON text, before it is written.
+"""Estimates the JSON size of a datum before encoding it, to reject oversized values early.
 
-Data share their parts: thirty steps of `[x, x]` take a few hundred bytes of memory and a billion of text. An encoder
-cannot be stopped half way. So callers that may have such data ask for the check (`CAREFUL`), and are refused in time.
+Datums can share substructures: thirty steps of `[x, x]` take a few hundred bytes of memory but a billion bytes of text,
+and an encoder cannot be interrupted. Callers that may produce such values enable the check with `CAREFUL`.
 
-One rule: the check takes as long as the datum has memory, not as long as its text.
+The check takes time proportional to the datum's memory, not to its text.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.model.kinds import Datum
 
 MAX_TEXT_BYTES: Final = 128 << 20
-"""Of one datum, as of one query that could send it."""
+"""The limit for one datum, equal to that for a query."""
 
 MAX_SHOWN_BYTES: Final = 1 << 20
-"""Of one datum in the message of an error."""
+"""The limit for a datum in an error message."""
 
 CAREFUL: Final[ContextVar[bool]] = ContextVar("careful", default=False)
-"""Whether what runs has functions, and so may give data that share their parts."""
+"""Whether the running query has functions, and so may produce shared substructures."""
 
 
 def check_text(datum: Datum) -> None:
@@ -43,7 +43,7 @@ def can_be_shown(datum: Datum) -> bool:
 
 
 def _is_flat(datum: Datum, most_bytes: int) -> bool:
-    """Whether its lines are not indented by more than so much in all."""
+    """Whether the total indentation of the pretty-printed text is at most `most_bytes`."""
     size = depth = 0
     level = [datum]
     while level and size <= most_bytes:
@@ -55,22 +55,22 @@ def _is_flat(datum: Datum, most_bytes: int) -> bool:
 
 
 def least_size(datum: list[Datum] | dict[str, Datum]) -> int:
-    """At least how many bytes the text has, and half of it or more where most are texts."""
+    """A lower bound on the JSON size; at least half of it if the contents are mostly strings."""
     return _size(datum, {})
 
 
 def check_size(size: int) -> None:
-    """The same for who knows the size."""
+    """Like `check_text`, for a known size."""
     if size > MAX_TEXT_BYTES:
         raise ReqlResourceLimitError(f"A value over size limit `{MAX_TEXT_BYTES}` bytes.")
 
 
 FEW: Final = 2000
-"""Arrays and objects that are looked at as often as they are written, which is faster than to know them again."""
+"""Up to this many arrays and objects, visiting shared ones repeatedly is faster than memoizing them."""
 
 
 def _is_small(datum: Datum, most_bytes: int) -> bool:
-    """Whether the text is certainly shorter. False if that would take long to say."""
+    """Whether the text is certainly shorter than `most_bytes`. False if that cannot be decided quickly."""
     waiting = [datum]
     size = 0
     for held in waiting:
@@ -89,7 +89,7 @@ def _is_small(datum: Datum, most_bytes: int) -> bool:
 
 
 def _size(held: Datum, known: dict[int, int]) -> int:
-    """At least how many bytes the text of an array or object has. known: sizes by id."""
+    """A lower bound on the JSON size of an array or object. `known` memoizes sizes by object ID."""
     size = known.get(id(held))
     if size is None:
         size = 2 * len(held)

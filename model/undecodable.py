@@ -1,7 +1,7 @@
-"""The errors that decoders raise for bytes that they cannot read, as one tuple for `except`.
+"""The exceptions that decoders raise for invalid input, as one tuple for `except`.
 
-One rule: whoever decodes bytes from outside catches all of them. msgspec has its own class for wrong shapes, but
-raises Python's errors for strings that are not UTF-8 and for nesting that is too deep.
+Code that decodes external bytes must catch all of them. msgspec has its own class for wrong shapes, but raises built-in
+errors for invalid UTF-8 and excessive nesting.
 """
 
 from __future__ import annotations

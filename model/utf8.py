@@ -1,6 +1,6 @@
-"""Bytes to text, with RethinkDB's messages for bytes that are not UTF-8.
+"""Decodes UTF-8, with RethinkDB's error messages for invalid input.
 
-One rule: text in data is always valid UTF-8, so bytes become text only here or in a JSON parser.
+Strings in datums are always valid UTF-8, because bytes become text only here or in a JSON parser.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ _SMALLEST = {2: 0x80, 3: 0x800, 4: 0x10000}
 
 
 def as_text(raw: bytes) -> str:
-    """The text; raises ReqlQueryLogicError that says what is wrong and where."""
+    """Decodes `raw`, or raises ReqlQueryLogicError with the reason and position."""
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
@@ -23,8 +23,10 @@ def as_text(raw: bytes) -> str:
 
 
 def _first_fault(raw: bytes, start: int) -> tuple[int, str]:
-    """(position, reason) of the fault in the character that begins at `start`. As in RethinkDB, the position is that of
-    the last byte that was taken for a part of the character."""
+    """Returns (position, reason) of the error in the character at `start`.
+
+    As in RethinkDB, the position is that of the last byte consumed as part of the character.
+    """
     first = raw[start]
     length = 2 if first >> 5 == 0b110 else 3 if first >> 4 == 0b1110 else 4 if first >> 3 == 0b11110 else 0
     if not length:

@@ -1,12 +1,12 @@
-"""RewindDB: a database server for RethinkDB's drivers, and methods for the official Python driver.
+"""RewindDB: a RethinkDB-compatible database server, and extensions for the official Python driver.
 
     import rewinddb
     from rethinkdb import r
 
     r.db("mydb").backup().run(conn)
 
-One rule: importing this package imports nothing else. The methods of `driver_methods` are added to the driver as soon
-as it is imported, before or after this package, so that a server that needs no driver does not load one.
+Importing this package imports nothing else, so the server does not load the driver. The methods of `driver_methods` are
+added to the driver when it is imported, whether before or after this package.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class _AfterDriver:
 
         def execute_and_extend(module: ModuleType) -> None:
             execute(module)
-            import_module(_METHODS)  # which adds them
+            import_module(_METHODS)  # importing it adds the methods
 
         spec.loader.exec_module = execute_and_extend  # type: ignore[method-assign]
         return spec

@@ -1,4 +1,4 @@
-"""`python -m rewinddb` is the command `rewinddb`."""
+"""Runs the `rewinddb` command as `python -m rewinddb`."""
 
 from rewinddb.server.commands.main import main
 

@@ -1,6 +1,6 @@
-"""The control groups that this process is in: Linux's limits for containers and services.
+"""Finds this process's Linux control groups (cgroups), which limit containers and services, and its CPU quota.
 
-One rule: a group is bound by those that it is a part of, too. So all of them are told, from the innermost one on.
+A cgroup is also bound by its ancestors' limits, so all of them are considered, from the innermost outwards.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-V2: Final = "sys/fs/cgroup"  # of version 1, each controller has a folder below
+V2: Final = "sys/fs/cgroup"  # in cgroup v1, each controller has a subdirectory
 
 
 def groups_with(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path, bool]]:
-    """The folder of each group that may limit what a controller counts ("cpu", "memory"), and whether it is one of
-    version 1. None on systems other than Linux. root: where Linux' folders are.
+    """Yields (directory, is cgroup v1) for each group that may limit `controller` ("cpu" or "memory").
+
+    Yields nothing on other operating systems. `root` is the root of the file system.
     """
     try:
         lines = (root / "proc/self/cgroup").read_text().splitlines()
@@ -35,15 +36,14 @@ def groups_with(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path,
 
 
 def core_count(root: Path = Path("/")) -> int:
-    """The processors that this process may use: those it is bound to, or what the quotas of its container or service
-    allow. root: where Linux' folders are."""
+    """The number of cores available to this process, given its CPU affinity and cgroup quotas."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     quotas = [_quota(folder, is_v1) for folder, is_v1 in groups_with("cpu", root)]
     return max(1, min([cores, *(quota for quota in quotas if quota is not None)]))
 
 
 def _quota(folder: Path, is_v1: bool) -> int | None:
-    """How many whole processors a control group may use; None without a limit."""
+    """A cgroup's CPU quota in whole cores, or None if it is unlimited."""
     try:
         if is_v1:
             allowed, period = ((folder / name).read_text() for name in ("cpu.cfs_quota_us", "cpu.cfs_period_us"))

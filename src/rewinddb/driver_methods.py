@@ -1,18 +1,18 @@
-"""Backups in the official Python driver: importing this module adds methods to it.
+"""Adds backup, restore, undo and branch methods to the official Python driver when imported.
 
     import rewinddb
     from rethinkdb import r
 
-    r.db("mydb").backup().run(conn)                     # waits; the row of the finished backup
+    r.db("mydb").backup().run(conn)                     # waits; returns the row of the finished backup
     r.db("mydb").table("mytable").backup(name="before the change").run(conn)
     r.db("mydb").backups().run(conn)                    # newest first
-    r.db("mydb").restore().run(conn)                    # as the newest backup of it has it
+    r.db("mydb").restore().run(conn)                    # from its newest backup
     r.backup().run(conn)                                # the whole server
-    r.undo("48210").run(conn)                           # takes back what that query wrote
-    r.branch_create("staging").run(conn)                # a writable copy of everything; the row with its port
+    r.undo("48210").run(conn)                           # reverts that query's writes
+    r.branch_create("staging").run(conn)                # a writable copy of everything; returns the row with its port
 
-One rule: each is plain ReQL on the tables of database `rethinkdb`, so it works on every loop type, in functions and
-in any other driver, written out. What fails raises ReqlRuntimeError with the reason.
+Each method builds plain ReQL on the tables of the `rethinkdb` database, so it works with every loop type and inside
+functions, and can be written out in any other driver. Failures raise ReqlRuntimeError with the reason.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _SYSTEM = "rethinkdb"
 
 
 def _insert(table: str, row: Any) -> Any:
-    """Inserts a row that is waited for; gives the row as it is then, or raises what went wrong."""
+    """A query that inserts `row` into a system table and returns the resulting row, or raises the first error."""
     return _inserted(r.db(_SYSTEM).table(table).insert(row, return_changes="always"))
 
 
@@ -41,7 +41,7 @@ def _inserted(inserted: Any) -> Any:
 
 
 def _given(fields: dict[str, Any]) -> dict[str, Any]:
-    """The fields that were given. A trailing _ is Python's way around its own words (`as_`)."""
+    """Drops fields that are None, and strips the trailing underscore from names such as `as_`."""
     return {name.removesuffix("_"): value for name, value in fields.items() if value is not None}
 
 
@@ -54,19 +54,19 @@ def _of_table(table: Any) -> Any:
 
 
 def _backup_database(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
-    """Backs a database up; the row of `backups` when it is finished. fields: vault, vaults, hold, max_bytes_per_s."""
+    """Backs up a database and returns its row in `backups`. `fields`: vault, vaults, hold, max_bytes_per_s."""
     asked = _given({"name": name, "wait": wait, **fields})
     return _of_database(self).do(lambda database: _insert("backups", r.expr(asked).merge({"databases": [database]})))
 
 
 def _backup_table(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
-    """Backs a table up; as for a database."""
+    """Backs up a table. Takes the same arguments as for a database."""
     asked = _given({"name": name, "wait": wait, **fields})
     return _of_table(self).do(lambda table: _insert("backups", r.expr(asked).merge({"tables": [table]})))
 
 
 def _backup_all(name: str | None = None, wait: bool = True, **fields: Any) -> Any:
-    """Backs the whole server up; as for a database."""
+    """Backs up the whole server. Takes the same arguments as for a database."""
     return _insert("backups", _given({"name": name, "wait": wait, **fields}))
 
 
@@ -109,7 +109,7 @@ def _image_of(row: Any) -> Any:
 
 
 def _newest(backups: Any) -> Any:
-    """Where the newest of some backups lies, as fields of a restore."""
+    """The `to` and `vault` fields that restore the first of `backups`, which are sorted newest first."""
     return (
         backups.limit(1)
         .coerce_to("array")
@@ -122,9 +122,11 @@ def _newest(backups: Any) -> Any:
 
 
 def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: Any) -> Any:
-    """Restores a database: to its newest backup, or to a moment (`to`: "latest", "index:N", a time, "image:NAME").
+    """Restores a database and returns the row in `restores`.
 
-    fields: those of the table `restores`, such as vault, as_, key. The row of `restores` when it is finished.
+    Args:
+        to: The recovery target: "latest", "index:N", a time or "image:NAME". Defaults to the newest backup.
+        fields: Other fields of the `restores` table, such as vault, as_ and key.
     """
     asked = _given({"to": to, "wait": wait, **fields})
 
@@ -136,7 +138,7 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
 
 
 def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) -> Any:
-    """Restores a table that is there (as a database does); one that was dropped is asked for through its database."""
+    """Restores an existing table, like a database. To restore a dropped table, go through its database."""
     asked = _given({"to": to, "wait": wait, **fields})
 
     def restore(table: Any) -> Any:
@@ -147,12 +149,12 @@ def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) 
 
 
 def _restore_all(to: Any = "latest", wait: bool = True, **fields: Any) -> Any:
-    """Restores what the newest moment of a vault holds, or another moment."""
+    """Restores everything in a vault, to the latest state or to the recovery target `to`."""
     return _insert("restores", _given({"to": to, "wait": wait, **fields}))
 
 
 def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
-    """Reverts what queries wrote, by ID, or with user, address, since and until; the row of `undos` at its end.
+    """Reverts the writes of queries, selected by ID or by user, address, since and until. Returns the `undos` row.
 
     fields: those of the table `undos`, such as dry_run, into, overwrite, delta, table, keys.
     """
@@ -160,14 +162,16 @@ def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
 
 
 def _branches() -> Any:
-    """The branches of this very server: each member of a cluster has its own."""
+    """The branches of the connected server. Each member of a cluster has its own."""
     return r.db(_SYSTEM).table("branches", read_mode="outdated")
 
 
 def _branch_create(name: str, prepare: Sequence[Any] = (), **fields: Any) -> Any:
-    """Makes a branch; its row, with its port and the new password. prepare: queries that run before anybody connects.
+    """Creates a branch and returns its row, with its port and new password.
 
-    fields: those of the table `branches`, such as at, from_, expires, allow, keep_passwords.
+    Args:
+        prepare: Queries to run on the branch before any client can connect.
+        fields: Other fields of the `branches` table, such as at, from_, expires, allow and keep_passwords.
     """
     row = {"name": name, **{field.removesuffix("_"): value for field, value in fields.items()}}
     if prepare:
@@ -176,17 +180,17 @@ def _branch_create(name: str, prepare: Sequence[Any] = (), **fields: Any) -> Any
 
 
 def _branch_reset(name: str) -> Any:
-    """Makes a branch anew, with port and passwords as they are; its row."""
+    """Recreates a branch, keeping its port and passwords, and returns its row."""
     return _done(_branches().get(name).update({"reset": True}, return_changes="always"), name, "new_val")
 
 
 def _branch_drop(name: str) -> Any:
-    """Drops a branch, whoever is connected; the row that it had."""
+    """Drops a branch, even if clients are connected, and returns its last row."""
     return _done(_branches().get(name).delete(return_changes="always"), name, "old_val")
 
 
 def _done(changed: Any, name: str, which: str) -> Any:
-    """The row of the branch that was changed; raises what went wrong."""
+    """A query that returns the changed branch's row, or raises the error."""
     return changed.do(
         lambda result: r.branch(
             result["errors"] > 0,
@@ -199,7 +203,7 @@ def _done(changed: Any, name: str, which: str) -> Any:
 
 
 def extend() -> None:
-    """Adds the methods; importing the module has done it already."""
+    """Adds the methods to the driver. Importing this module already calls it."""
     for kind, functions in (
         (ast.DB, (_backup_database, _backups_of_database, _restore_database)),
         (ast.Table, (_backup_table, _backups_of_table, _restore_table)),
@@ -222,14 +226,14 @@ def extend() -> None:
 
 
 def _send_all_passwords() -> None:
-    """The driver sends passwords in Latin-1 and fails for all others; from now on it sends those in UTF-8."""
+    """Patches the driver, which supports only Latin-1 passwords, to send all others as UTF-8."""
     begin = HandshakeV1_0.__init__
     if getattr(begin, "sends_all_passwords", False):
         return
 
     def begin_with_any(self: Any, decoder: Any, encoder: Any, host: Any, port: Any, user: Any, password: Any) -> None:
         if isinstance(password, str) and any(ord(character) > 0xFF for character in password):
-            password = password.encode("utf-8").decode("latin-1")  # whose Latin-1 is the UTF-8
+            password = password.encode("utf-8").decode("latin-1")  # the driver's Latin-1 encoding then yields UTF-8
         begin(self, decoder, encoder, host, port, user, password)
 
     begin_with_any.sends_all_passwords = True  # type: ignore[attr-defined]

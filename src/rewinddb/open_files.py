@@ -1,7 +1,7 @@
-"""How many files and connections a process may have open, and who gets them.
+"""Raises the file descriptor limit and divides it between connections, the storage engine and other uses.
 
-One rule: connections never take the last ones. The log, the rows and backups need files to go on, and a server that
-gets none for them has to stop.
+Invariant: connections never take the last descriptors. The log, the storage engine and backups need them, and the
+server has to stop if they get none.
 """
 
 from __future__ import annotations
@@ -19,18 +19,20 @@ from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.server")
 
-WANTED: Final = 65_536  # as deploy/rewinddb.service gives
+WANTED: Final = 65_536  # the limit set by deploy/rewinddb.service
 LEAST: Final = 128
-MANY: Final = 16_384  # from here on, rows may keep all of their files open, which saves a look-up for each read
-ROWS_SHARE: Final = 4  # one in so many is kept for the files of rows
-OTHERS: Final = 32  # are kept for the log, backups, child processes and other servers of the cluster,
-OTHERS_SHARE: Final = 16  # and one in so many
+MANY: Final = 16_384  # from this limit on, the engine keeps all its files open, saving a lookup per read
+ROWS_SHARE: Final = 4  # 1/N of the limit is reserved for the storage engine
+OTHERS: Final = 32  # reserved for the log, backups, child processes and cluster connections,
+OTHERS_SHARE: Final = 16  # plus 1/N of the limit
 WARN_EVERY_S: Final = 60.0
 
 
 def allow_open_files() -> None:
-    """Raises the limit as far as the system lets a program do that itself. Shells and many services start programs with
-    1,024, and leave it to them to ask for more. Raises RewindError where too few are possible."""
+    """Raises the soft limit towards WANTED. Raises RewindError if the hard limit is too low.
+
+    Shells and many service managers start programs with a soft limit of 1,024.
+    """
     now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED if most == resource.RLIM_INFINITY else min(WANTED, most)
     if wanted < LEAST:
@@ -43,13 +45,13 @@ def allow_open_files() -> None:
 
 
 def limit() -> int:
-    """How many this process may have open at the moment."""
+    """The current soft limit on open files."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return WANTED if most == resource.RLIM_INFINITY else most
 
 
 def most_row_files(is_main: bool) -> int:
-    """How many files a storage engine may keep open; -1: all. is_main: it holds all rows of the server."""
+    """How many files a storage engine may keep open, or -1 for all. `is_main` marks the server's main engine."""
     most = limit()
     return -1 if most >= MANY else most // (ROWS_SHARE if is_main else OTHERS_SHARE)
 
@@ -59,14 +61,14 @@ def _next_file() -> int:
         handle = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
     except OSError as error:
         if error.errno in (errno.EMFILE, errno.ENFILE):
-            return sys.maxsize  # there is none left
+            return sys.maxsize  # no descriptor is free
         raise
     os.close(handle)
     return handle
 
 
 class Places:
-    """Tells whether there is a place for one more connection. The system gives each new file the lowest free number."""
+    """Admission control for connections. Relies on each new file getting the lowest free descriptor number."""
 
     def __init__(self, most_files: Callable[[], int] = limit, seconds: Callable[[], float] = time.monotonic) -> None:
         self._most_files = most_files
@@ -74,13 +76,17 @@ class Places:
         self._warned_s: float | None = None
 
     def free(self) -> int:
-        """For about how many more connections there are places."""
+        """The approximate number of further connections that can be accepted."""
         most = self._most_files()
         return most - most // ROWS_SHARE - OTHERS - most // OTHERS_SHARE - _next_file()
 
     def refusal(self, number: int | None = None, is_member: bool = False) -> str | None:
-        """Why a new connection is refused, or None. number: that of its open file, or None if it has none yet.
-        is_member: it may be another server, and gets one of the last places."""
+        """The reason for refusing a new connection, or None.
+
+        Args:
+            number: The connection's descriptor, or None if it has none yet.
+            is_member: The connection may be from another cluster member, which can use part of the reserve.
+        """
         most = self._most_files()
         others = OTHERS + most // OTHERS_SHARE
         kept = most // ROWS_SHARE + (others // 2 if is_member else others)
@@ -99,4 +105,4 @@ class Places:
 
 
 PLACES: Final = Places()
-"""Of this process."""
+"""The instance for this process."""

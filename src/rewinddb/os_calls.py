@@ -1,6 +1,6 @@
-"""What operating systems do differently: syncs that reach the disk, and a clock that goes on while the machine sleeps.
+"""Portable wrappers for durable file syncs and for a monotonic clock that keeps running during suspend.
 
-One rule: whoever needs a file, a folder's names or a moment to survive the machine asks here, and nowhere else.
+All code that needs either must use this module, since operating systems differ in both.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from pathlib import Path
 from typing import Final
 
 _FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
-"""Of macOS, whose `fsync` leaves the data in the drive's own cache, where a power cut takes it."""
+"""macOS only. Its `fsync` leaves data in the drive's cache, which a power loss discards."""
 
-_NOT_HERE: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # some network file systems know only `fsync`
+_NOT_HERE: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # some network file systems support only `fsync`
 
 _SLEEPLESS: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Linux's CLOCK_MONOTONIC stands still while the machine sleeps; that of macOS goes on."""
+"""CLOCK_MONOTONIC stops during suspend on Linux, but not on macOS."""
 
 
 def sync_file(
     handle: int, full_sync: int | None = _FULL_SYNC, control: Callable[[int, int], object] = fcntl.fcntl
 ) -> None:
-    """What was written to an open file, or a folder's names, are on the disk when this returns. Raises OSError."""
+    """Makes an open file's contents or an open directory's entries durable. Raises OSError."""
     if full_sync is not None:
         try:
             control(handle, full_sync)
@@ -38,11 +38,11 @@ def sync_file(
 
 
 sync_data: Final[Callable[[int], None]] = sync_file if _FULL_SYNC is not None else getattr(os, "fdatasync", os.fsync)
-"""The same for a file's bytes and length alone, which costs less where the system makes a difference."""
+"""Like `sync_file`, for contents and length only, which is cheaper on some systems."""
 
 
 def sync_path(path: Path) -> None:
-    """The same for a file or folder that is not open."""
+    """Like `sync_file`, given the path of a file or directory."""
     handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         sync_file(handle)
@@ -51,16 +51,16 @@ def sync_path(path: Path) -> None:
 
 
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _SLEEPLESS)
-"""Nanoseconds that go on while the process or the whole machine sleeps. A C function: every read asks."""
+"""Monotonic nanoseconds, including time suspended. Implemented in C, because every read calls it."""
 
 
 def boot_seconds() -> float:
-    """The same in seconds."""
+    """`boot_ns` in seconds."""
     return time.clock_gettime(_SLEEPLESS)
 
 
 def boot_id(file: Path = Path("/proc/sys/kernel/random/boot_id")) -> str:
-    """What tells this boot of the machine from others; "" where the system does not say."""
+    """The unique ID of the current boot, or an empty string if the system has none."""
     try:
         return file.read_text(encoding="ascii").strip()
     except OSError:
