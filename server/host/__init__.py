@@ -1,11 +1,11 @@
-"""What a server takes from the machine that it runs on.
+"""The server's interface to the host: event loop, clocks, memory, CPU scheduling, files and network ports.
 
-    event_loop  loop_timers  periodic_tasks  loop_lag           the loop, its timers, and how late it is
-    log_time                                                    the log's time, from the clocks of machine and members
-    memory  heap                                                how much there is, and giving it back
-    cpu_slice  cpu_wait  cpu_alarm  work_threads  subprocesses  processors, and who gets them when
-    data_folder  log_output                                     its files
-    ports  addresses  tls                                       its place in the network
+    event_loop  loop_timers  periodic_tasks  loop_lag           the event loop, its timers and its lag
+    log_time                                                    the log clock, from the local and members' clocks
+    memory  heap                                                measuring and releasing memory
+    cpu_slice  cpu_wait  cpu_alarm  work_threads  subprocesses  CPU scheduling, threads and child processes
+    data_folder  log_output                                     the data directory and log files
+    ports  addresses  tls                                       network endpoints
 
-One rule: nothing here knows what a server is for.
+This package contains no database logic.
 """

@@ -1,7 +1,6 @@
-"""The addresses of this machine, for `server_status`.
+"""Lists this machine's network addresses for `server_status`, where monitors look for the one they connected to.
 
-Monitors look there for the address that they connected to. One rule: nothing is resolved, because a name server that
-does not answer must not keep a server from starting.
+No name is resolved, because an unresponsive DNS server must not block startup.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Calls a function each time the process has used so much processor time, whatever it is doing then.
-
-One rule: it never wakes an idle process.
-"""
+"""A CPU-time timer that interrupts the process periodically, whatever it is running. It never wakes an idle process."""
 
 from __future__ import annotations
 
@@ -12,13 +9,13 @@ from types import FrameType
 
 
 def call_while_busy(every_s: float, look: Callable[[int, FrameType | None], None]) -> None:
-    """`look` is called as a signal's handler, on the main thread."""
+    """Calls `look` as a signal handler, on the main thread, after every `every_s` of CPU time."""
     signal.signal(signal.SIGVTALRM, look)
-    signal.siginterrupt(signal.SIGVTALRM, False)  # system calls of the storage engine go on
+    signal.siginterrupt(signal.SIGVTALRM, False)  # restart the storage engine's system calls
     signal.setitimer(signal.ITIMER_VIRTUAL, every_s, every_s)
-    atexit.register(stop_calling)  # without a handler the signal would end the process
+    atexit.register(stop_calling)  # without a handler, the signal would kill the process
 
 
 def stop_calling() -> None:
-    """Ends that."""
+    """Stops the timer."""
     signal.setitimer(signal.ITIMER_VIRTUAL, 0)

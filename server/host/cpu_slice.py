@@ -1,9 +1,9 @@
-"""How soon a thread that wakes up gets a processor that others use.
+"""Adjusts the thread's scheduler time slice to reduce wake-up latency on a busy machine.
 
-On Linux from 6.12 on, it takes the processor at once from a thread with a longer time slice (sched_setattr(2),
-`sched_runtime`). With equal slices it may wait for 4 ms, which is the time between two ticks of the system's clock.
+From Linux 6.12, a waking thread immediately preempts one with a longer slice (sched_setattr(2), `sched_runtime`). With
+equal slices it may wait for one scheduler tick, 4 ms.
 
-One rule: slices decide who waits, never who gets how much. Where the system knows none, nothing happens.
+Slices affect latency only, not CPU shares. On other systems this module does nothing.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from functools import cache, partial
 from typing import Final
 
 SHORT_S: Final = 0.0001  # for a thread that mostly waits for queries
-LONG_S: Final = 0.01  # for long scans; with more, others who work for some milliseconds would be interrupted for longer
-USUAL_S: Final = 0.0  # the system's own choice, for a thread that is busy: it then answers more at a time
-BUSY_SHARE: Final = 0.5  # of the time
+LONG_S: Final = 0.01  # for long scans; a longer slice would delay threads that run for a few milliseconds
+USUAL_S: Final = 0.0  # the system default, for a busy thread, which then handles more queries per slice
+BUSY_SHARE: Final = 0.5  # utilization from which a thread counts as busy
 
 _NUMBERS: Final = {"x86_64": (314, 315), "aarch64": (274, 275)}
-"""Of the system calls sched_setattr and sched_getattr, for which the C library has no function before glibc 2.41."""
+"""The system call numbers of sched_setattr and sched_getattr, which glibc wraps only from version 2.41."""
 
 _THIS_THREAD: Final = 0
 
@@ -45,7 +45,7 @@ class _Attributes(ctypes.Structure):
 
 @cache
 def _calls() -> tuple[Callable[..., int], Callable[..., int]] | None:
-    """sched_setattr and sched_getattr, where there are any."""
+    """Returns (sched_setattr, sched_getattr), or None if they are unavailable."""
     numbers = _NUMBERS.get(os.uname().machine) if sys.platform == "linux" else None
     if numbers is None:
         return None
@@ -54,7 +54,7 @@ def _calls() -> tuple[Callable[..., int], Callable[..., int]] | None:
 
 
 def set_slice(seconds: float) -> bool:
-    """Sets the slice of the calling thread; 0 for the system's own choice. False where the system takes none."""
+    """Sets the calling thread's slice, or the default for 0. Returns False if that is unsupported."""
     calls = _calls()
     if calls is None:
         return False
@@ -67,7 +67,7 @@ def set_slice(seconds: float) -> bool:
 
 
 class Slices:
-    """Chooses the slice of the thread that makes it. worked_s: the time that the thread has worked."""
+    """Chooses the slice of the calling thread from its load. `worked_s` returns the thread's CPU time."""
 
     def __init__(
         self,
@@ -80,11 +80,11 @@ class Slices:
         self._use = use
         self._looked = seconds(), worked_s()
         self._scans = 0
-        self._own_s = SHORT_S  # without long scans
+        self._own_s = SHORT_S  # the slice while no long scan runs
         self._used_s = -1.0
 
     def look(self) -> None:
-        """To be called about every second."""
+        """Updates the slice from recent utilization. Call about every second."""
         now_s, worked_s = self._seconds(), self._worked_s()
         looked_s, before_s = self._looked
         self._looked = now_s, worked_s
@@ -93,7 +93,7 @@ class Slices:
 
     @contextmanager
     def scanning(self) -> Iterator[None]:
-        """A long scan runs meanwhile. Whoever wakes up does not wait for it."""
+        """A context that uses a long slice during a scan, so that waking threads preempt it."""
         self._scans += 1
         self._choose()
         try:

@@ -1,7 +1,4 @@
-"""How long a thread was ready to run and had no processor, as Linux counts it (proc(5), schedstat).
-
-One rule: on systems without this count the time is always 0.
-"""
+"""Measures how long a thread has waited for a CPU while runnable (Linux schedstat, proc(5)). Always 0 elsewhere."""
 
 from __future__ import annotations
 
@@ -12,12 +9,12 @@ SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
 
 
 def schedstat_of(pid: int) -> Path:
-    """The file for the main thread of another process."""
+    """The schedstat file of another process's main thread."""
     return Path(f"/proc/{pid}/schedstat")
 
 
 def waited_s(schedstat: Path = SCHEDSTAT) -> float:
-    """Seconds that a thread has waited so far; without a file, the calling one."""
+    """A thread's total CPU wait in seconds; by default the calling thread's."""
     try:
         _, waited_ns, _ = schedstat.read_bytes().split()
     except (OSError, ValueError):

@@ -1,16 +1,16 @@
-"""The data folder: one server at a time, and an identity that stays.
+"""The data directory: its layout, its exclusive lock and the server's persistent identity.
 
-One rule: the lock is held as long as the process lives; the kernel gives it back even after `kill -9`.
+The lock is held for the lifetime of the process, and the kernel releases it even after `kill -9`.
 
-    lock            held with flock; its text is the process id, for people
-    identity.json   format, ids of the server and of its cluster, when it was made, a secret; for the owner's eyes
+    lock            locked with flock; contains the process ID
+    identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
     log/            the write-ahead log (wal)
-    rows/           applied rows and indexes (storage), until a snapshot of another server takes their place;
-    rows.current    then this names the folder that counts
-    snapshots/      what is sent to or comes from other servers (server/membership/snapshots)
-    staging*/       a restore from `bootstrap.vault` that is under way
+    rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
+    rows.current    after that, the name of the current rows directory
+    snapshots/      snapshots sent to or received from other servers (server/membership/snapshots)
+    staging*/       a restore from `bootstrap.vault` in progress
     superseded-*/   a whole data directory that was set aside in a recovery; never deleted by the server
-    incoming/, outgoing/   exist only while the contents are exchanged; the next start finishes that
+    incoming/, outgoing/   exist only while the contents are exchanged; the next start completes the exchange
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ FORMAT = 1
 FIRST_MEMBER = 1
 SECRET_BYTES = 32
 PID_BYTES = 16
-READERS_END_S = 5.0  # what readers of a server that was killed may take to end
+READERS_END_S = 5.0  # how long to wait for the readers of a killed server to exit
 LOOK_S = 0.01
 LATER_FIELDS = (
     "alone_in",
     "is_separating",
     "doubt",
-)  # unknown to earlier versions, so written only where needed
+)  # unknown to earlier versions, so written only when set
 STAGING = "staging"
 _INCOMING = "incoming"
 _OUTGOING = "outgoing"
@@ -55,14 +55,19 @@ _ALERTS = "alerts.json"
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The identity of a data folder. `server_id` and `cluster_id` are UUIDs, `created` is ISO 8601 in UTC.
+    """The contents of identity.json.
 
-    `alone_in`: the `number` of the folder that was made a cluster of its own; another folder with it is a copy.
-    `is_separating`: it is becoming one, and its data do not say so yet. `doubt`: why it must not serve yet.
-    `login_secret` (hex): the salts of unknown users are derived from it, so that they are the same at each login.
-    `cluster_secret` (hex): by it the members of a cluster know each other. `is_begun`: this member has taken part, so
-    an empty log is a lost one. `name`: what the cluster calls it. `peers`: where others were, by member id, when this
-    server joined.
+    Attributes:
+        server_id, cluster_id: UUIDs.
+        created: ISO 8601, in UTC.
+        login_secret: Hex. Derives the salts of unknown users, so that they are the same at each login.
+        cluster_secret: Hex. Authenticates the members of a cluster to each other.
+        is_begun: This member has participated in its cluster, so an empty log means that it was lost.
+        name: The server's name in the cluster.
+        peers: The other members' addresses, by member ID, when this server joined.
+        alone_in: The `number` of the directory that was made its own cluster. A mismatch reveals a copy.
+        is_separating: It is becoming its own cluster, and its data does not reflect that yet.
+        doubt: The reason why it must not serve yet, if any.
     """
 
     format: int
@@ -81,14 +86,14 @@ class Identity:
 
 
 class DataFolder:
-    """An open and locked data folder; `is_new` says whether it was made just now."""
+    """An open and locked data directory. `is_new` says whether it was just initialized."""
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
         with self._reporting_os_errors():
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
             if not (self.path / "identity.json").exists():
-                _refuse_foreign_files(self.path)  # before anything is put beside them
+                _refuse_foreign_files(self.path)  # before creating any file there
             self._lock = self._take_lock()
         self._open()
 
@@ -165,17 +170,17 @@ class DataFolder:
         return self.path / self._rows_name
 
     def use_rows(self, name: str) -> None:
-        """Makes the folder of this name the one with the rows, also after a crash."""
+        """Durably makes the subdirectory `name` the current rows directory."""
         self._replace_file(_CURRENT, f"{name}\n")
         self._rows_name = name
 
     def begun(self) -> None:
-        """Notes that this member has taken part in its cluster."""
+        """Records that this member has participated in its cluster."""
         if not self.identity.is_begun:
             self._change(is_begun=True)
 
     def join(self, cluster_id: str, member_id: int, name: str, cluster_secret: bytes, peers: Mapping[int, str]) -> None:
-        """Makes this folder, in which nothing was stored yet, that of a new member of a cluster."""
+        """Gives this empty directory the identity of a new member of a cluster."""
         known = {str(member): address for member, address in peers.items()}
         secret = cluster_secret.hex()
         ids = {"cluster_id": cluster_id, "member_id": member_id, "cluster_secret": secret}
@@ -183,40 +188,40 @@ class DataFolder:
 
     @property
     def lock(self) -> int:
-        """The open file that keeps other servers out. A process that inherits it does so, too, as long as it lives."""
+        """The lock's descriptor. A child process that inherits it holds the lock for as long as it lives."""
         return self._lock
 
     @property
     def number(self) -> int:
-        """What a copy of this folder does not have in common with it: the inode of the lock file."""
+        """The inode number of the lock file, which distinguishes this directory from a copy."""
         return os.fstat(self._lock).st_ino
 
     @property
     def is_own_cluster(self) -> bool:
-        """Whether this very folder was made a cluster of its own."""
+        """Whether this directory, and not one that it was copied from, was made its own cluster."""
         return self.identity.alone_in == self.number
 
     def confirm(self) -> None:
-        """Notes that it has become a cluster of its own."""
+        """Records that this directory is its own cluster, and clears `doubt`."""
         if not self.is_own_cluster or self.identity.doubt:
             self._change(alone_in=self.number, doubt="")
 
     def asked_for(self, name: str) -> None:
-        """Notes the name that the server was started with, once the cluster knows it."""
+        """Stores the name that the server was started with, once the cluster has accepted it."""
         self._replace_file(_ASKED_NAME, name)
 
     @property
     def asked_name(self) -> str:
-        """The last name that the server was started with. It is in a file of its own, which older versions ignore."""
+        """The last name that the server was started with. Kept in a separate file, which older versions ignore."""
         return self._read_file(_ASKED_NAME)
 
     def note_peers(self, text: str) -> None:
-        """Notes what the server and the others of `cluster.peers` know of each other."""
+        """Stores the state of discovery between this server and the others in `cluster.peers`."""
         self._replace_file(_PEERS, text)
 
     @property
     def peers_note(self) -> str:
-        """What was noted of them last. It is in a file of its own, as the name."""
+        """What `note_peers` stored last. Kept in a separate file, like `asked_name`."""
         return self._read_file(_PEERS)
 
     def note_alerts(self, text: str) -> None:
@@ -230,7 +235,7 @@ class DataFolder:
 
     @property
     def has_cluster(self) -> bool:
-        """Whether this folder belongs to a cluster, or anything was ever written to its log."""
+        """Whether this directory belongs to a cluster, or its log was ever written."""
         identity = self.identity
         return identity.is_begun or bool(identity.peers) or self.is_own_cluster or any(self.log.iterdir())
 
@@ -239,24 +244,24 @@ class DataFolder:
         return path.read_text(encoding="utf-8") if path.exists() else ""
 
     def refuse(self, doubt: str) -> None:
-        """Notes why it must not serve before the operator has decided."""
+        """Records why the server must not serve until the operator intervenes."""
         self._change(doubt=doubt)
 
     def rename_server(self, name: str) -> None:
-        """Sets the name that this server founds its cluster under."""
+        """Sets the name under which this server founds its cluster."""
         self._change(name=name)
 
     def separate(self, name: str = "") -> None:
-        """Makes it the directory of a new cluster with this member alone. name: the server's there, if it has one."""
+        """Gives this directory the identity of a new single-member cluster. `name` is the server's name there."""
         ids = {"server_id": str(uuid4()), "cluster_id": str(uuid4()), "cluster_secret": os.urandom(SECRET_BYTES).hex()}
         self._change(**ids, name=name, peers={}, alone_in=self.number, is_separating=True, doubt="")
 
     def separated(self) -> None:
-        """Notes that its data belong to the new cluster as well."""
+        """Records that the data now belongs to the new cluster as well."""
         self._change(is_separating=False)
 
     def check(self) -> None:
-        """Raises FolderGone if another folder is at its path now. What is written there would be lost."""
+        """Raises FolderGone if the path no longer leads to this directory, where writes would then be lost."""
         try:
             is_same = os.path.samestat(os.fstat(self._lock), (self.path / "lock").stat())
         except FileNotFoundError:
@@ -276,7 +281,7 @@ class DataFolder:
         until_s = time.monotonic() + READERS_END_S
         while not _lock_file(lock):
             holder = os.pread(lock, 32, 0).decode("ascii", "replace").strip()
-            if _is_gone(holder) and time.monotonic() < until_s:  # its readers are about to end, too
+            if _is_gone(holder) and time.monotonic() < until_s:  # its readers are about to exit too
                 time.sleep(LOOK_S)
                 continue
             os.close(lock)
@@ -284,7 +289,8 @@ class DataFolder:
                 f"The data folder {self.path} is in use by process {holder or 'unknown'}.",
                 "Stop that server, or give this one a folder of its own with --data-dir.",
             )
-        os.pwrite(lock, f"{os.getpid()}\n".encode().rjust(PID_BYTES), 0)  # in place, which a full disk takes, too
+        # overwrite in place, which works on a full disk
+        os.pwrite(lock, f"{os.getpid()}\n".encode().rjust(PID_BYTES), 0)
         return lock
 
     def _new_identity(self) -> Identity:
@@ -301,7 +307,7 @@ class DataFolder:
         self._replace_file("identity.json", json.dumps(told, indent=2))
 
     def _replace_file(self, name: str, text: str) -> None:
-        """Replaces a small file, durably: after a crash there is the old one or the new one."""
+        """Atomically and durably replaces a small file."""
         new = self.path / f"{name}.new"
         new.touch(mode=0o600)
         with new.open("w", encoding="utf-8") as file:
@@ -328,7 +334,7 @@ class DataFolder:
         path = self.path / "identity.json"
         try:
             told = json.loads(path.read_text(encoding="utf-8"))
-            told.pop("asked_name", None)  # builds between two releases kept it here
+            told.pop("asked_name", None)  # stored here by some unreleased builds
             identity = Identity(**told)
         except (OSError, ValueError, TypeError) as error:
             raise Corrupt(f"{path} cannot be read: {error}", "Put it back from a copy of this folder.") from error
@@ -341,7 +347,7 @@ class DataFolder:
 
 
 def _lock_file(handle: int) -> bool:
-    """Takes the lock; whether that was possible."""
+    """Tries to take the lock without blocking. Returns whether it succeeded."""
     try:
         fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,6 +1,6 @@
-"""The event loop of a server's processes, and how Python's interpreter is set up in them.
+"""Installs the event loop of a server process, and defines its interpreter settings.
 
-One rule: the reactor is chosen here, before anything imports it.
+The reactor must be installed here before anything imports it.
 """
 
 from __future__ import annotations
@@ -12,15 +12,16 @@ from typing import Any, Final
 from rewinddb.server.host import log_output
 
 GC_THRESHOLDS: Final = (50_000, 5, 200)
-"""The second step looks at 250,000 objects at once, a pause of 10 ms. With more, pauses are longer."""
-RECURSION_LIMIT: Final = 16_000  # frames; a term of a query takes up to seven
+"""A generation 1 collection scans 250,000 objects, a 10 ms pause. Higher thresholds give longer pauses."""
+RECURSION_LIMIT: Final = 16_000  # frames; a query term takes up to seven
 SWITCH_S: Final = 0.001
-"""After how long another thread may have the interpreter. Each of the reactor's own system calls begins the wait of the
-others anew, so that at Python's 5 ms a busy reactor kept the log writer out for 190 ms at a time."""
+"""The GIL switch interval. Each system call of the reactor restarts the other threads' wait, so at Python's default of
+5 ms a busy reactor starved the log writer for 190 ms at a time.
+"""
 
 
 def install_reactor() -> asyncio.AbstractEventLoop:
-    """Twisted's asyncio reactor on uvloop; the loop, for what runs on it natively."""
+    """Installs Twisted's asyncio reactor on uvloop, and returns the loop for code that uses it directly."""
     import uvloop
     from twisted.internet import asyncioreactor
 
@@ -30,6 +31,6 @@ def install_reactor() -> asyncio.AbstractEventLoop:
     from twisted.internet import reactor
 
     timers: Any = reactor
-    timers.seconds = time.monotonic  # Twisted's own timers follow the system clock, which leaps
+    timers.seconds = time.monotonic  # by default Twisted's timers use the system clock, which can jump
     log_output.follow_twisted()
     return loop

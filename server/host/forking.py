@@ -1,4 +1,4 @@
-"""The server's side of `backup/fork_server`, which describes the protocol."""
+"""The client of the fork server, which starts child processes. `backup/fork_server` describes the protocol."""
 
 from __future__ import annotations
 

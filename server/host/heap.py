@@ -1,6 +1,6 @@
-"""Settings of the C library's heap, which holds RocksDB's blocks and memtables and Python's larger objects.
+"""Tunes the C heap (RocksDB blocks, memtables and large Python objects) and returns free memory to the system.
 
-One rule: they hold for the whole process, and are made before it has threads.
+The settings apply to the whole process and must be made before it starts threads.
 """
 
 from __future__ import annotations
@@ -13,34 +13,36 @@ from typing import Final
 
 from rewinddb.server.host.cpu_wait import waited_s
 
-CALM_SHARE: Final = 0.2  # of one processor: with less, a load is over
-CHANGED_BYTES: Final = 8 << 20  # worth a look at once
-MUCH_BYTES: Final = 128 << 20  # worth it while queries wait
-BUSY_REST_S: Final = 60.0  # between two times then: the pages that are given back are soon needed again
-REST_SHARE: Final = 20  # others get so many times what it takes
-LEAST_WORK_S: Final = 0.2  # between two looks at memory that did not change
+CALM_SHARE: Final = 0.2  # below this CPU utilization the process counts as idle
+CHANGED_BYTES: Final = 8 << 20  # a change in memory use that triggers a release once idle
+MUCH_BYTES: Final = 128 << 20  # growth that triggers a release even under load
+BUSY_REST_S: Final = 60.0  # minimum interval under load, when released pages are soon needed again
+REST_SHARE: Final = 20  # after a release, pause for N times its duration
+LEAST_WORK_S: Final = 0.2  # CPU time between releases while memory use is unchanged
 MOST_WORK_S: Final = 60.0
 
 M_ARENA_MAX: Final = -8  # of glibc's malloc.h
 
 
 def share_one_heap() -> bool:
-    """Makes all threads use one heap. Gives whether that is possible: only glibc has several.
+    """Limits malloc to one arena. Returns whether that is supported: only glibc has several.
 
-    Threads with heaps of their own do not reuse what others have freed. With RocksDB's flushes and compactions that was
-    60 MB of 946 with a million rows of 1 KB (the mean of five loads). Sharing costs no measurable time.
+    Threads with their own arenas do not reuse memory freed by others. With RocksDB's flushes and compactions that
+    wasted 60 MB of 946 for a million rows of 1 KB (mean of five loads). Sharing costs no measurable time.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     return mallopt is not None and bool(mallopt(M_ARENA_MAX, 1))
 
 
 class FreeMemory:
-    """Gives memory that is free after a load back to the system.
+    """Returns free memory to the system after a period of load.
 
-    The heap keeps what is free in small pieces between others, and Python's garbage collector counts objects and not
-    their bytes. So both are called once the load is over. The more that takes, the longer the next time is put off.
+    The heap retains fragmented free space, and Python's garbage collector is triggered by object counts, not bytes.
+    Both are therefore run once the load ends. The longer that takes, the later the next run.
 
-    used_bytes: what the process takes. worked_s: how long the server's thread has worked, or waited for a processor.
+    Args:
+        used_bytes: Returns the process's memory use.
+        worked_s: Returns the time that the server's thread has spent running or waiting for a CPU.
     """
 
     def __init__(
@@ -55,12 +57,12 @@ class FreeMemory:
         self._worked_s = worked_s
         self._release = release or release_free_memory
         self._looked = self._released = seconds(), worked_s()
-        self._left_bytes = used_bytes()  # after the last time
+        self._left_bytes = used_bytes()  # memory use after the last release
         self._rests_until_s = 0.0
-        self._least_work_s = LEAST_WORK_S  # more after each time that there was nothing to give back
+        self._least_work_s = LEAST_WORK_S  # doubles after each release that freed little
 
     def tick(self) -> None:
-        """To be called every second."""
+        """Releases memory if it is due. Call every second."""
         now_s, worked_s = self._seconds(), self._worked_s()
         looked_s, before_s = self._looked
         released_s, work_then_s = self._released
@@ -87,7 +89,7 @@ class FreeMemory:
 
 
 def release_free_memory() -> None:
-    """Gives the heap's free pages back to the system, where the C library can: a fifth of a millisecond for each MB."""
+    """Returns the heap's free pages to the system, if the C library can. Takes 0.2 ms per MB."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)

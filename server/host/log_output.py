@@ -1,6 +1,6 @@
-"""The format of log lines: text for people, or one JSON object on a line for machines.
+"""Logging setup, with a text formatter and a JSON-lines formatter.
 
-One rule: fields that are logged beside the message (`extra={...}`) stay fields.
+Fields logged with `extra={...}` remain separate fields in both formats.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def _fields(record: logging.LogRecord) -> dict[str, Any]:
 
 
 def message_of(record: logging.LogRecord) -> str:
-    """`message key=value`, on one line whatever users' names hold."""
+    """Formats a record as `message key=value`, escaped to a single line."""
     return one_line(record.getMessage() + "".join(f" {name}={value}" for name, value in _fields(record).items()))
 
 
@@ -60,12 +60,12 @@ class JsonFormatter(logging.Formatter):
 
 
 _FORMER_FORMATTERS: Final = re.compile(r"(\(\):\s*[\"']?)(?:server\.logs|rewinddb\.server\.monitoring\.log_output)\.")
-"""As files that were made for released versions name the formatters of conf/logging.yaml."""
+"""Matches the module paths by which logging configurations of released versions name the formatters."""
 
 
 def read_logging_config(path: str) -> dict[str, Any]:
-    """What `logging.config.dictConfig` takes. Raises BadSetting."""
-    import yaml  # only here: it takes long to import
+    """Reads a YAML file for `logging.config.dictConfig`. Raises BadSetting."""
+    import yaml  # slow to import
 
     try:
         text = _FORMER_FORMATTERS.sub(rf"\1{__name__}.", read_text(path))
@@ -74,14 +74,14 @@ def read_logging_config(path: str) -> dict[str, Any]:
         raise BadSetting(f"logging.config_file: {path} cannot be used: {error}") from error
     if not isinstance(config, dict):
         raise BadSetting(f"logging.config_file: {path} cannot be used: it holds no settings")
-    # Else the loggers of all modules that are loaded by then would say nothing more.
+    # Otherwise the loggers of all modules imported so far would be disabled.
     return {"disable_existing_loggers": False, **config}
 
 
 def set_up(level: str, form: str, file: str, config_file: str) -> None:
-    """Starts logging of this process; raises BadSetting if a file cannot be used."""
+    """Configures logging for this process. Raises BadSetting if a file cannot be used."""
     if config_file:
-        from logging.config import dictConfig  # the same
+        from logging.config import dictConfig  # slow to import
 
         config = read_logging_config(config_file)
         try:
@@ -102,7 +102,7 @@ def set_up(level: str, form: str, file: str, config_file: str) -> None:
 
 
 def reopen() -> None:
-    """Opens the files that are logged to by their names again, as after a rotation; one that cannot be stays open."""
+    """Reopens the log files after rotation. If one cannot be reopened, the old file stays in use."""
     loggers = [logging.getLogger(), *(logging.getLogger(name) for name in logging.root.manager.loggerDict)]
     handlers = {handler for logger in loggers for handler in logger.handlers}
     for handler in handlers:
@@ -122,7 +122,7 @@ def reopen() -> None:
 
 
 def follow_python() -> None:
-    """Sends what ends a thread, or comes out of a callback where nobody can take it, the way of all other lines."""
+    """Routes uncaught thread exceptions and unraisable exceptions to the log."""
 
     def log(error: BaseException | None, trace: TracebackType | None, where: object) -> None:
         if error is not None:
@@ -133,7 +133,7 @@ def follow_python() -> None:
 
 
 def follow_twisted() -> None:
-    """Sends what Twisted logs, such as errors that nobody waited for, the way of all other lines."""
+    """Routes Twisted's log events, such as unhandled errors in Deferreds, to the log."""
     from twisted.logger import STDLibLogObserver, globalLogBeginner
 
     observer: Any = STDLibLogObserver("twisted")

@@ -1,7 +1,6 @@
-"""The log's time in a running server: looks at the clocks of the machine and of the members for `model.log_clock`, and
-tells the log when its time was set.
+"""Runs the log clock (`model.log_clock`) in a server: feeds it clock readings, persists it and records its steps.
 
-One rule: whoever needs a moment that people name asks here, and nobody else looks at the system clock for it.
+Any timestamp that users may give as a recovery target must come from here, not from the system clock.
 """
 
 from __future__ import annotations
@@ -28,23 +27,25 @@ from rewinddb.os_calls import boot_id, boot_ns
 
 log = logging.getLogger("rewinddb.server")
 
-CLOCKS: Final = "clocks"  # what members tell each other of: (the log's time, the system clock), in ms since 1970
-LOOK_BACK: Final = 100  # entries; those of Raft itself have no time
-KEPT_MS: Final = 100  # a change of the offset that is worth a write
+CLOCKS: Final = "clocks"  # status subject: (log clock, system clock) in ms since 1970
+LOOK_BACK: Final = 100  # entries to search, since Raft's own entries have no timestamp
+KEPT_MS: Final = 100  # an offset change of this size is persisted
 KEEP_S: Final = 600
-MOST_BEGAN: Final = 50  # boots that are remembered
+MOST_BEGAN: Final = 50  # boots remembered
 
 
 class Statuses(Protocol):
-    """What is asked of `server.membership.shared_status.SharedStatus`."""
+    """The required subset of `server.membership.shared_status.SharedStatus`."""
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None: ...
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]: ...
 
 
 class _Began(msgspec.Struct):
-    """A clock was believed from the entry `first_index` on, at `time_ms`. before_ms: of the entry before; 0
-    where the clock had been set."""
+    """A clock setting used from entry `first_index` on, starting at `time_ms`.
+
+    `before_ms` is the timestamp of the preceding entry, or 0 if the setting came from a step.
+    """
 
     first_index: int
     time_ms: int
@@ -52,7 +53,7 @@ class _Began(msgspec.Struct):
 
 
 class _Kept(msgspec.Struct):
-    """What the next process has to know. boot: the offset counts until the next one. began: since it was set last."""
+    """The persisted state. `offset` is valid only within `boot`; `began` lists the settings since the last step."""
 
     boot: str
     offset: int
@@ -61,7 +62,7 @@ class _Kept(msgspec.Struct):
 
 
 def written_ms(store: LogStore, log_index: int) -> int:
-    """When the newest entry up to that one was written; 0 if none tells."""
+    """The timestamp of the newest entry up to `log_index` that has one, or 0."""
     last = min(log_index, store.last_index())
     for index in range(last, max(last - LOOK_BACK, store.first_index() - 1), -1):
         for entry in store.entries(index, index + 1, 1):
@@ -71,7 +72,7 @@ def written_ms(store: LogStore, log_index: int) -> int:
 
 
 class LogTime:
-    """file: keeps the time over restarts. uptime, system: clocks in ns."""
+    """The server's log clock. `file` persists it across restarts; `uptime` and `system` return nanoseconds."""
 
     def __init__(
         self,
@@ -89,9 +90,9 @@ class LogTime:
         self._began = [] if kept is None else kept.began[-MOST_BEGAN:]
         if offset is None:
             self._began.append(_Began(following, self.now_ms(), newest))
-        self._kept: tuple[int, int] | None = None  # the offset that was written down, and when
+        self._kept: tuple[int, int] | None = None  # the last persisted offset, and when it was written
         self._doubted_index = following  # `ClockStep.doubted_index`
-        self._untold: list[ClockStep] = []  # steps that the log does not tell yet
+        self._untold: list[ClockStep] = []  # steps not yet recorded in the log
         self._is_telling = self._is_reported = False
 
     def connect(
@@ -103,10 +104,12 @@ class LogTime:
         publish: Callable[[int], object] = lambda offset: None,
         on_step: Callable[[int], list[Effect]] = lambda by_ms: [],
     ) -> None:
-        """To be called before the server runs. documents: of a collection, as applied here.
+        """Connects the clock to the node. Call before the server runs.
 
-        publish: tells the offset to processes that answer reads.
-        on_step: what else the log has to take note of when its time is set by so much.
+        Args:
+            documents: Returns the applied documents of a system collection.
+            publish: Sends the offset to the reader processes.
+            on_step: Returns further effects to log for a step of the given milliseconds.
         """
         self._node, self._documents, self._propose, self._statuses = node, documents, propose, statuses
         self._publish, self._on_step = publish, on_step
@@ -114,7 +117,7 @@ class LogTime:
         publish(self.clock.offset)
         statuses.publish(CLOCKS, lambda: (self.now_ms(), self._system() // MS))
 
-    # -- the time
+    # -- reading the clock
 
     def now_ms(self) -> int:
         return self.clock.now_ms(self._uptime())
@@ -123,11 +126,11 @@ class LogTime:
         return max(self._uptime() + self.clock.offset, self.now_ms() * MS) / 1e9
 
     def aged_ms(self) -> int:
-        """For what is deleted when it is old."""
+        """The timestamp for retention decisions; see `LogClock.aged_ms`."""
         return self.clock.aged_ms(self._uptime())
 
     def check(self, time_ms: int) -> None:
-        """Raises BadSetting for a time that the system clock has shown twice, until it is known which one is right."""
+        """Raises BadSetting if `time_ms` is ambiguous because of an unconfirmed backward jump of the system clock."""
         doubt, now = self.clock.doubt, self._uptime()
         if doubt is None or doubt.apart >= 0:
             return
@@ -139,15 +142,15 @@ class LogTime:
                 f"Give index:N, or {format_time(time_ms - doubt.apart // MS)} for what came after it.",
             )
 
-    # -- keeping it
+    # -- maintaining the clock
 
     def leadership_changed(self) -> None:
-        """To be called when this server begins or ends to lead."""
+        """Call when this server gains or loses leadership."""
         if self._node.is_leader:
             self.clock.lead(self._uptime(), written_ms(self._store, self._store.last_index()))
 
     def tick(self) -> None:
-        """To be called each second."""
+        """Follows the leader's clock or checks the system clocks. Call every second."""
         told = self._statuses.all_of(CLOCKS)
         leader = told.get(self._node.leader_id or 0)
         if not self._node.is_leader and leader is not None:
@@ -174,12 +177,12 @@ class LogTime:
             self._doubted_index = following
 
     def _note_step(self, last_index: int, by_ms: int) -> None:
-        """The log is to tell of it, if anything was written since the time was set last."""
-        began = self._began.copy()  # the clock outlived a boot if entries would be in the wrong order else
+        """Queues a step for recording in the log, if any entry was written since the previous step."""
+        began = self._began.copy()  # a setting predates a reboot if entries would otherwise be out of order
         while len(began) > 1 and began[-1].time_ms + by_ms < began[-1].before_ms - CLOSE // MS:
             began.pop()
         first = began[-1].first_index
-        if not began[-1].before_ms:  # another leader set it, maybe a few entries before this server knew
+        if not began[-1].before_ms:  # another leader stepped it, perhaps a few entries before this server noticed
             told = [step.last_index + 1 for step in steps_in(self._documents(CLOCK_STEPS).values())]
             first = max((index for index in told if index <= first), default=first)
         if first <= last_index:
@@ -187,7 +190,7 @@ class LogTime:
             self._untold.append(ClockStep(first, doubted, last_index, by_ms))
 
     def _tell(self) -> None:
-        """Has the log say which of its entries were written with another time."""
+        """Proposes the oldest unrecorded step to the log."""
         if not self._untold or self._is_telling or not self._node.can_serve:
             return
         step = self._untold[0]
@@ -214,7 +217,7 @@ class LogTime:
         self._is_reported = is_apart
 
     def issues(self) -> Iterator[Issue]:
-        """Of this server, for `current_issues`."""
+        """This server's clock issues, for `current_issues`."""
         apart_s = self.clock.own_apart / 1e9
         if abs(self.clock.own_apart) > CLOSE:
             text = (
@@ -224,7 +227,7 @@ class LogTime:
             yield Issue("clock_leap", "", False, text, {"ahead": round(apart_s, 1)})
 
     def _keep(self) -> None:
-        """Writes down the offset when it has changed, and now and then how long the clock has run."""
+        """Persists the state when the offset has changed, and at least every KEEP_S."""
         clock, now = self.clock, self._uptime()
         if self._kept is not None:
             offset, kept = self._kept
@@ -243,4 +246,4 @@ def _read(file: Path) -> _Kept | None:
     try:
         return msgspec.json.decode(file.read_bytes(), type=_Kept)
     except (OSError, msgspec.DecodeError):
-        return None  # there is none yet, or a crash has cut it off: then the log and the system clock tell the time
+        return None  # missing, or truncated by a crash: fall back to the log and the system clock

@@ -1,10 +1,10 @@
-"""How long the reactor kept others waiting: a timer that measures how late it fires.
+"""Measures event loop lag with a timer that records how late it fires.
 
-One rule: it reports the longest stall of the last minute, since that is what a client or a heartbeat felt, and the
-number of stalls that were too long. A stall may have been longer than reported by the timer's interval.
+Reports the longest stall of the last minute, which is what a client or heartbeat experienced, and counts excessive
+stalls. A stall may be under-reported by up to the timer's interval.
 
-While the thread has little to do the timer fires rarely, since each time wakes a processor for a tenth of a
-millisecond. A stall in such a time counts as long as the thread has worked since the timer fired last.
+On a mostly idle thread the timer fires less often, since each wake-up costs 0.1 ms of CPU time. The length of a stall
+is then estimated from the thread's CPU time since the timer last fired.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from rewinddb.server.host.loop_timers import LoopTimers
 
 EVERY_S: Final = 0.01
 RESTING_EVERY_S: Final = 0.1
-BUSY_SHARE: Final = 0.1  # of a processor; from then on the timer comes often
+BUSY_SHARE: Final = 0.1  # CPU utilization from which the short interval is used
 TOO_LONG_S: Final = 0.05
 SECONDS_KEPT: Final = 60
 
@@ -27,7 +27,7 @@ class LoopLag:
     """Measures from `start` to `stop`."""
 
     def __init__(self, reactor: LoopTimers, worked_s: Callable[[], float] = time.thread_time) -> None:
-        """`worked_s`: seconds of processor time that the reactor's thread has used so far."""
+        """`worked_s` returns the CPU time of the reactor thread, in seconds."""
         self._reactor = reactor
         self._worked_s = worked_s
         self._worst: deque[tuple[int, float]] = deque()  # (second, longest stall that ended in it)
@@ -38,12 +38,10 @@ class LoopLag:
         self._call: Any = None
 
     def start(self) -> None:
-        """Begins to measure."""
         self._worked_before_s = self._worked_s()
         self._wait()
 
     def stop(self) -> None:
-        """Measures no more."""
         if self._call is not None and self._call.active():
             self._call.cancel()
 

@@ -1,7 +1,4 @@
-"""Timers on the event loop itself, for code that sets many: 4 µs each, where those of Twisted's reactor take 50.
-
-One rule: it has the part of IReactorTime that its users need.
-"""
+"""A subset of Twisted's IReactorTime directly on the asyncio loop: 4 µs per timer instead of the reactor's 50."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from typing import Any
 
 
 class LoopCall:
-    """A call that is planned."""
+    """A scheduled call."""
 
     __slots__ = ("_args", "_call", "_handle")
 
@@ -22,27 +19,27 @@ class LoopCall:
         self._handle: asyncio.Handle | None = None
 
     def active(self) -> bool:
-        """Whether it has neither happened nor been cancelled."""
+        """Whether the call is still pending."""
         return self._handle is not None
 
     def cancel(self) -> None:
-        """Cancels the call. No effect if it has happened."""
+        """Cancels the call, unless it has already run."""
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None
 
     def begin(self, handle: asyncio.Handle) -> None:
-        """Sets the loop's handle of it."""
+        """Stores the loop's handle for the call."""
         self._handle = handle
 
     def run(self) -> None:
-        """Makes the call. For the loop."""
+        """Runs the call. Invoked by the loop."""
         self._handle = None
         self._call(*self._args)
 
 
 class LoopTimers:
-    """The timers of a loop. `seconds` is a monotonic clock that also goes on during a turn."""
+    """The timers of a loop. `seconds` is a monotonic clock that also advances within an iteration."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._soon = loop.call_soon
@@ -51,11 +48,11 @@ class LoopTimers:
         self.seconds = time.monotonic
 
     def callLater(self, delay: float, call: Callable[..., Any], /, *args: Any) -> LoopCall:
-        """Calls it after so many seconds. With 0, after the sockets were checked."""
+        """Schedules `call` after `delay` seconds; with 0, after the next poll of the sockets."""
         coming = LoopCall(call, args)
         coming.begin(self._later(delay, coming.run) if delay > 0 else self._soon(coming.run))
         return coming
 
     def callFromThread(self, call: Callable[..., Any], /, *args: Any) -> None:
-        """Calls it soon on the loop's thread. For any thread."""
+        """Schedules `call` on the loop's thread, from any thread."""
         self._loop.call_soon_threadsafe(call, *args)

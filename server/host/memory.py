@@ -1,10 +1,9 @@
-"""How much memory the server takes where the settings leave it to the machine (`auto`).
+"""Measures available and used memory, and derives the `auto` cache size and memory limit.
 
-The cache of rows follows RethinkDB's rule for `--cache-size auto`: half of what is available when the server starts,
-less 1 GiB for the server and its queries, and at least 100 MiB. The limit for the whole process is seven eighths of
-what is available then.
+The cache follows RethinkDB's rule for `--cache-size auto`: the memory available at startup, less 1 GiB for the server
+and its queries, halved, and at least 100 MiB. The process limit is seven eighths of the memory available at startup.
 
-One rule: a limit of the container or of the process (`ulimit -v`, `ulimit -d`) counts as the machine's memory.
+Container limits and process limits (`ulimit -v`, `ulimit -d`) cap the available memory.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ V1: Final = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_f
 
 
 def cache_size(wanted: int | str) -> int:
-    """The cache's bytes: `wanted`, or what fits this machine where that is "auto". Warns of sizes that do not fit."""
+    """The cache size in bytes: `wanted`, or a size that fits this machine for "auto". Warns if it is too large."""
     available = available_bytes()
     size = wanted if isinstance(wanted, int) else max(MIN_BYTES, (available - LEFT_BYTES) // 2)
     if size > available:
@@ -45,17 +44,19 @@ def cache_size(wanted: int | str) -> int:
 
 
 def available_bytes(root: Path = Path("/")) -> int:
-    """Memory that this process can use now without displacing others: that of the machine, or what the tightest of its
-    control groups leaves. root: where Linux' folders are."""
+    """The memory available to this process now, given the machine, its cgroups and its resource limits.
+
+    `root` is the root of the file system.
+    """
     available: int = psutil.virtual_memory().available
     return min([available, *_left_by_groups(root), *_left_by_process()])
 
 
 class ProcessMemory:
-    """The memory of this process and how much it may have.
+    """This process's memory use and limit.
 
-    wanted: bytes of what is resident, or "auto". Where a limit of the process itself is the tightest, what that limit
-    counts is looked at: all data, resident or not (`ulimit -d`), or all addresses (`ulimit -v`).
+    `wanted` is a limit on resident bytes, or "auto". If a process resource limit is the tightest, usage is measured as
+    that limit counts it: all data, resident or not (`ulimit -d`), or address space (`ulimit -v`).
     """
 
     def __init__(self, wanted: int | str, root: Path = Path("/")) -> None:
@@ -71,14 +72,14 @@ class ProcessMemory:
                 self.most_bytes, self._field = _share(limit), field
 
     def used_bytes(self) -> int:
-        """How much of it is used now. 0 on systems without Linux's /proc, where memory is not watched."""
+        """The current memory use. 0 on systems without Linux's /proc, where memory is not monitored."""
         if self._statm is None:
             return 0
         return int(os.pread(self._statm, 200, 0).split()[self._field]) * resource.getpagesize()
 
 
 def _share(bytes: int) -> int:
-    """How much of it queries may use. The rest is for growth between two checks, and for the storage engine."""
+    """The part of `bytes` that queries may use. The rest covers growth between checks and the storage engine."""
     return bytes // 8 * 7
 
 
@@ -90,7 +91,7 @@ def _opened(path: Path) -> int | None:
 
 
 def _left_by_process() -> list[int]:
-    """What the limits of the process itself leave, if it has any."""
+    """The headroom under each resource limit of this process."""
     found = []
     statm = Path("/proc/self/statm")
     for kind, field in ((resource.RLIMIT_DATA, DATA), (resource.RLIMIT_AS, SIZE)):
@@ -101,13 +102,13 @@ def _left_by_process() -> list[int]:
 
 
 def _left_by_groups(root: Path) -> list[int]:
-    """What each limited control group of this process has left."""
+    """The headroom in each memory-limited cgroup of this process."""
     left = [_left(folder, *(V1 if is_v1 else V2)) for folder, is_v1 in groups_with("memory", root)]
     return [bytes for bytes in left if bytes is not None]
 
 
 def _left(folder: Path, limit: str, used: str, reclaimable: str) -> int | None:
-    """What a group's limit leaves, with pages of files that were not used lately; None without a limit."""
+    """A cgroup's headroom, counting inactive page cache as free. None if it has no limit."""
     try:
         most = (folder / limit).read_text().strip()
         if not most.isdigit():  # "max"

@@ -1,7 +1,7 @@
-"""Calls a server's periodic tasks each second.
+"""Runs a server's periodic tasks.
 
-One rule: a task that fails is logged and called again the next time, and does not stop the others. A plain
-`LoopingCall` would end with the first exception, silently.
+A task that raises is logged and retried on the next run, and does not affect the others. A plain `LoopingCall` would
+stop silently at the first exception.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ log = logging.getLogger("rewinddb.server")
 
 
 class PeriodicTasks:
-    """Calls each of its tasks."""
+    """A callable that runs each of its tasks once."""
 
     def __init__(self, *tasks: Callable[[], object]) -> None:
         self._tasks = tasks
         self._failures: dict[int, str] = {}  # the last failure of each task
 
     def calls(self, reactor: Any) -> LoopingCall:
-        """Starts the calls."""
+        """Returns a `LoopingCall` for the tasks, which the caller starts."""
         calls = LoopingCall(self)
         calls.clock = reactor
         return calls

@@ -1,6 +1,6 @@
-"""Finds ports that cannot be opened before a server makes its data folder, and explains the error.
+"""Checks that the server's ports are free before it creates its data directory.
 
-One rule: the message names the setting that has to change.
+Errors name the setting to change.
 """
 
 from __future__ import annotations
@@ -13,8 +13,14 @@ from rewinddb.model.errors import RewindError
 
 
 def cannot_listen(whom: str, section: str, address: str, port: int, error: OSError, advice: str = "") -> RewindError:
-    """whom: who connects to this port; section: of the settings; advice: another remedy, ending with a comma."""
-    # Errors of names have numbers of their own, which os.strerror does not know.
+    """Builds the error for a port that cannot be bound.
+
+    Args:
+        whom: Who connects to this port.
+        section: Its section of the settings.
+        advice: An additional remedy, ending with a comma.
+    """
+    # Name resolution errors have their own codes, which os.strerror does not know.
     is_name = isinstance(error, socket.gaierror)
     reason = os.strerror(error.errno).lower() if error.errno and not is_name else (error.strerror or str(error)).lower()
     return RewindError(
@@ -24,7 +30,7 @@ def cannot_listen(whom: str, section: str, address: str, port: int, error: OSErr
 
 
 def check_free(settings: Settings) -> None:
-    """Raises RewindError if another program has one of the server's ports."""
+    """Raises RewindError if one of the server's ports cannot be bound."""
     driver, cluster, http = settings.driver, settings.cluster, settings.http
     _check_free("drivers", "driver", driver.address, driver.port)
     if cluster.enabled:

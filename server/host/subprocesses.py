@@ -1,10 +1,10 @@
-"""Starts programs from the loop, with sockets to them.
+"""Spawns child processes from the event loop, with sockets as their standard streams.
 
-One rule: the server's memory is not copied for it. An event loop's own `subprocess_exec` forks, which stops the
-reactor for 60 to 130 ms where the server has 1.5 GB; `subprocess` takes vfork, and 1 to 4 ms.
+The loop's own `subprocess_exec` forks, which blocks the reactor for 60 to 130 ms in a server of 1.5 GB. `subprocess`
+uses vfork and takes 1 to 4 ms.
 
-Sockets and not pipes, since uvloop closes a pipe that it was given twice, by its number and then as the file. Between
-the two another thread may have opened a file that has this number now, such as the log's, which is closed then.
+Sockets are used because uvloop closes a pipe twice, by descriptor and then as a file object. In between, another thread
+may have reused the descriptor, for example for the WAL, which would then be closed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class _Executed(subprocess.Popen[bytes]):
 
 
 class Program(asyncio.SubprocessTransport):
-    """A running program, with the parts of asyncio's transports that are needed here."""
+    """A running child process, implementing the required subset of `asyncio.SubprocessTransport`."""
 
     def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
         super().__init__()
@@ -48,15 +48,15 @@ class Program(asyncio.SubprocessTransport):
         return self._pipes.get(fd)
 
     def kill(self) -> None:
-        """Kills it, if it has not ended."""
+        """Kills the process unless it has exited."""
         self._process.kill()
         if self._process.returncode is not None and 0 in self._pipes:
             self._pipes[0].close()  # a child that outlived its fork server exits at the end of its input
 
-    # -- inside
+    # -- internals
 
     async def connect(self, loop: asyncio.AbstractEventLoop, ours: Sequence[socket.socket]) -> None:
-        """Takes the sockets of its input, its output and its errors."""
+        """Connects the sockets for stdin, stdout and stderr."""
         self._pipes[0] = (await loop.create_unix_connection(asyncio.Protocol, sock=ours[0]))[0]
         self._protocol.connection_made(self)
         for fd in (1, 2):
@@ -67,7 +67,7 @@ class Program(asyncio.SubprocessTransport):
         self._protocol.pipe_data_received(fd, data)
 
     def closed(self, fd: int) -> None:
-        """One of its outputs has ended. When both have, waits for its exit code, which may take a moment."""
+        """Handles the end of stdout or stderr. Once both have ended, waits for the exit code."""
         self._open.discard(fd)
         if not self._open:
             self._process.exited().add_done_callback(lambda _: self._ended())

@@ -1,4 +1,4 @@
-"""TLS for a listening port, from files in PEM format."""
+"""Loads and reloads the TLS certificates of listening ports from PEM files, and reports their issues."""
 
 from __future__ import annotations
 
@@ -24,13 +24,14 @@ EXPIRES_SOON_S: Final = 14 * 86_400.0
 
 
 class FileCertificate(CertificateOptions):
-    """The certificate of a port, TLS 1.2 or newer, from files that can be read again."""
+    """A port's reloadable certificate, for TLS 1.2 or newer."""
 
     def __init__(self, certificate_file: str, key_file: str, ca_file: str, is_mutual: bool = False) -> None:
-        """Raises BadSetting. With `ca_file`, peers have to show a certificate that this CA signed.
+        """Loads the files. Raises BadSetting.
 
-        is_mutual: peers have the same `ca_file`, and look at this certificate with it. `problem` says why they would
-        refuse it, or why the files are not used since they were replaced.
+        With `ca_file`, peers must present a certificate signed by that CA. `is_mutual` means that peers verify this
+        certificate against the same `ca_file`. `problem` then says why they would reject it; it is also set when a
+        reload fails.
         """
         self.files = (certificate_file, key_file, ca_file)
         self._is_mutual = is_mutual
@@ -43,7 +44,7 @@ class FileCertificate(CertificateOptions):
             trust = None
             if ca_file:
                 reading = ca_file
-                authorities = load_pem_x509_certificates(Path(ca_file).read_bytes())  # says more than Twisted
+                authorities = load_pem_x509_certificates(Path(ca_file).read_bytes())  # gives better errors than Twisted
                 if is_mutual:
                     self.problem = _misfit(chain, authorities)
                 make_trust: Any = trustRootFromCertificates
@@ -57,7 +58,7 @@ class FileCertificate(CertificateOptions):
             )
             self.expires_s = min(one.not_valid_after_utc.timestamp() for one in chain)
             reading = f"{certificate_file} with {key_file}"
-            self.getContext()  # else OpenSSL would look at them with the first peer, and then refuse that
+            self.getContext()  # fail now, not when the first peer connects
         except (OSError, ValueError, TypeError) as error:
             raise BadSetting(f"tls: {reading} cannot be used: {error}") from error
         except SSL.Error as error:
@@ -65,7 +66,7 @@ class FileCertificate(CertificateOptions):
             raise BadSetting(f"tls: {reading} cannot be used: {reasons or repr(error)}") from error
 
     def reload(self) -> None:
-        """Uses what the files hold now for new connections. Raises BadSetting; then nothing changes."""
+        """Reloads the files for new connections. Raises BadSetting, and then keeps the old certificate."""
         try:
             fresh = FileCertificate(*self.files, self._is_mutual)
             if fresh.problem:
@@ -77,7 +78,7 @@ class FileCertificate(CertificateOptions):
 
 
 def _misfit(chain: list[Any], authorities: list[Any]) -> str:
-    """Why a peer refuses a certificate that it looks at with these authorities, or ""."""
+    """Why `chain` fails verification against `authorities`, or an empty string."""
     store = crypto.X509Store()
     for authority in authorities:
         store.add_cert(crypto.X509.from_cryptography(authority))
@@ -93,8 +94,10 @@ _SHOWN: Final[WeakSet[FileCertificate]] = WeakSet()
 
 
 def certificate(certificate_file: str, key_file: str, ca_file: str, is_mutual: bool = False) -> FileCertificate | None:
-    """The certificate of a port; None if the settings name none. is_mutual: see `FileCertificate`. Raises
-    BadSetting."""
+    """Loads a port's certificate, or returns None if none is configured. See `FileCertificate`.
+
+    Raises BadSetting.
+    """
     if not certificate_file or not key_file:
         if certificate_file or key_file or ca_file:
             missing = "key_file" if certificate_file else "certificate_file"
@@ -110,7 +113,7 @@ def certificate(certificate_file: str, key_file: str, ca_file: str, is_mutual: b
 
 
 def reload_certificates() -> None:
-    """Reads the files of all ports' certificates again; one that cannot be used is logged, and the old one stays."""
+    """Reloads the certificates of all ports. On failure, logs the error and keeps the old certificate."""
     for options in list(_SHOWN):
         try:
             options.reload()
@@ -121,7 +124,7 @@ def reload_certificates() -> None:
 
 
 def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
-    """The alarms about the certificates of this server's ports. now_s: since 1970."""
+    """Yields issues for unusable or expiring certificates. `now_s` is a Unix timestamp."""
     now_s = time.time() if now_s is None else now_s
     for options in sorted({options.files: options for options in _SHOWN}.values(), key=lambda options: options.files):
         name = options.files[0]
@@ -137,6 +140,6 @@ def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
 
 
 def _blocks(pem: bytes) -> list[bytes]:
-    """The certificates of a PEM file, one by one."""
+    """Splits a PEM file into its certificates."""
     end = b"-----END CERTIFICATE-----"
     return [block + end + b"\n" for block in pem.split(end) if b"-----BEGIN CERTIFICATE-----" in block]

@@ -1,6 +1,6 @@
-"""Threads for single steps of queries that run long without Python's lock, such as regular expressions.
+"""A thread pool for long query steps that release the GIL, such as regular expression matching.
 
-One rule: there are few, so that the reactor always gets a processor. Further steps wait.
+The pool is small so that the reactor always gets a CPU. Further steps are queued.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ THREADS: Final = 2
 
 
 class WorkThreads:
-    """soon: runs a function on the reactor's thread."""
+    """The pool. `soon` schedules a function on the reactor thread."""
 
     def __init__(self, soon: Callable[..., object]) -> None:
         self._soon = soon
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="query")
 
     def run(self, env: Env, work: Callable[[], Any]) -> Any:
-        """The result of `work()`, which may raise. Other queries run meanwhile."""
+        """Runs `work` in a thread and returns its result or raises its error. Other queries run meanwhile."""
         answer: Deferred[Any] = Deferred()
 
         def report(future: Future[Any]) -> None:
@@ -41,7 +41,7 @@ class WorkThreads:
 
 def _answer(deferred: Deferred[Any], found: Any, error: BaseException | None) -> None:
     if deferred.called:
-        return  # the query was ended meanwhile
+        return  # the query was aborted meanwhile
     if error is None:
         deferred.callback(found)
     else:

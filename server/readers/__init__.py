@@ -1,10 +1,10 @@
-"""Reads on every core of the machine: processes beside the server that answer drivers.
+"""Reader processes, which serve read queries alongside the server so that reads can use every core.
 
     drivers ─► the server's port ─┬─► the server ── log ──► files ──┐
                                   │      │  ▲                       │ each reader applies them
                                   │      ▼  │ writes, system tables │
                                   └─► reader(s) ◄───────────────────┘
 
-DESIGN.md says why their answers are the server's. One rule: a reader answers only what it knows to be as new as what
-the server would say; it hands everything else to the server.
+Invariant: a reader answers a query only if its state is known to be as recent as the server's, and forwards everything
+else to the server. DESIGN.md explains how.
 """

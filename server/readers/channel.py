@@ -1,8 +1,8 @@
-"""Messages between the server and one reader, over a pair of sockets that nobody else can reach.
+"""The message channel between the server and one reader, over a private socket pair.
 
     length of the rest (4 bytes, little-endian) | kind (1 byte) | body
 
-One rule: messages come in the order in which they were sent, and the end of one process is the end of the channel.
+Messages arrive in order, and the channel closes when either process exits.
 """
 
 from __future__ import annotations
@@ -16,36 +16,36 @@ from typing import Any, Final
 import msgspec
 
 _HEAD: Final = struct.Struct("<IB")
-_JOINED_BYTES: Final = 64 << 10  # a longer body is not copied to stand behind its head
-FULL_BYTES: Final = 256 << 20  # of unsent messages: more are refused until there are fewer
+_JOINED_BYTES: Final = 64 << 10  # longer bodies are written separately from the header, to avoid a copy
+FULL_BYTES: Final = 256 << 20  # `send` fails while more than this is buffered
 
 
 class Kind(IntEnum):
-    """What a message is. Bodies are MessagePack."""
+    """The message types. Bodies are MessagePack."""
 
     # from the server
-    SETUP = 0  # `messages.Setup`, the first one
+    SETUP = 0  # `messages.Setup`; always the first message
     TERMS = 1  # `messages.Terms`
-    FOLLOW = 2  # log index: feeds wait for it, and the write's answer waits for them
-    WATCHED = 3  # so many WATCH messages have come
-    STATE = 4  # folder: a newer checkpoint to go on with
-    FAIL_FEEDS = 5  # whether the server stops: it may not tell changes any more
+    FOLLOW = 2  # log index: deliver it to the changefeeds, since a write response is waiting
+    WATCHED = 3  # acknowledges one WATCH
+    STATE = 4  # directory of a newer checkpoint to switch to
+    FAIL_FEEDS = 5  # whether the server is stopping: it can no longer provide changes
     ASK = 6  # [number, subject, about]
-    DRAIN = 7  # seconds: take no more queries, and say when all connections are closed
-    REOPEN = 8  # log files and certificates
-    INDEX_READY = 9  # a checkpoint taken from now on has one more index that can be read
-    USERS = 10  # {user: connections}: how many each has in other processes
-    ACCEPT_NO_MORE = 11  # number: it leaves new connections at the sockets with up to this number to the server
+    DRAIN = 7  # seconds: stop accepting queries, and send DRAINED when all connections are closed
+    REOPEN = 8  # reopen log files and reload certificates
+    INDEX_READY = 9  # another index is ready in checkpoints taken from now on
+    USERS = 10  # {user: number of connections in other processes}
+    ACCEPT_NO_MORE = 11  # number: stop accepting on the listening sockets shared up to this number
     # from a reader
-    READY = 20  # it takes connections
+    READY = 20  # the reader accepts connections
     STATUS = 21  # `messages.ReaderStatus`
-    WATCH = 22  # [table ids]: all of which it has changefeeds
-    TOLD = 23  # log index: its feeds have all changes up to there
-    WANTS_STATE = 24  # why
+    WATCH = 22  # [table IDs]: all tables on which it has changefeeds
+    TOLD = 23  # log index: its changefeeds have received all changes up to there
+    WANTS_STATE = 24  # reason: requests a newer checkpoint
     ANSWER = 26  # [number, value]
     DRAINED = 27
-    LOGGED = 28  # [level, message]: a line that it has written to the log
-    # both
+    LOGGED = 28  # [level, message]: a record that it has logged
+    # both directions
     QUERY = 40  # a message of proxy/forward.py
     PART = 41  # a message of `partner`
 
@@ -54,7 +54,7 @@ Hear = Callable[[Kind, Any], None]
 
 
 class Channel(asyncio.Protocol):
-    """One end. hear: is called for each message, with the bytes of a QUERY and the decoded body of any other."""
+    """One end of the channel. `hear` receives each message: raw bytes for QUERY, otherwise the decoded body."""
 
     def __init__(self, hear: Hear, lost: Callable[[], None]) -> None:
         self._hear = hear
@@ -90,7 +90,7 @@ class Channel(asyncio.Protocol):
         received += data[at:]
 
     def send(self, kind: Kind, body: Any) -> bool:
-        """Sends a message; False if the other process is gone, or takes nothing at the moment."""
+        """Sends a message. Returns False if the other process has exited or the buffer is full."""
         transport = self._transport
         if transport is None or transport.is_closing() or transport.get_write_buffer_size() > FULL_BYTES:
             return False
@@ -116,5 +116,4 @@ class QueryChannel:
         self._channel = channel
 
     def send(self, member: int, payload: bytes) -> bool:
-        """See the port."""
         return self._channel.send(Kind.QUERY, payload)

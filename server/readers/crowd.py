@@ -1,6 +1,7 @@
-"""When many clients connect at the same time, readers accept connections, too: logins take more time than most queries.
+"""Detects connection bursts, during which readers also accept connections directly from the listening socket.
 
-One rule: it ends with the crowd. Otherwise the server accepts all, since it knows who has the fewest connections.
+A login costs more than most queries. Outside a burst only the server accepts, because it knows which process has the
+fewest connections.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from typing import Final
 from rewinddb.proxy.clients import Clients
 from rewinddb.server.readers.running import RunningReader
 
-MANY: Final = 500  # new connections in a second: they take a tenth of a processor
+MANY: Final = 500  # new connections per second, which take a tenth of a core
 
 
 class Crowd:
-    """listening: gives the open files of the sockets at which drivers are listened to."""
+    """The connection burst detector. `listening` returns the file descriptors of the driver listening sockets."""
 
     def __init__(self, clients: Clients, listening: Callable[[], Iterable[int]]) -> None:
         self._clients = clients
@@ -24,13 +25,13 @@ class Crowd:
         self.is_there = False
 
     def look(self) -> None:
-        """To be called every second: counts those that have connected since."""
+        """Updates `is_there` from the number of new connections. Call every second."""
         total = self._clients.connections_total
         opened, self._counted = total - self._counted, total
         self.is_there = opened >= (MANY // 2 if self.is_there else MANY)
 
     def share(self, readers: Iterable[RunningReader], may_share: bool) -> None:
-        """Has these readers accept connections, or no more. may_share: whether a reader may have new ones at all."""
+        """Starts or stops accepting in `readers`. `may_share` says whether readers may get new connections at all."""
         wanted = (
             may_share and self.is_there and self._clients.connection_count * 2 < self._clients.limits.max_connections
         )

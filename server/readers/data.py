@@ -1,6 +1,6 @@
-"""The data as a reader's queries see them: as new as the server's, or else the server is asked.
+"""A reader's data access for queries: ensures that reads are as recent as the server's, or forwards the query.
 
-One rule: what raises NotLeader here has done nothing, so the query can be handed to the server as a whole.
+Invariant: NotLeader is raised before any side effect, so the whole query can be forwarded to the server.
 """
 
 from __future__ import annotations
@@ -21,20 +21,25 @@ from rewinddb.wal.log_tail import EntriesGone
 
 log = logging.getLogger("rewinddb.readers")
 
-PATIENCE_S: Final = 0.25  # a read that would wait longer is the server's
+PATIENCE_S: Final = 0.25  # a read that would wait longer is forwarded to the server
 LOOK_S: Final = 0.001
-INLINE_BYTES: Final = 16 << 10  # applied for a get while others wait
+INLINE_BYTES: Final = 16 << 10  # log bytes applied inline for a point read, blocking other queries
 
 
 def for_server(why: str = "a reader does not answer this") -> NotLeader:
-    """What hands a query to the server."""
+    """The exception that forwards a query to the server."""
     return NotLeader(why)
 
 
 class ReaderData:
-    """The `Data` port of the evaluator. numbers: those of the page. lost: the log has no more what comes next."""
+    """Implements the evaluator's `Data` interface in a reader.
 
-    newest_soft: Final = (0, 0)  # the page has it
+    Args:
+        numbers: The slots of the shared page.
+        lost: Called when the next log entry is no longer available.
+    """
+
+    newest_soft: Final = (0, 0)  # unused: soft writes are tracked on the shared page
 
     def __init__(
         self, rows: LiveRows, numbers: memoryview, follower: LogFollower, fibers: FiberPool, lost: Callable[[], None]
@@ -53,14 +58,14 @@ class ReaderData:
         self.count = rows.count
         self.index_progress = rows.index_progress
         self.view: Callable[[], FixedRows] = rows.view
-        self.is_behind = False  # the state is being replaced: nothing is answered here
+        self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
 
     @property
     def applied_index(self) -> int:
         return self._follower.applied_index
 
     def can_read(self, log_index: int = 0) -> bool:
-        """Whether any row may be read now: all that was acknowledged before this call is applied here."""
+        """Whether reads are allowed now: every write acknowledged before this call is applied here."""
         numbers = self._numbers
         if boot_ns() >= numbers[LEASE] or self.is_behind:
             return False
@@ -68,10 +73,10 @@ class ReaderData:
         return soft <= applied and (applied <= self._follower.applied_index or self.follow(applied, INLINE_BYTES))
 
     def prepare_read(self, read_mode: str) -> None:
-        """Returns when a read may look at what is applied here. Raises NotLeader where the server has to answer.
+        """Waits until the local state is recent enough to read. Raises NotLeader if the server must answer.
 
-        An outdated read shows at least what the server itself has applied, whoever leads, and while it leads also the
-        soft writes that it has acknowledged.
+        An outdated read sees at least what the server has applied and, while the server is the leader, also the soft
+        writes that it has acknowledged.
         """
         if read_mode == "majority":
             raise for_server()
@@ -102,21 +107,21 @@ class ReaderData:
         return not self.is_behind and (applied <= self._follower.applied_index or self.follow(applied))
 
     def catch_up(self) -> None:
-        """Applies all that the server has applied, however long it takes: for what only this process can answer."""
+        """Applies everything that the server has applied, without a time limit, for work that cannot be forwarded."""
         applied, before = self._numbers[APPLIED], -1
         while before < self._follower.applied_index < applied:
             before = self._follower.applied_index
             self.follow(applied)
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """The same for one row."""
+        """`prepare_read` for a single row."""
         self.prepare_read(read_mode)
         return True
 
     def follow(self, up_to: int, max_bytes: int = INLINE_BYTES) -> bool:
-        """Applies the log up to an entry, or a part of it; whether that was all.
+        """Applies up to `max_bytes` of the log towards entry `up_to`. Returns whether it was reached.
 
-        Nothing is applied that the server does not show yet, nor while news of raft_terms is under way to this reader.
+        Applies nothing beyond the server's applied index, nor while a TERMS message is in transit to this reader.
         """
         if up_to > self._numbers[APPLIED] or self._numbers[TERMS_TOLD] != self._follower.terms_told:
             return False
@@ -130,15 +135,14 @@ class ReaderData:
             return False
 
     def index_ready(self, index_id: int) -> bool:
-        """Whether an index can be read. One that is not ready here may be on the server."""
+        """Returns True, or forwards the query: an index that is not ready here may be ready on the server."""
         if not self._rows.index_ready(index_id):
             raise for_server("the index is not ready here")
         return True
 
-    # -- what only the server does
+    # -- operations forwarded to the server
 
     def can_write(self) -> bool:
-        """A reader writes nothing."""
         return False
 
     def log_first_index(self) -> NoReturn:
@@ -175,7 +179,7 @@ class ReaderData:
 
 
 class Elsewhere:
-    """Stands for a part of the server that a reader does not have: whoever uses it is handed over."""
+    """A placeholder for a server component that readers lack. Using it forwards the query to the server."""
 
     def __init__(self, **known: Any) -> None:
         vars(self).update(known)

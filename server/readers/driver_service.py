@@ -1,8 +1,8 @@
-"""What answers the drivers of one process: the same in a server and in each of its readers.
+"""Assembles the client-facing layer of one process, shared by the server and its readers.
 
     connections ─► clients ─► evaluator ─► ServerWorld ─► data
 
-One rule: what both have to do for drivers stands here. Each passes in the parts that only it has.
+Driver handling that both need belongs here; each passes in its own components.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from rewinddb.server.readers.partner import name_of
 from rewinddb.server.system_tables import Site
 from rewinddb.server.system_tables.site import SERVERS, configured
 
-SPOKEN_VERSION = "2.4.4"  # of RethinkDB: what tools and drivers look at
-UNAUTHENTICATED = 500  # connections that are still logging in, at most
+SPOKEN_VERSION = "2.4.4"  # the RethinkDB version reported to drivers and tools
+UNAUTHENTICATED = 500  # maximum number of connections that have not yet logged in
 
 NODES_PER_SLICE = 2000
 
@@ -50,7 +50,7 @@ def limits_of(settings: Settings) -> Limits:
         max_unauthenticated=min(limits.connections, UNAUTHENTICATED, open_files.limit() // 8),
         handshake_timeout_s=limits.handshake_timeout_ms / 1000,
         max_running=limits.queries_in_flight,
-        max_query_bytes=limits.query_bytes + 1,  # of which it refuses this many
+        max_query_bytes=limits.query_bytes + 1,  # this limit is exclusive
     )
 
 
@@ -64,10 +64,14 @@ def defaults_of(settings: Settings) -> QueryDefaults:
 
 
 class DriverService:
-    """The drivers' connections of a process, and what it does for them.
+    """The driver connections of one process and their housekeeping.
 
-    site: gives this server's. catalog: as it is applied in this process. newest: gives the same one, as new as it has
-    to be for a login. others: the connections of the other processes. feeds_go: see `Clients`.
+    Args:
+        site: Returns this server's `Site`.
+        catalog: The catalog as applied in this process.
+        newest: Returns the same catalog, brought up to date for a login.
+        others: The connections of the other processes.
+        feeds_go: See `Clients`.
     """
 
     def __init__(
@@ -111,23 +115,23 @@ class DriverService:
             FreeMemory(memory.used_bytes).tick,
             self._free_large_queries,
         )
-        """To be called about each second"""
+        """Periodic tasks, to be called about every second."""
 
     def _free_large_queries(self) -> None:
-        """Frees a slice of their nodes in each iteration of the event loop, until none is left."""
+        """Frees the nodes of large queries incrementally, one batch per event loop iteration."""
         if free_nodes(NODES_PER_SLICE):
             self.clients.timers.callLater(0.001, self._free_large_queries)
 
     def guard_queries(
         self, memory: Memory, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]
     ) -> None:
-        """From now on, queries of this process are ended that take too much memory, and others get their turns."""
+        """Starts the watchdog that aborts queries using too much memory and lets other queries run."""
         name = partial(name_of, self.clients)
         guard = QueryGuard(self.clients.fibers, memory, name, on_long_step=on_long_step, has_written=has_written)
         call_while_busy(EVERY_S, guard.look)
 
     def catalog_changed(self, effect: Effect) -> None:
-        """An effect was applied that concerns more than rows."""
+        """Handles an applied catalog effect."""
         kind = effect[0]
         if may_change_rights(effect):
             self._feeds.recheck()
@@ -139,12 +143,12 @@ class DriverService:
             self.take_name()
 
     def state_replaced(self) -> None:
-        """Another state has taken the place of everything that was applied."""
+        """Handles a replacement of the whole applied state, such as by a snapshot."""
         self.take_name()
         self.clients.users.keep_only(self._catalog.documents(USERS))
         self._feeds.recheck()
 
     def take_name(self) -> None:
-        """Gives drivers this server's present name."""
+        """Updates the server name reported to drivers."""
         site = self._site()
         self.clients.set_server(site.server_id, configured(site, self._catalog).name)

@@ -1,6 +1,6 @@
-"""The evaluator of a reader: the server's, but for queries that the server has to answer.
+"""The query evaluator of a reader, which forwards to the server whatever it cannot answer itself.
 
-One rule: names, rights and rows of a query are looked up only once all is applied that was acknowledged before it.
+Invariant: a query's names, permissions and rows are looked up only after all earlier acknowledged writes are applied.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ POINT_GET: Final = b"[1,[%d," % Term.GET
 
 
 class ReaderEvaluator(ScanningEvaluator):
-    """Raises NotLeader, with nothing done, for what is the server's. settle: waits until the server knows which tables
-    have changefeeds here; in a fiber.
+    """Raises NotLeader, before any side effect, for queries that the server must run.
 
-    While queries of a connection that wait for no answer are under way in the server, so are all others of it: they
-    come after those. gives_scans: another reader is kept for long scans. partners: gives the server, if it may have
-    time for parts of a scan.
+    While a connection has noreply queries in progress on the server, all its other queries are forwarded too, to
+    preserve their order.
+
+    Args:
+        settle: Waits, in a fiber, until the server knows which tables have changefeeds here.
+        gives_scans: Whether another reader is dedicated to long scans.
+        partners: Returns the server, if it may have capacity for parts of a scan.
     """
 
     def __init__(
@@ -48,7 +51,7 @@ class ReaderEvaluator(ScanningEvaluator):
         self.gives_scans = gives_scans
         self._data = data
         self._settle = settle
-        self.unanswered: dict[int, int] = {}  # by connection: its noreply queries that the server has
+        self.unanswered: dict[int, int] = {}  # by connection: noreply queries in progress on the server
 
     def hand_over(self, body: bytes) -> None:
         if self.gives_scans:

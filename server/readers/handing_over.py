@@ -1,6 +1,6 @@
-"""Hands queries to the server that a reader does not answer, and brings back the answers.
+"""Forwards queries from a reader to the server and relays the responses.
 
-One rule: the server gets the queries of a connection in the order in which the reader got them.
+Invariant: the server receives a connection's queries in the order in which the reader received them.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from rewinddb.server.readers.messages import READER, SERVER
 
 
 class ReaderForwarder(Forwarder):
-    """The Evaluator port of a reader's connections. For it, the server is the member that leads.
+    """The `Evaluator` for a reader's connections, which treats the server as the leader.
 
-    handed_over: is called with the id of a connection whose query the server has answered.
+    `handed_over` is called with the connection ID after the server has answered a forwarded query.
     """
 
     def __init__(

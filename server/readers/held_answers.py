@@ -1,7 +1,7 @@
-"""Answers of writes that have to wait until the changefeeds of readers' drivers have been told.
+"""Delays write responses until the changefeeds in reader processes have received the change.
 
-One rule: a program may close its feed once its write is answered, and has its change by then, whichever process serves
-it. A reader that says nothing does not hold up others for long.
+Invariant: when a client gets the response to its write, its changefeed already has the change, whichever process serves
+the feed. An unresponsive reader delays responses only briefly.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import Any, Final
 from rewinddb.proxy.reql.feeds.chain import RowChange
 
 Calls = list[Callable[[], None]]
-OWN: Final = "own"  # stands for the server's own feeds beside readers
+OWN: Final = "own"  # represents the server's own feeds in a set of readers
 
 
 class WatchedTables:
-    """The tables whose changes the state machine tells: those that the server's own feeds or a reader's are about."""
+    """The reference-counted set of tables that have changefeeds in the server or in any reader."""
 
     def __init__(self) -> None:
         self.tables: set[int] = set()
@@ -28,7 +28,7 @@ class WatchedTables:
         self.tables.add(table_id)
 
     def discard(self, table_id: int) -> None:
-        """One less wants to hear of the table."""
+        """Removes one reference to a table."""
         self._counts[table_id] -= 1
         if self._counts[table_id] <= 0:
             del self._counts[table_id]
@@ -36,10 +36,12 @@ class WatchedTables:
 
 
 class HeldAnswers:
-    """Stands between the state machine and the server's own feeds. Readers are named by any hashable thing.
+    """Sits between the state machine and the server's own feeds. Readers are identified by any hashable value.
 
-    own_untold: the same of the server's own feeds (`FeedHub.when_delivered`). tell: asks a reader to tell its feeds of
-    the log up to an entry. before: is called with an entry before a reader can have applied it.
+    Args:
+        own_untold: The equivalent of `untold` for the server's own feeds (`FeedHub.when_delivered`).
+        tell: Requests that a reader deliver the log to its feeds, up to an entry.
+        before: Called with a log index before any reader can have applied it.
     """
 
     def __init__(
@@ -59,7 +61,7 @@ class HeldAnswers:
         self._held: dict[int, tuple[set[Any], Calls]] = {}
 
     def watch(self, reader: Any, tables: Iterable[int]) -> None:
-        """All the tables that a reader has feeds of."""
+        """Sets the tables on which a reader has feeds."""
         before, after = self._watching.get(reader, frozenset()), frozenset(tables)
         for table_id in after - before:
             self._tables.add(table_id)
@@ -68,7 +70,7 @@ class HeldAnswers:
         self._watching[reader] = after
 
     def on_changes(self, log_index: int, time_ms: int, changes: Sequence[RowChange]) -> None:
-        """The state machine's port."""
+        """The state machine's change listener."""
         changed = {change.table_id for change in changes}
         waiting = {reader for reader, tables in self._watching.items() if not tables.isdisjoint(changed)}
         if waiting:
@@ -77,7 +79,7 @@ class HeldAnswers:
             for reader in waiting:
                 self._tell(reader, log_index)
         self._on_changes(log_index, time_ms, changes)
-        if waiting and (own := self._own_untold(log_index)) is not None:  # later, it may no longer be told of
+        if waiting and (own := self._own_untold(log_index)) is not None:  # check now: the hub may not track it later
             waiting.add(OWN)
             own.append(lambda: self._heard(OWN, log_index))
 
@@ -87,12 +89,12 @@ class HeldAnswers:
         return self._own_untold(log_index) if held is None else held[1]
 
     def told(self, reader: Any, up_to: int) -> None:
-        """A reader's feeds have been told of the log up to an entry."""
+        """Records that a reader's feeds have received the log up to entry `up_to`."""
         for log_index in [log_index for log_index in self._held if log_index <= up_to]:
             self._heard(reader, log_index)
 
     def gone(self, reader: Any) -> None:
-        """A reader has ended, and its feeds with it."""
+        """Releases the responses that wait for a reader that has exited."""
         self.watch(reader, ())
         self._watching.pop(reader, None)
         self.told(reader, max(self._held, default=0))

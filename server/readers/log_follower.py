@@ -1,10 +1,9 @@
-"""Applies the server's log to a reader's own state, as soon as a read or a changefeed needs it.
+"""Applies the server's WAL to a reader's own state, when a read or a changefeed needs it.
 
-One rule: entries are applied in the order of the log, by the code that the server applies them with, and only up to
-where the server says that they may be shown.
+Entries are applied in log order, by the same code as in the server, and only up to the server's published index.
 
-A reader can go on with a newer checkpoint. What it has applied since it asked for one is kept until it has it, since
-its feeds have been told of that and must not be told again.
+A reader can switch to a newer checkpoint. Entries applied since it requested one are kept and replayed on the
+checkpoint without notifications, because its feeds have already received them.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from rewinddb.wal.log_tail import Known, LogTail
 from rewinddb.wal.record import FIRST_ENTRY_KIND
 
 READ_BYTES: Final = 16 << 10
-STEP_BYTES: Final = 256 << 10  # applied before others have a turn
+STEP_BYTES: Final = 256 << 10  # applied between yields
 
 
 class LogFollower:
-    """machine: the reader's. terms: those of the server's log; the last one goes on until `take_terms`."""
+    """Feeds the log to a reader's `machine`. The last of `terms` is assumed to continue until `take_terms`."""
 
     def __init__(self, machine: Machine, log: Path, terms: Terms) -> None:
         self._machine = machine
@@ -35,14 +34,14 @@ class LogFollower:
         self._kept: list[tuple[int, bytes]] | None = None
 
     def take_terms(self, terms: Terms) -> None:
-        """What the server says of the raft_terms of its log."""
+        """Updates the Raft terms of the log, as reported by the server."""
         self.terms_told = terms[0]
         self._terms: Sequence[tuple[int, int]] = [(first, raft_term) for first, raft_term in terms[1]]
 
     def follow(self, up_to: int, max_bytes: int = STEP_BYTES) -> bool:
-        """Applies entries up to a log index, about `max_bytes` of them; whether all of them are applied now.
+        """Applies about `max_bytes` of entries towards `up_to`. Returns whether it was reached.
 
-        On a full disk it goes on once there is space. Raises EntriesGone if the log is not there any more.
+        If the disk is full, a later call resumes. Raises EntriesGone if the log has been released.
         """
         try:
             return self._follow(up_to, max_bytes)
@@ -63,19 +62,19 @@ class LogFollower:
                 self._kept += entries
             if entries:
                 machine.apply(entries)
-        except Overloaded:  # it has kept the entries, and writes them when it is called again
+        except Overloaded:  # the machine keeps the entries and writes them on the next call
             pass
         self.applied_index = machine.applied_index
         return self.applied_index >= up_to
 
     def begin_switch(self) -> None:
-        """Another state has been asked for, which will be at least as new as this one."""
+        """Starts keeping applied entries, because a newer checkpoint has been requested."""
         self._kept = []
 
     def switch(self, engine: Engine, is_gap: bool) -> Engine:
-        """Goes on with a newer checkpoint; the engine before, for the caller to close.
+        """Switches to a newer checkpoint. Returns the previous engine, which the caller must close.
 
-        is_gap: the log between the two states is gone, and feeds have been told so. Raises NoSpace.
+        `is_gap` means that the log between the two states is gone and the feeds have been failed. Raises NoSpace.
         """
         machine, kept = self._machine, self._kept or []
         while not is_gap and self.applied_index < engine.applied_index:

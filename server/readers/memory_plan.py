@@ -1,4 +1,4 @@
-"""How a server and its readers share the machine's memory, and how many readers there are."""
+"""Plans the number of readers and divides the memory budget between them and the server."""
 
 from __future__ import annotations
 
@@ -15,10 +15,8 @@ log = logging.getLogger("rewinddb.readers")
 
 
 class MemoryPlan:
-    """What the server and its readers share, and how many of them there are."""
-
     def __init__(self, settings: Settings) -> None:
-        self.cache_bytes = cache_size(settings.storage.cache_bytes)  # of all together
+        self.cache_bytes = cache_size(settings.storage.cache_bytes)  # total for all processes
         self.process = ProcessMemory(settings.limits.memory_bytes)
         self.readers = 0
         wanted = settings.server.readers
@@ -31,21 +29,21 @@ class MemoryPlan:
                 )
         elif wanted:
             self.readers = reader_count(wanted, self.cache_bytes, available_bytes(), core_count())
-        self.waits = wanted == "auto"  # readers do, until they are needed
-        self.own_cache_bytes = self.cache_bytes if self.waits else self.part_bytes  # of the server when it starts
+        self.waits = wanted == "auto"  # readers start only when needed
+        self.own_cache_bytes = self.cache_bytes if self.waits else self.part_bytes  # the server's cache at startup
 
     @property
     def part_bytes(self) -> int:
-        """Of the cache, for each process."""
+        """Each process's share of the cache."""
         return self.cache_bytes // (self.readers + 1)
 
     def find_room(self) -> int:
-        """How many readers can start now. Other programs may have taken memory since the server's start."""
+        """How many readers can start now. Other programs may have taken memory since the server started."""
         count = count_now(self.readers, available_bytes())
         if count:
             self.readers = count
         return count
 
     def shared(self, page: Page) -> SharedMemory:
-        """The server's memory, for one with readers."""
+        """The memory accounting of the server process, when it has readers."""
         return SharedMemory(self.process, page, 0, self.readers + 1, self.process.most_bytes)

@@ -1,6 +1,6 @@
-"""What the server tells a reader at its start, and what a reader tells of itself.
+"""The message types exchanged between the server and a reader: setup, status and parts of scans.
 
-One rule: both are of one version of the program, since a server starts its readers itself. So nothing here is a format.
+The server starts its readers itself, so both run the same version and these need no compatibility guarantees.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 from rewinddb.model.key_cuts import Range
 from rewinddb.server.system_tables.site import Site
 
-READER: Final = 0  # what the two are for each other in `proxy/forward.py`
+READER: Final = 0  # the member IDs of the two in `proxy/forward.py`
 SERVER: Final = 1
 
 RUNNING: Final = "running"  # subjects of Kind.ASK
@@ -22,15 +22,21 @@ CLOSE: Final = "close"
 
 
 Terms = tuple[int, list[tuple[int, int]]]
-"""(how often readers were told of new ones, [(first entry, raft_term), ...])"""
+"""(number of term updates sent to readers, [(first entry, raft_term), ...])"""
 
 
 class Setup(msgspec.Struct, frozen=True):
-    """settings: as nested mappings. site: what is known of the server. lineage: the history that its log belongs to.
+    """The startup configuration of a reader.
 
-    rows: the folder of the checkpoint to begin with. log: the folder of the server's log. terms: see Kind.TERMS.
-    gives_scans: another reader is kept for long scans. memory_bytes: for all `processes` together, of which this one is
-    number `place`.
+    Attributes:
+        settings: The server's settings, as nested mappings.
+        site: The server's identity.
+        lineage: The ID of the history that its log belongs to.
+        rows: The directory of the initial checkpoint.
+        log: The directory of the server's WAL.
+        memory_bytes: The limit for all `processes` together.
+        place: This process's slot number among them.
+        gives_scans: Whether another reader is dedicated to long scans.
     """
 
     settings: dict[str, Any]
@@ -48,10 +54,15 @@ class Setup(msgspec.Struct, frozen=True):
 
 
 class ReaderStatus(msgspec.Struct, frozen=True):
-    """taken: connections that came from the server so far.
+    """A reader's periodic status report.
 
-    Since the status before: read: rows by table id; opened: connections; durations: see `Latencies.take`.
-    is_calm: no long scan has run for a while. users: how many connections each user has.
+    Attributes:
+        taken: Total connections received from the server.
+        read: Rows read since the previous report, by table ID.
+        opened: Connections opened since the previous report.
+        durations: Query latencies since the previous report; see `Latencies.take`.
+        is_calm: No long scan has run recently.
+        users: The number of connections per user.
     """
 
     applied_index: int = 0
@@ -79,7 +90,7 @@ class PartOfScan(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Kept(msgspec.Struct, frozen=True, array_like=True):
-    """What a part came to, as MessagePack; None: it cannot be done by itself. rest: what was not looked at."""
+    """The result of a part. `state` is MessagePack, or None if the part failed. `rest` is the unscanned range."""
 
     state: bytes | None
     rest: Range | None

@@ -1,6 +1,6 @@
-"""When a server starts readers that wait (`server.readers: auto`): once its drivers have had a use for them for long.
+"""Decides when to start the readers under `server.readers: auto`: after sustained read load.
 
-One rule: a server that is idle, that mostly writes, or that one driver asks for single rows stays one process.
+A server that is idle, mostly writes, or serves point reads to a single connection stays one process.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from rewinddb.proxy.connection import Connection
 from rewinddb.server.host.cpu_wait import waited_s
 from rewinddb.server.readers.placement import BUSY_SHARE, drivers
 
-LASTING_S: Final = 5  # so many busy seconds more than others
+LASTING_S: Final = 5  # required excess of busy seconds over other seconds
 
 
 class Need:
-    """worked_s: the processor time that the server's thread has taken.
+    """Detects sustained read load.
 
-    waited_s: how long it waited for a processor. That is no work: a small server beside busy programs stays small.
+    Args:
+        worked_s: Returns the CPU time of the server's thread.
+        waited_s: Returns how long it has waited for a CPU. That does not count as load, so a small server on a busy
+            machine starts no readers.
     """
 
     def __init__(
@@ -41,11 +44,14 @@ class Need:
         self._busy_s = 0
 
     def scan_offered(self) -> None:
-        """A reader could run a query of this moment, so that others need not wait for it."""
+        """Records a query that a reader could have run without delaying others."""
         self._is_scan_offered = True
 
     def lasts(self, can_help: bool, is_crowd: bool = False) -> bool:
-        """To be called every second. can_help: whether readers could answer anything. is_crowd: see `Crowd`."""
+        """Whether readers are needed now. Call every second.
+
+        `can_help` says whether readers could answer any query, and `is_crowd` whether there is a connection burst.
+        """
         now_s, worked_s = self._seconds() - self._waited_s(), self._worked_s()
         looked_s, before_s = self._looked
         self._looked = now_s, worked_s

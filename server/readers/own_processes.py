@@ -1,4 +1,4 @@
-"""What the system table `processes` shows of one server: its own process, and the readers beside it."""
+"""Builds the rows of the `processes` system table for one server and its readers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SCANNER: Final = "reader for scans"
 def own_processes(
     pid: int, clients: Clients, memory: Memory, applied_index: int, readers: Iterable[RunningReader]
 ) -> list[Row]:
-    """The rows of one server, without its name."""
+    """The rows for one server, without the server name."""
     server = {
         "pid": pid,
         "kind": SERVER,

@@ -1,12 +1,12 @@
-"""What two processes do for each other when the scan of a query is divided (see `split`).
+"""The protocol by which two processes run parts of each other's parallel scans (see `split`).
 
-One rule: a process does parts of others' queries only while its own drivers ask for little.
+A process accepts parts from others only while its own clients are nearly idle.
 
-Messages, in both directions; `number` is the asking side's, per part:
+Messages flow in both directions. The requester assigns each part a `number`:
 
     [ASK, number, PartOfScan]
-    [STOP, number]                  it is not needed any more
-    [DONE, number, Kept or null]    null: it was not done
+    [STOP, number]                  the part is no longer needed
+    [DONE, number, Kept or null]    null: the part was declined
 """
 
 from __future__ import annotations
@@ -25,23 +25,23 @@ from rewinddb.server.readers.messages import Kept, PartOfScan
 from rewinddb.server.readers.split import Answered
 
 ASK, STOP, DONE = range(3)
-REST_S: Final = 0.2  # after a refusal
-FEW: Final = 2  # queries that may come at once, such as the one whose scan is divided
-NOBODY: Final = ("", 0)  # the address of the driver, which only its own process knows
+REST_S: Final = 0.2  # backoff after a refusal
+FEW: Final = 2  # burst of queries to ignore, such as the one being split
+NOBODY: Final = ("", 0)  # placeholder: only the originating process knows the client's address
 
 
 class SpareTime:
-    """Whether a process has time for others. asked: counts what its own drivers want of it."""
+    """Decides whether a process has capacity for others' scans. `asked` returns its own clients' request count."""
 
     def __init__(self, fibers: FiberPool, asked: Callable[[], int]) -> None:
-        self.parts = 0  # under way for others
+        self.parts = 0  # parts running for other processes
         self._fibers = fibers
         self._asked = asked
         self._before = fibers.seconds(), 0
         self._is_asked = False
 
     def is_there(self) -> bool:
-        """Whether no query of its own waits for a turn, and few come."""
+        """Whether none of this process's own queries is waiting to run, and few are arriving."""
         now_s, asked = self._fibers.seconds(), self._asked()
         spent_s = now_s - self._before[0]
         is_asked = asked - self._before[1] - FEW >= ASKED_PER_S * max(spent_s, LOOK_S)
@@ -52,7 +52,7 @@ class SpareTime:
 
 
 class PartWork:
-    """A part that a fiber does for another process."""
+    """A part of a scan that a fiber runs for another process."""
 
     __slots__ = ("fiber", "number", "part")
 
@@ -63,14 +63,14 @@ class PartWork:
 
 
 def name_of(clients: Clients, item: Any) -> str | None:
-    """The log's name for what a fiber works on: a driver's query, or a part of one; None for anything else."""
+    """The name to log for a fiber's work item: a driver's query or a part of one. None for anything else."""
     if item.__class__ is PartWork:
         return clients.query_log.name(item.part.user, NOBODY, item.part.body)
     return clients.name_of(item)
 
 
 class Partner:
-    """The other process, as this one sees it. send: sends it a message. do: does a part here."""
+    """The local endpoint for one other process. `send` sends it a message, and `do` runs a part here."""
 
     def __init__(
         self,
@@ -88,11 +88,11 @@ class Partner:
         self._doing: dict[int, PartWork] = {}
         self._rests_until_s = 0.0
 
-    # -- what the other one does for this process
+    # -- requests to the other process
 
     @property
     def is_free(self) -> bool:
-        """Whether it may have time: it has not said otherwise just now."""
+        """Whether the other process may have capacity: it has not declined recently."""
         return self._fibers.seconds() >= self._rests_until_s
 
     def ask(self, part: PartOfScan, answered: Answered) -> int | None:
@@ -111,7 +111,7 @@ class Partner:
             self._send((STOP, number))
 
     def lost(self) -> None:
-        """The other process is gone."""
+        """Fails all requests and interrupts all parts, because the other process has exited."""
         asked, self._asked = self._asked, {}
         for answered in asked.values():
             answered(None)
@@ -121,7 +121,7 @@ class Partner:
     # -- messages
 
     def hear(self, message: Any) -> None:
-        """What the other process says."""
+        """Handles a message from the other process."""
         kind, number = message[:2]
         if kind == ASK:
             self._begin(PartWork(number, msgspec.convert(message[2], PartOfScan)))
@@ -133,7 +133,7 @@ class Partner:
                 self._rests_until_s = self._fibers.seconds() + REST_S
             answered(None if message[2] is None else msgspec.convert(message[2], Kept))
 
-    # -- what this process does for the other one
+    # -- requests from the other process
 
     def _begin(self, work: PartWork) -> None:
         if not self._spare_time.is_there():

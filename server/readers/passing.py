@@ -1,6 +1,6 @@
-"""Passes drivers' connections between the server and one reader, over a pair of sockets of their own.
+"""Passes client sockets between the server and one reader, over a dedicated socket pair (SCM_RIGHTS).
 
-One rule: each message carries one open file, so the system keeps messages apart.
+Each message carries one file descriptor, so the kernel preserves message boundaries.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from rewinddb.proxy.connection import LoggedIn
 
 log = logging.getLogger("rewinddb.readers")
 
-MESSAGE_BYTES = 16 << 10  # more than the longest name of a user takes
+MESSAGE_BYTES = 16 << 10  # enough for the longest user name
 
 Known = LoggedIn | int | None
-"""What is known of a connection: None: nothing was read from it so far.
-
-A number: the file is a socket that listens; see `RunningReader.accept`."""
+"""The state of a passed socket: the login, None if nothing has been read from it yet, or a number for a listening
+socket (see `RunningReader.accept`).
+"""
 
 
 class Passing:
-    """One end."""
+    """One end of the socket pair."""
 
     def __init__(self, end: socket.socket) -> None:
         self._end = end
@@ -32,7 +32,7 @@ class Passing:
         self.close = end.close
 
     def send(self, handle: int, known: Known = None) -> bool:
-        """Sends an open connection, which the caller closes then; False if the other process takes none now."""
+        """Sends a descriptor, which the caller then closes. Returns False if it cannot be sent now."""
         try:
             socket.send_fds(self._end, [msgspec.msgpack.encode(known)], [handle])
         except OSError:
@@ -40,7 +40,7 @@ class Passing:
         return True
 
     def receive(self) -> tuple[socket.socket, Known] | None:
-        """The next connection, or None if there is none. Raises EOFError if the other process is gone."""
+        """The next socket, or None if there is none. Raises EOFError if the other process has exited."""
         try:
             message, handles, _, _ = socket.recv_fds(self._end, MESSAGE_BYTES, 1)
         except BlockingIOError:

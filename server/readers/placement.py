@@ -1,10 +1,9 @@
-"""Which process serves a driver's connection: where its queries have to run, and where no long scan is in their way.
+"""Balances client connections between the server and its readers, according to their workload.
 
-    reader ─► server    connections that mostly write; while long scans run in the reader, those that ask for rows
+    reader ─► server    connections that mostly write, and those with point reads while the reader runs long scans
     server ─► reader    connections that mostly read, if the server is busy and the reader has fewer and no long scans
 
-One rule: a connection moves between two of its queries, and its driver does not notice. Where it is decides only about
-speed.
+A connection moves between two queries, invisibly to the driver. Placement affects only performance.
 """
 
 from __future__ import annotations
@@ -21,27 +20,28 @@ from rewinddb.proxy.fibers import Timers
 from rewinddb.server.host.cpu_wait import waited_s
 from rewinddb.server.readers.running import RunningReader
 
-WINDOW: Final = 16  # queries of a connection that tell what it does
-FIRST: Final = 4  # so many are enough if they are its first, and all for the server
-LOOK_S: Final = 0.02  # between two looks at connections that a long scan keeps waiting
-LOOK_SHARE: Final = 50  # a look takes one part of the time in so many, at most
-CALM_S: Final = 3.0  # after a long scan, until a reader gets connections again
-BUSY_SHARE: Final = 0.5  # of the server's time: below that, nothing is gained by moving
-SHORT_S: Final = 1.0  # after a query for a single row, until it counts no more
+WINDOW: Final = 16  # queries sampled to classify a connection
+FIRST: Final = 4  # enough if they are a connection's first queries and all were forwarded
+LOOK_S: Final = 0.02  # interval between checks for connections delayed by a long scan
+LOOK_SHARE: Final = 50  # those checks take at most 1/N of the time
+CALM_S: Final = 3.0  # delay after a long scan before a reader gets new connections
+BUSY_SHARE: Final = 0.5  # below this server utilization, moving connections gains nothing
+SHORT_S: Final = 1.0  # how long a point read counts as recent
 
 
 T = TypeVar("T", bound=RunningReader)
 
 
 def drivers(connections: Mapping[int, Any]) -> list[Connection]:
-    """The connections of drivers; there are others over HTTP."""
+    """The driver connections, excluding HTTP ones."""
     return [connection for connection in connections.values() if isinstance(connection, Connection)]
 
 
 def spread(surplus: Sequence[Connection], readers: dict[T, int]) -> None:
-    """Gives readers connections, so that none has more than the server keeps of these. readers: how many each has.
+    """Moves `surplus` connections to readers while they have fewer than the server would keep.
 
-    One of which a query runs goes as soon as that is answered: where a busy server runs them in turns, all have one.
+    `readers` maps each reader to its connection count. A connection with a running query moves once that is answered,
+    since on a busy server every connection has one.
     """
     own = len(surplus)
     for connection in surplus:
@@ -55,7 +55,7 @@ def spread(surplus: Sequence[Connection], readers: dict[T, int]) -> None:
 
 
 class FromReader:
-    """Decides which connections of a reader the server gets. gives_scans: another reader is kept for long scans."""
+    """Decides which connections a reader moves to the server. `gives_scans`: another reader runs the long scans."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class FromReader:
         self._send = send
         self._timers = timers
         self._seconds = seconds
-        self._scans = 0  # long ones that run
+        self._scans = 0  # long scans in progress
         self._is_looking = False
         self._last_scan_s = seconds() - CALM_S
         self._handed: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
@@ -81,7 +81,7 @@ class FromReader:
         return not self._scans and self._seconds() - self._last_scan_s >= CALM_S
 
     def handed_over(self, connection_id: int) -> None:
-        """The server has answered a query of a connection."""
+        """Counts a query of the connection that was forwarded to the server."""
         connection = self._clients.connections.get(connection_id)
         if not isinstance(connection, Connection):
             return
@@ -96,7 +96,7 @@ class FromReader:
 
     @contextmanager
     def scanning(self) -> Iterator[None]:
-        """A long scan runs meanwhile, and others wait for its turns."""
+        """A context that marks a long scan, which delays other queries."""
         self._scans += 1
         self._look_soon()
         try:
@@ -106,7 +106,7 @@ class FromReader:
             self._last_scan_s = self._seconds()
 
     def on_long_step(self, item: Any) -> None:
-        """A query keeps all others waiting. It belongs where long scans run."""
+        """Handles a query that blocks the event loop, by separating it from the other connections."""
         if self._gives_scans:
             connection = self._clients.connection_of(item)
             if isinstance(connection, Connection):
@@ -121,8 +121,7 @@ class FromReader:
             self._timers.callLater(0, self._look)
 
     def _look(self) -> None:
-        """Gives away the connections that ask for single rows, or have not asked yet, at a moment when nothing of them
-        runs."""
+        """Moves idle connections to the server if they mostly do point reads or have sent no query yet."""
         begun_s = self._seconds()
         for connection in drivers(self._clients.connections):
             queries = connection.query_count
@@ -136,10 +135,11 @@ class FromReader:
 
 
 class FromServer:
-    """Decides which connections of the server a reader gets.
+    """Decides which connections the server moves to a reader.
 
-    scanner: gives the reader that runs long scans, if there is one. worked_s: the time that the server's thread has
-    worked, or waited for a processor.
+    Args:
+        scanner: Returns the reader that runs long scans, if any.
+        worked_s: Returns the time that the server's thread has spent running or waiting for a CPU.
     """
 
     def __init__(
@@ -154,13 +154,12 @@ class FromServer:
         self._seconds = seconds
         self._worked_s = worked_s
         self._looked = (seconds(), worked_s())
-        self._counted = 0  # short queries, when one was last noticed at `_short_s`
+        self._counted = 0  # the number of point reads as of `_short_s`
         self._short_s = seconds() - SHORT_S
         self._before: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
 
     def has_short_queries(self) -> bool:
-        """Whether drivers of this process have asked for single rows lately: they would wait for a long scan's
-        turns."""
+        """Whether this process has recently served point reads, which a long scan would delay."""
         now_s, count = self._seconds(), self._clients.latencies.inline
         if count != self._counted:
             self._counted = count
@@ -168,12 +167,14 @@ class FromServer:
         return now_s - self._short_s < SHORT_S
 
     def on_long_step(self, item: Any) -> None:
-        """A query keeps all others waiting. Its connection goes where long scans run, unless it mostly writes."""
+        """Moves the connection of a query that blocks the event loop to the scan reader, unless it mostly writes."""
         self._give_scanner(self._clients.connection_of(item))
 
     def on_long_scan(self, connection_id: int) -> None:
-        """To be called if there is one reader. A connection that asks for long scans belongs there, unless it mostly
-        asks for single rows. Of several readers, none could have all others help it."""
+        """Moves a connection that ran a long scan to the reader, unless it mostly does point reads.
+
+        Call only if there is a single reader. With several, only the server can use all of them for a scan.
+        """
         connection = self._clients.connections.get(connection_id)
         if isinstance(connection, Connection) and connection.inline_count * 2 <= connection.query_count:
             self._give_scanner(connection)
@@ -186,8 +187,7 @@ class FromServer:
             connection.moves_to = scanner.give
 
     def surplus(self) -> list[Connection]:
-        """The connections whose last queries were mostly reads, if this process is busy. Those that have asked for most
-        come first. To be called every second."""
+        """If this process is busy, the connections that mostly read, busiest first. Call every second."""
         self.has_short_queries()
         now_s, worked_s = self._seconds(), self._worked_s()
         looked_s, before_s = self._looked
@@ -199,7 +199,7 @@ class FromServer:
         for connection in drivers(self._clients.connections):
             counts = connection.query_count, connection.write_count
             queries, writes = self._before.setdefault(connection, counts)
-            if counts[0] - queries < WINDOW:  # one of a crowd may ask for little each second
+            if counts[0] - queries < WINDOW:  # among many connections, each may send few queries per second
                 continue
             self._before[connection] = counts
             if (counts[1] - writes) * 4 <= counts[0] - queries:

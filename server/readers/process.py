@@ -1,11 +1,11 @@
-"""A reader's process: the parts of a server that answer drivers, over a state that follows the server's log.
+"""The entry point of a reader process.
 
-One rule: it never outlives the server. The kernel ends it with the server where it can (Linux), and it ends itself when
-the channel to the server does. It holds the data folder's lock as long as it lives, so no other server can begin to
-write while it may still answer.
+Invariant: a reader never outlives its server. On Linux the kernel kills it with the server, and it also exits when the
+channel closes. It holds the data directory's lock while it lives, so no other server can start writing while it may
+still answer queries.
 
-Started as `python -m rewinddb.server.readers.process PARENT CHANNEL CONNECTIONS PAGE`: the server's process id, and
-open files.
+Usage: `python -m rewinddb.server.readers.process PARENT CHANNEL CONNECTIONS PAGE`. PARENT is the server's process ID;
+the others are inherited file descriptors.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ ABANDONED: Final = 3  # exit code: the server is gone
 
 
 def end_with(parent: int) -> None:
-    """This process is killed when its parent ends, however that happens. Only Linux does that."""
+    """Arranges for this process to be killed when its parent exits (Linux only), and exits if it already has."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
@@ -49,7 +49,7 @@ def end_with(parent: int) -> None:
 
 
 class ReaderProcess:
-    """Waits for the server's word, makes the reader, and passes on what is said to it."""
+    """Waits for the SETUP message, creates the `Reader`, and dispatches later messages to it."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, reactor: Any, passing: Passing, page: Page) -> None:
         self._loop = loop
@@ -90,7 +90,7 @@ class ReaderProcess:
         self._reader.begin()
 
     def _take(self) -> None:
-        """The server has sent a driver's connection."""
+        """Receives a client connection from the server."""
         assert self._reader is not None
         try:
             received = self._passing.receive()
@@ -101,11 +101,11 @@ class ReaderProcess:
 
 
 def main() -> None:
-    """Runs a reader until the server or a message ends it."""
+    """Runs a reader until the server kills it or the channel closes."""
     parent, channel, connections, page = map(int, sys.argv[1:])
     end_with(parent)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # they are for the server, which tells its readers
+        signal.signal(number, signal.SIG_IGN)  # the server handles these and notifies its readers
     gc.disable()
     sys.setrecursionlimit(RECURSION_LIMIT)
     sys.setswitchinterval(SWITCH_S)

@@ -1,6 +1,6 @@
-"""Tells readers how far they may read, before anybody else could know of it.
+"""Publishes the server's applied index, soft writes and lease to its readers through the shared page.
 
-One rule: what others could conclude from an applied entry, from an answer or from a message is on the page before.
+Invariant: the page is updated before any response, message or local read can reveal the new state.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from rewinddb.server.readers.running_readers import RunningReaders
 
 
 class Server(Protocol):
-    """What is asked of `process.assemble.Assembly`. These parts are made after the publisher."""
+    """The required parts of `process.assemble.Assembly`, which are created after the publisher."""
 
     @property
     def node(self) -> Node: ...
@@ -33,7 +33,7 @@ class Server(Protocol):
 
 
 class Publisher:
-    """A server makes it first. tables, feeds: those that the server's own drivers have changefeeds of."""
+    """Writes the shared page. `tables` and `feeds` are those of the server's own changefeeds."""
 
     def __init__(self, server: Server, tables: WatchedTables, feeds: FeedHub) -> None:
         self._server = server
@@ -43,15 +43,15 @@ class Publisher:
         self.held = HeldAnswers(tables, feeds.on_changes, feeds.when_delivered, _tell_feeds, self._note_shared)
 
     def published(self, machine: StateMachine) -> StateMachine:
-        """The state machine for the node: what it applies is told to the readers before anybody else."""
+        """Wraps the node's state machine so that its progress is published to readers first."""
         return Published(machine, self.applied)
 
     def leased(self, transport: Transport) -> Transport:
-        """The links for the node: no message leaves before readers know what it may do to the lead."""
+        """Wraps the node's transport so that the lease is published before any Raft message is sent."""
         return Leased(transport, self.tell_lease)
 
     def applied(self, log_index: int) -> None:
-        """That entry is the last one that is applied."""
+        """Publishes the applied index."""
         numbers = self._numbers
         if log_index == numbers[APPLIED]:
             return
@@ -63,43 +63,43 @@ class Publisher:
         numbers[APPLIED] = log_index
 
     def settled(self) -> None:
-        """The node has taken note of what was applied, and may lead from then on."""
+        """Publishes the lease if there is none yet, since the node may be able to serve after applying entries."""
         if not self._numbers[LEASE]:
             self.tell_lease()
 
     def terms(self) -> Terms:
-        """What a new reader has to know of the log."""
+        """The Raft terms of the log, for a new reader."""
         return self._numbers[TERMS_TOLD], self._terms(self._numbers[APPLIED])
 
     def _terms(self, log_index: int) -> list[tuple[int, int]]:
-        """The raft_terms of what is applied. What comes next has the last of them, until readers are told otherwise."""
+        """The terms of the applied entries. Readers assume that the last continues until they get an update."""
         store = self._server.store
         return store.term_runs(store.first_index(), log_index)
 
     def tell_time(self, offset: int) -> None:
-        """The way from the uptime to the log's time."""
+        """Publishes the offset from uptime to the log clock."""
         self._numbers[TIME] = offset
 
     def tell_lease(self) -> None:
-        """Until when readers may answer without asking."""
+        """Publishes the time until which readers may answer on their own."""
         node = self._server.node
         self._numbers[LEASE] = max(0, min(node.core.lease_until, MOST)) if node.can_serve else 0
 
     def _note_shared(self, log_index: int) -> None:
-        """Feeds are going to tell of an entry."""
+        """Flags an entry with writes of several queries, before readers deliver it to their feeds."""
         if self._server.replica.is_shared(log_index):
             self.page.note_shared(log_index)
 
     def index_ready(self, index_id: int) -> None:
-        """An index can be read; readers do not build any."""
+        """Notifies readers, which build no indexes themselves, that an index is ready."""
         self.running.tell(Kind.INDEX_READY, None)
 
     def soft_written(self, log_index: int) -> None:
-        """A soft write is about to be acknowledged."""
+        """Publishes a soft write that is about to be acknowledged."""
         self._numbers[SOFT] = log_index
 
     def leadership_changed(self, is_stopping: bool) -> None:
-        """This server leads, or does so no longer."""
+        """Publishes the lease, and fails the readers' feeds if this server is no longer the leader."""
         self.tell_lease()
         if not self._server.node.is_leader:
             self._numbers[SOFT] = 0
@@ -107,12 +107,12 @@ class Publisher:
 
 
 def _tell_feeds(reader: RunningReader, log_index: int) -> None:
-    """A write's answer waits until the reader's feeds have been told of that entry."""
+    """Requests delivery of an entry to a reader's feeds; a write response is waiting for it."""
     reader.channel.send(Kind.FOLLOW, log_index)
 
 
 class Published:
-    """A state machine whose progress is told, even where it stops between two entries."""
+    """A state machine wrapper that publishes the applied index, even if `apply` stops partway."""
 
     def __init__(self, machine: StateMachine, tell: Callable[[int], None]) -> None:
         self._machine = machine
@@ -131,7 +131,7 @@ class Published:
 
 
 class Leased:
-    """The links to other members: what a message may do to the lead is told before it leaves."""
+    """A transport wrapper that publishes the lease before sending, since a message may give it up."""
 
     def __init__(self, transport: Transport, tell: Callable[[], None]) -> None:
         self._transport = transport

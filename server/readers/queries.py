@@ -1,6 +1,6 @@
-"""Which queries a reader can answer, by their terms. Pure.
+"""Classifies queries by their terms: can a reader run them, or must the server?
 
-One rule: in doubt the server answers. A query is handed over before anything of it was done, and as a whole.
+When in doubt, the server runs the query. It is forwarded whole, before any of it has run.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _OUTERMOST: Final = re.compile(rb"\[1,\[(\d+),")
 
 
 def is_for_server(raw: Any, optargs: dict[str, Any]) -> bool:
-    """Whether the server has to answer a query. raw: its tree of terms; optargs: its global ones."""
+    """Whether the server must run a query with the term tree `raw` and the global options `optargs`."""
     if not OPTIONS_FOR_SERVER.isdisjoint(optargs) or optargs.get("read_mode") == "majority":
         return True
     for term in terms_of([0, [raw], optargs]):
@@ -34,6 +34,6 @@ def is_for_server(raw: Any, optargs: dict[str, Any]) -> bool:
 
 
 def begins_with_write(body: bytes) -> bool:
-    """Whether a query's outermost term is one for the server: what it carries need not be parsed twice."""
+    """Whether the outermost term requires the server. Checked without parsing, to avoid parsing twice."""
     found = _OUTERMOST.match(body)
     return found is not None and has(int(found[1]), _FOR_SERVER)

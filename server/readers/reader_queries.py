@@ -1,6 +1,6 @@
-"""The drivers of readers and their queries, as the tables `connections` and `jobs` show and end them.
+"""Lists and terminates the readers' connections and queries, for the `connections` and `jobs` system tables.
 
-One rule: readers are asked each time; one that does not answer in time is left out.
+The readers are queried on each call; one that does not answer in time is omitted.
 """
 
 from __future__ import annotations
@@ -13,14 +13,12 @@ from rewinddb.server.readers.service import Readers
 
 
 class ReaderQueries:
-    """What readers have, for the tables of the server."""
-
     def __init__(self, readers: Readers, fibers: FiberPool) -> None:
         self._readers = readers
         self._fibers = fibers
 
     def running(self) -> list[RunningQuery]:
-        """What runs or is an open stream in readers."""
+        """The running queries and open streams of all readers."""
         told = self._readers.ask(self._fibers, RUNNING)
         return [
             RunningQuery(query_id, connection, user, (address[0], address[1]), spent_s, body)
@@ -29,7 +27,6 @@ class ReaderQueries:
         ]
 
     def connections(self) -> list[OpenConnection]:
-        """The connections of readers."""
         return [
             OpenConnection(connection_id, user, (address[0], address[1]), *figures)
             for connections in self._readers.ask(self._fibers, CONNECTIONS)
@@ -37,9 +34,9 @@ class ReaderQueries:
         ]
 
     def close(self, connection_id: str) -> bool:
-        """Closes a connection of `connections`; False if there is none of this id (any more)."""
+        """Closes a reader's connection. Returns False if none has this ID."""
         return any(self._readers.ask(self._fibers, CLOSE, connection_id))
 
     def kill(self, query_id: str) -> bool:
-        """Ends a query of `running`; False if there is none of this id (any more)."""
+        """Kills a reader's query. Returns False if none has this ID."""
         return any(self._readers.ask(self._fibers, KILL, query_id))

@@ -1,6 +1,6 @@
-"""One reader's process as the server sees it.
+"""The server's handle for one reader process.
 
-One rule: whatever ends the process or the channel to it ends both, once.
+If the process exits or its channel closes, both are torn down, exactly once.
 """
 
 from __future__ import annotations
@@ -29,17 +29,22 @@ from rewinddb.server.readers.passing import Known, Passing
 log = logging.getLogger("rewinddb.readers")
 
 COMMAND: Final = [sys.executable, "-m", "rewinddb.server.readers.process"]
-SLOW_TICKS: Final = 3  # after so many seconds of silence it is given nothing
+SLOW_TICKS: Final = 3  # a reader silent for this many seconds gets no new work
 MAKE = Callable[[QueryChannel], Forwarder]
 TAKE = Callable[[socket.socket, LoggedIn | None], None]
 
 
 class RunningReader:
-    """hear: is called with (this reader, kind, body) for each message but queries; ended: when the process is gone.
+    """Starts, monitors and communicates with one reader.
 
-    make_forwarder: makes what runs the queries that the reader hands over; make_partner: what shares scans with it.
-    take: gets connections that the server is to serve. is_scanner: it is kept for long scans. place: see
-    `shared_memory`.
+    Args:
+        hear: Called with (this reader, kind, body) for each message other than QUERY and PART.
+        ended: Called when the reader has been ended.
+        make_forwarder: Creates the object that runs the queries forwarded by the reader.
+        make_partner: Creates the object that shares scans with it.
+        take: Receives connections that the server is to serve.
+        is_scanner: Whether the reader is dedicated to long scans.
+        place: Its slot number; see `shared_memory`.
     """
 
     def __init__(
@@ -60,11 +65,11 @@ class RunningReader:
         self.is_ready = False
         self.is_over = False
         self.silent_ticks = 0
-        self._waited_s = 0.0  # for a processor, when it was last known to answer
-        self.given = 0  # connections
+        self._waited_s = 0.0  # its total CPU wait when it last reported
+        self.given = 0  # connections passed to it
         self.is_accepting = False
-        self._accepts = 0  # how often it was asked to
-        self.users_elsewhere: dict[str, int] = {}  # what it was told last
+        self._accepts = 0  # the number of `accept` calls
+        self.users_elsewhere: dict[str, int] = {}  # the last USERS message sent
         self._hear = hear
         self._ended = ended
         self.channel = Channel(self._on_message, self.end)
@@ -74,7 +79,7 @@ class RunningReader:
         self._take = take
         self._loop: asyncio.AbstractEventLoop | None = None
         self._passing: Passing | None = None
-        self._untaken: Passing | None = None  # the reader's own end: what it has not taken can be had back
+        self._untaken: Passing | None = None  # the reader's end, kept to reclaim unreceived connections
 
     @property
     def pid(self) -> int:
@@ -82,16 +87,16 @@ class RunningReader:
 
     @property
     def is_able(self) -> bool:
-        """Whether it answers, and without long pauses."""
+        """Whether it is ready and responsive."""
         return self.is_ready and self.silent_ticks < SLOW_TICKS
 
     @property
     def connection_count(self) -> int:
-        """Its drivers, with those that are on their way to it."""
+        """Its client connections, including those in transit to it."""
         return self.status.connections + self.given - self.status.taken
 
     def tick(self) -> float:
-        """To be called every second. Since when it is silent, without the time in which others had the processors."""
+        """Returns the seconds since its last report, excluding time spent waiting for a CPU. Call every second."""
         waited = waited_s(schedstat_of(self.pid))
         if not self.silent_ticks:
             self._waited_s = waited
@@ -99,7 +104,7 @@ class RunningReader:
         return self.silent_ticks - (waited - self._waited_s)
 
     async def start(self, loop: asyncio.AbstractEventLoop, setup: Setup, page: int, lock: int) -> None:
-        """Starts the process. page, lock: open files that it inherits. Raises OSError."""
+        """Starts the process, which inherits the descriptors `page` and `lock`. Raises OSError."""
         ours, theirs = socket.socketpair()
         kept, taken = socket.socketpair()
         self._passing, self._untaken = Passing(kept), Passing(taken)
@@ -119,15 +124,14 @@ class RunningReader:
         self.channel.send(Kind.SETUP, setup)
 
     def give(self, handle: int, known: LoggedIn | None = None) -> bool:
-        """Gives it a driver's open connection; False if it takes none at the moment."""
+        """Passes it a client connection. Returns False if that is not possible now."""
         if self._passing is None or not self._passing.send(handle, known):
             return False
         self.given += 1
         return True
 
     def accept(self, listening: Iterable[int]) -> None:
-        """It takes connections from these sockets by itself, beside the server. `accept_no_more` ends that, even if it
-        arrives first."""
+        """Makes it accept connections on these sockets too, until `accept_no_more`, even if that overtakes them."""
         self.is_accepting = True
         self._accepts += 1
         for handle in listening:
@@ -139,7 +143,7 @@ class RunningReader:
         self.channel.send(Kind.ACCEPT_NO_MORE, self._accepts)
 
     def _receive(self, passing: Passing) -> None:
-        """The reader sends a connection that the server is to serve."""
+        """Receives a connection that the reader passes back."""
         try:
             received = passing.receive()
         except EOFError:
@@ -149,13 +153,13 @@ class RunningReader:
             self._serve(*received)
 
     def _serve(self, connection: socket.socket, known: Known) -> None:
-        if isinstance(known, int):  # a socket that listens, which the reader has not taken
+        if isinstance(known, int):  # a listening socket that the reader never received
             connection.close()
         else:
             self._take(connection, known)
 
     def end(self) -> None:
-        """Ends the process at once, with all of its connections. Those that are on their way to it stay here."""
+        """Kills the process and its connections. Connections still in transit to it are served by the server."""
         if self.is_over:
             return
         self.is_over = True
@@ -176,7 +180,7 @@ class RunningReader:
         self._ended(self)
 
     def wait(self, seconds: float) -> None:
-        """Returns when the process is gone. Blocks."""
+        """Blocks until the process has exited, for at most `seconds`."""
         if self._process is not None:
             try:
                 self._process.wait(seconds)

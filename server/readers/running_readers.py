@@ -1,7 +1,4 @@
-"""The readers that run, and what their drivers have together.
-
-One rule: who wants to know something of all processes of a server asks here, and not a reader.
-"""
+"""The set of running readers, with aggregate connection and query counts."""
 
 from __future__ import annotations
 
@@ -14,11 +11,11 @@ from rewinddb.server.readers.running import RunningReader
 
 
 class RunningReaders:
-    """In the order in which they were started. For the server's `Clients`, they are the `OtherClients`."""
+    """The readers in start order. Implements `OtherClients` for the server's `Clients`."""
 
     def __init__(self) -> None:
         self._readers: list[RunningReader] = []
-        self._queries_before = 0  # of readers that have ended
+        self._queries_before = 0  # total of readers that have exited
 
     def __iter__(self) -> Iterator[RunningReader]:
         return iter(self._readers.copy())
@@ -27,16 +24,15 @@ class RunningReaders:
         return len(self._readers)
 
     def add(self, reader: RunningReader) -> None:
-        """It is about to be started."""
         self._readers.append(reader)
 
     def remove(self, reader: RunningReader) -> None:
-        """Its process is gone, or about to."""
+        """Removes a reader that has ended, keeping its query count."""
         self._readers.remove(reader)
         self._queries_before += reader.status.queries_total
 
     def tell(self, kind: Kind, body: Any) -> None:
-        """Sends the same to each."""
+        """Broadcasts a message to all readers."""
         for reader in self._readers:
             reader.channel.send(kind, body)
 

@@ -1,6 +1,6 @@
-"""The evaluators of a server with readers: its long scans run where they are in nobody's way, or in several processes.
+"""Evaluators that run long scans in parallel across processes, or move them to the dedicated scan reader.
 
-One rule: it matters only where the query runs. Whoever cannot have it run elsewhere runs it itself.
+They affect only where a query runs. If no other process can take it, it runs locally.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from rewinddb.server.readers.split import PART_S, Partner, Split
 
 
 def is_divisible(raw: Any, optargs: dict[str, Any]) -> bool:
-    """Whether several processes may run a query at the same time: it changes nothing, and nothing in it is random."""
+    """Whether a query may run in several processes at once: it is read-only and deterministic."""
     if is_for_server(raw, optargs) or asks_for_profile(optargs):
         return False
     specs = (TERMS.get(term[0]) for term in terms_of([0, [raw], optargs]))
@@ -40,10 +40,12 @@ def is_divisible(raw: Any, optargs: dict[str, Any]) -> bool:
 
 
 class ScanningEvaluator(ReqlEvaluator):
-    """Divides long scans among this process and others; see `split.Process`.
+    """Splits long scans between this process and others; implements `split.Process`.
 
-    short_queries: counts those of this process, which wait for a scan's turns. scanning: entered while one runs.
-    on_long_scan: is told the connection of a query that had one.
+    Args:
+        short_queries: Returns this process's count of point reads, which a scan would delay.
+        scanning: A context entered while a long scan runs.
+        on_long_scan: Called with the connection ID of a query that had a long scan.
     """
 
     worked_s = staticmethod(time.thread_time)
@@ -85,10 +87,10 @@ class ScanningEvaluator(ReqlEvaluator):
                 self.on_long_scan(context.connection_id)
 
     def prepare_part(self, body: bytes) -> None:
-        """Returns when names, rights and rows may be looked up for a part of a query."""
+        """Waits until the local state is recent enough to run a part of the query."""
 
     def run_part(self, part: PartOfScan, fibers: Any) -> Kept:
-        """Runs a part of a query, for some milliseconds or until somebody asks for a single row."""
+        """Runs a part of a scan for up to PART_S of CPU time, or until a point read arrives."""
         self.prepare_part(part.body)
         worked_s, short_queries = self.worked_s, self.short_queries
         until_s, before = worked_s() + PART_S, short_queries()
@@ -105,7 +107,7 @@ class ScanningEvaluator(ReqlEvaluator):
         except PartDone as done:
             return Kept(msgspec.msgpack.encode(done.kept), done.rest)
         except (NotInParts, ReqlError):
-            pass  # the whole query shows what is wrong, if it comes that far
+            pass  # the requester reruns the range and raises the error, if it gets that far
         return Kept(None, None)
 
 
@@ -115,14 +117,16 @@ def _terms(body: bytes) -> tuple[Any, dict[str, Any]]:
 
 
 class LongScan(NotLeader):
-    """The reader for scans is to run the query. Nothing of it was answered."""
+    """Redirects a query to the scan reader. Raised before any of it has been answered."""
 
 
 class ServerEvaluator(ScanningEvaluator):
-    """The evaluator of a server with readers. scanner: gives the reader for scans, if there is one.
+    """The evaluator of a server with readers.
 
-    partners: gives the readers that may have time for parts of a scan. has_spare_time: whether the server has. Without
-    a reader for scans it does parts in any case.
+    Args:
+        scanner: Returns the scan reader, if any.
+        partners: Returns the readers that may have capacity for parts of a scan.
+        has_spare_time: Returns whether the server has capacity. Without a scan reader it runs parts regardless.
     """
 
     def __init__(
@@ -154,5 +158,5 @@ class ServerEvaluator(ScanningEvaluator):
             try:
                 return scanner.forwarder.forward(READER, body, context)
             except (NotLeader, LinkLost):
-                pass  # it is behind, or has ended
+                pass  # the reader is lagging or has exited
         return self.run(body, context)

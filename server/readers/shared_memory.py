@@ -1,7 +1,7 @@
-"""The limit for memory that a server and its readers have together (`limits.memory_bytes`).
+"""Enforces the memory limit that a server and its readers share (`limits.memory_bytes`).
 
-One rule: whoever takes more than an equal part gives way. So a large query may use what the other processes leave, and
-they get their parts back as soon as they need them.
+Each process is guaranteed an equal share. It may use what the others leave free, but must release that when they need
+it.
 """
 
 from __future__ import annotations
@@ -11,9 +11,12 @@ from rewinddb.server.readers.page import MEMORY, Page
 
 
 class SharedMemory:
-    """The memory of one process, beside that of the others. place: of this one, from 0 on; the server has 0.
+    """One process's view of the shared memory budget.
 
-    own: measures it. all_bytes: what `count` processes may take together.
+    Args:
+        own: Measures this process's memory.
+        place: This process's slot number; the server has 0.
+        all_bytes: The limit for all `count` processes together.
     """
 
     def __init__(self, own: Memory, page: Page, place: int, count: int, all_bytes: int) -> None:
@@ -25,13 +28,13 @@ class SharedMemory:
         self._part_bytes = all_bytes // count
 
     def used_bytes(self) -> int:
-        """What this process takes now; the others learn of it."""
+        """Measures this process's memory use and publishes it to the others."""
         used = self._numbers[self._place] = self._measure()
         return used
 
     @property
     def most_bytes(self) -> int:
-        """What it may take now."""
+        """This process's current limit."""
         numbers = self._numbers
         others = sum(numbers[MEMORY : self._end]) - numbers[self._place]
         return max(self._part_bytes, self._all_bytes - others)

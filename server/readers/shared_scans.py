@@ -1,6 +1,6 @@
-"""The server's side of what it and its readers do for each other.
+"""Wires up the server's side of parallel scans and of queries forwarded by readers.
 
-One rule: a server without readers runs no code of theirs.
+A server without readers does not use this module's evaluator.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from rewinddb.server.readers.service import Readers
 
 
 class SharedScans:
-    """Readers may run long scans of the server's drivers, or parts of them, and the server parts of theirs.
+    """Lets readers run the server's long scans or parts of them, and the server run parts of theirs.
 
-    evaluator: runs the server's own queries. readers: gives the readers, which are made after it.
+    `evaluator` runs the server's own queries. `readers` returns the supervisor, which is created later.
     """
 
     def __init__(self, world: World, fibers: FiberPool, page: Page, readers: Callable[[], Readers]) -> None:
@@ -46,12 +46,12 @@ class SharedScans:
             readers.placement.on_long_scan(connection_id)
 
     def partner(self, channel: Channel) -> Partner:
-        """What shares scans with a reader."""
+        """Creates the endpoint for sharing scans with one reader."""
         return Partner(partial(channel.send, Kind.PART), self.evaluator.run_part, self._spare_time, self._fibers)
 
 
 def forwarders(evaluator: Evaluator, fibers: FiberPool) -> MAKE:
-    """Makes what runs the queries that a reader hands over."""
+    """Returns a factory of the objects that run queries forwarded by a reader."""
     return lambda channel: Forwarder(evaluator, channel, SERVER, _nobody, _never, fibers)
 
 

@@ -1,7 +1,7 @@
-"""How many readers a machine has room for, and what each process gets of its memory and disk.
+"""Sizing rules for readers: how many fit on the machine, and how much disk space each may hold.
 
-One rule: the server and its readers share what the server would have had alone. Where shares would get small, there are
-fewer readers.
+The server and its readers share the resources that the server would have had alone. If the shares would be too small,
+there are fewer readers.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-MOST: Final = 7  # for "auto": each one applies all writes, too
+MOST: Final = 7  # maximum for "auto", since each reader also applies all writes
 MIN_CACHE_BYTES: Final = 100 << 20
-OWN_BYTES: Final = 256 << 20  # what a reader takes beside its cache, with some queries
-OWN_FILES_BYTES: Final = 256 << 20  # with less than that beside the server's files, a reader keeps its checkpoint
-OWN_FILES_SHARE: Final = 4  # or with less than one byte in so many, of its files or of what is free
-LEAST_OWN_FILES_BYTES: Final = 16 << 20  # on a full disk
+OWN_BYTES: Final = 256 << 20  # a reader's memory besides its cache, with a few queries running
+OWN_FILES_BYTES: Final = 256 << 20  # a reader keeps its checkpoint while its unshared files are smaller than this,
+OWN_FILES_SHARE: Final = 4  # or than 1/N of its files; but at most 1/N of the free space
+LEAST_OWN_FILES_BYTES: Final = 16 << 20  # the minimum allowance, on a full disk
 
 
 def own_and_all_bytes(entries: Iterable[os.DirEntry[str]]) -> tuple[int, int]:
-    """(bytes of files that only this folder has, of all) in a folder whose files come and go meanwhile."""
+    """Returns (bytes in files without other hard links, total bytes). Tolerates concurrent deletions."""
     own = every = 0
     for entry in entries:
         with suppress(FileNotFoundError):  # deleted since it was listed
@@ -35,14 +35,13 @@ def own_and_all_bytes(entries: Iterable[os.DirEntry[str]]) -> tuple[int, int]:
 
 
 def most_own_bytes(all_bytes: int, free_bytes: int) -> int:
-    """How much a reader's files may hold that the server has replaced. It is little on a full disk, where deleted rows
-    have to make room."""
+    """The limit on a reader's unshared file bytes. It is low on a full disk, so that deletions free space."""
     wanted = max(OWN_FILES_BYTES, all_bytes // OWN_FILES_SHARE)
     return min(wanted, max(LEAST_OWN_FILES_BYTES, free_bytes // OWN_FILES_SHARE))
 
 
 def reader_count(wanted: int | str, cache_bytes: int, available_bytes: int, cores: int) -> int:
-    """`wanted`, or where that is "auto" one for each further core, up to `MOST`, as far as memory suffices."""
+    """`wanted`, or for "auto" one reader per additional core, limited by `MOST` and by memory."""
     if isinstance(wanted, int):
         return wanted
     by_cache = cache_bytes // MIN_CACHE_BYTES - 1
@@ -51,12 +50,12 @@ def reader_count(wanted: int | str, cache_bytes: int, available_bytes: int, core
 
 
 def count_now(planned: int, available_bytes: int) -> int:
-    """How many of the planned readers there is memory for, once the server has its own and its cache gives way."""
+    """How many of the planned readers fit in memory, once the running server has shrunk its cache."""
     return min(planned, available_bytes // OWN_BYTES)
 
 
 def has_hard_links(folder: Path) -> bool:
-    """Whether a file in this folder can have two names. If not, a reader's checkpoint would be a copy of all rows."""
+    """Whether `folder` supports hard links. Without them, a reader's checkpoint would copy all rows."""
     try:
         with tempfile.TemporaryDirectory(prefix="made-", dir=folder) as inside:
             first = Path(inside) / "first"

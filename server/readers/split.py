@@ -1,12 +1,12 @@
-"""Divides a query's long scan among this process and others, and puts together what comes of the parts.
+"""Parallel scans: splits a query's long scan by key range across processes and merges the results.
 
-One rule: the term takes in the parts in the order of their keys. Whatever goes wrong in one, other than that nobody has
-time for it, has the term read that part and all behind it by itself. So answers, errors and limits are those of a query
-that nobody has divided.
+Invariant: the consuming term merges the parts in key order. If a part fails for any reason other than being declined,
+the term scans that part and everything after it locally. Results, errors and limits are therefore those of a sequential
+scan.
 
-Nobody knows how long a scan takes before it is over, nor how many rows are in a range of keys. So a term begins by
-itself, and only after some milliseconds the rest is divided. A part ends after a while, and what is left of its range
-is cut again for those who have nothing to do.
+Neither the duration of a scan nor the number of rows in a range is known in advance. A term therefore starts alone, and
+the remainder is split only after a few milliseconds. Each part has a time limit, after which the rest of its range is
+split again among idle processes.
 """
 
 from __future__ import annotations
@@ -26,62 +26,62 @@ from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.reql.parts import NotInParts, Reading, Scan
 from rewinddb.server.readers.messages import Kept, PartOfScan
 
-FIRST_S: Final = 0.005  # of processor time that a term reads by itself
-PART_S: Final = 0.02  # of processor time: then a part ends, and tells what it has
-PIECES: Final = 4  # ranges for each process at first
-MOST_BYTES: Final = 1 << 20  # that are kept of a part: with more, passing them takes longer than others save
+FIRST_S: Final = 0.005  # CPU time for which a term scans alone
+PART_S: Final = 0.02  # CPU time after which a part stops and returns its result
+PIECES: Final = 4  # initial ranges per process
+MOST_BYTES: Final = 1 << 20  # limit on a part's result, above which transferring it costs more than it saves
 
 Answered = Callable[[Kept | None], None]
-"""Called with what a part came to; None: it was not done, and has to be done by another process."""
+"""Receives a part's result, or None if it was declined and another process must run it."""
 
 
 class Partner(Protocol):
-    """Another process that may do parts (`partner.Partner`). is_free: it has not said otherwise just now."""
+    """Another process that can run parts (`partner.Partner`). `is_free` means that it has not declined recently."""
 
     @property
     def is_free(self) -> bool: ...
 
     def ask(self, part: PartOfScan, answered: Answered) -> int | None:
-        """Has it do a part. None: it takes nothing now, and `answered` is not called."""
+        """Requests a part and returns its number. Returns None, without calling `answered`, if it cannot be sent."""
 
     def stop(self, number: int) -> None:
-        """The part that `ask` gave this number is not needed any more."""
+        """Cancels the part with this number."""
 
 
 class Process(Protocol):
-    """This process, as its queries see it (`scans.ScanningEvaluator`)."""
+    """The local process, as seen by its queries (`scans.ScanningEvaluator`)."""
 
     @property
     def worked_s(self) -> Callable[[], float]:
-        """The processor time that its thread has used."""
+        """Returns the CPU time used by its thread."""
 
     @property
     def seconds(self) -> Callable[[], float]:
-        """A clock that is cheap to ask."""
+        """A cheap monotonic clock."""
 
     @property
     def scanning(self) -> Callable[[], AbstractContextManager[object]]:
-        """Surrounds long scans."""
+        """A context to enter during long scans."""
 
     @property
     def gives_scans(self) -> bool:
-        """Whether it does not even divide long scans, but hands their queries over."""
+        """Whether it forwards queries with long scans instead of splitting them."""
 
     def partners(self) -> Sequence[Partner]:
-        """Who may have time for parts."""
+        """The processes that may have capacity for parts."""
 
     def has_time(self) -> bool:
-        """Whether it may do parts itself."""
+        """Whether it has capacity to run parts itself."""
 
     def is_divisible(self, body: bytes) -> bool:
         """Whether a query may run in several processes at the same time."""
 
     def hand_over(self, body: bytes) -> None:
-        """Raises NotLeader if another process is to run a query that has a long scan, as a whole."""
+        """Raises NotLeader if another process should run the whole of a query with a long scan."""
 
 
 class Split:
-    """How the scans of one query are done; see `proxy.reql.parts.Parts`."""
+    """Controls the scans of one query; implements `proxy.reql.parts.Parts`."""
 
     __slots__ = (
         "_before", "_begun_s", "_body", "_is_reading", "_may_divide", "_process", "_stream", "_user", "is_answered",
@@ -90,14 +90,14 @@ class Split:
 
     def __init__(self, body: bytes, user: str, process: Process) -> None:
         self.now_s: float | None = None
-        self.is_answered = False  # at least in part: then it stays in this process
+        self.is_answered = False  # once any response is sent, the query must stay in this process
         self.is_long = False
         self._body = body
         self._user = user
         self._process = process
         self._begun_s = process.seconds()
-        self._stream: Any = None  # that is read, or was read last
-        self._before = -1  # streams that were read before that one
+        self._stream: Any = None  # the current or most recent stream
+        self._before = -1  # the number of streams read before it
         self._may_divide = True
         self._is_reading = False
 
@@ -111,7 +111,7 @@ class Split:
             self._stream = stream
             self._before += 1
             if self._process.seconds() - self._begun_s >= FIRST_S:
-                self._may_divide = False  # others would have to do all that came before, too
+                self._may_divide = False  # each part would have to repeat all the preceding work
         scan.ends = Beginning(self._process.worked_s).ends
         self._is_reading = True
         try:
@@ -120,7 +120,7 @@ class Split:
                 with self._process.scanning():
                     self._read_rest(env, stream, reading)
         except ReqlError:
-            self._may_divide = False  # others would not come as far
+            self._may_divide = False  # the parts would stop at this error
             raise
         finally:
             self._is_reading = False
@@ -146,7 +146,7 @@ class Split:
 
 
 class Division:
-    """One scan that several processes do. whole: all of it, as one part."""
+    """Coordinates one parallel scan. `whole` describes the entire scan as one part."""
 
     def __init__(
         self,
@@ -164,15 +164,15 @@ class Division:
         self._whole = whole
         self._partners = partners
         self._process = process
-        self._waiting: list[Range] = []  # that nobody looks at yet, in order
+        self._waiting: list[Range] = []  # unassigned ranges, in scan order
         self._asked: dict[Partner, int | None] = {}
-        self._next = self._begin(whole.keys)  # up to this key all rows are taken in
-        self._kept: dict[bytes, tuple[bytes, Any]] = {}  # where a part began: (where it ended, what was kept of it)
-        self._is_given_up = False  # the term reads on by itself
+        self._next = self._begin(whole.keys)  # all rows up to this key have been merged
+        self._kept: dict[bytes, tuple[bytes, Any]] = {}  # start key of a part -> (end key, result)
+        self._is_given_up = False  # fall back to a sequential scan
         self._wake: Done | None = None
 
     def run(self) -> Range:
-        """Has the term take in all rows, but for those that it gives: the term has to read these by itself."""
+        """Merges parts into the term. Returns the remaining range, which the term must scan itself."""
         self._add_waiting(self._scan.cut(self._env, self._whole.keys, PIECES * (len(self._partners) + 1)))
         try:
             while self._goes_on():
@@ -186,11 +186,11 @@ class Division:
         return (low, self._next) if self._scan.is_reverse else (self._next, high)
 
     def _begin(self, keys: Range) -> bytes:
-        """The end of a range that is read first."""
+        """The bound of a range at which scanning starts."""
         return keys[self._scan.is_reverse]
 
     def _goes_on(self) -> bool:
-        """Does what has to be done next; False if there is nothing."""
+        """Performs the next step. Returns False when there is none."""
         self._hand_out()
         if self._next in self._kept:
             self._next, kept = self._kept.pop(self._next)
@@ -206,10 +206,10 @@ class Division:
         return True
 
     def _do(self, keys: Range) -> None:
-        """Does a part here."""
+        """Runs a part locally."""
         env, scan = self._env, self._scan
         part = self._reading.part(env)
-        if part is None:  # any more
+        if part is None:  # the term can no longer be split
             self._is_given_up = True
             return
         scan.confine(*keys)
@@ -218,7 +218,7 @@ class Division:
             part.read(env, self._stream)
             self._take(keys, part.kept(env), scan.rest)
         except (NotInParts, ReqlError):
-            self._is_given_up = True  # the term comes to the error again, if it comes that far
+            self._is_given_up = True  # the sequential scan raises the error, if it gets that far
 
     def _sleep(self, wake: Done) -> None:
         self._wake = wake
@@ -239,7 +239,7 @@ class Division:
 
     def _answered(self, partner: Partner, keys: Range, kept: Kept | None) -> None:
         if partner not in self._asked:
-            return  # it was stopped
+            return  # the part was cancelled
         if kept is None:
             self._refused(partner, keys)
         else:
@@ -270,7 +270,7 @@ class Division:
 
 
 class Beginning:
-    """Says when a scan is a long one. It asks no clock for the first rows, since most scans have no more."""
+    """Detects when a scan becomes a long one. Skips the clock for the first batch, where most scans end."""
 
     __slots__ = ("_is_first", "_until_s", "_worked_s")
 
@@ -280,7 +280,7 @@ class Beginning:
         self._until_s = 0.0
 
     def ends(self) -> bool:
-        """To be called before each look at some rows."""
+        """Whether the scan has used up its initial time. Call before each batch of rows."""
         if self._is_first:
             self._is_first = False
             return False
@@ -291,6 +291,6 @@ class Beginning:
 
 
 def _after(seconds: float, worked_s: Callable[[], float]) -> Callable[[], bool]:
-    """Says whether so much work has been done since now."""
+    """Returns a predicate that becomes true after `seconds` more CPU time."""
     until_s = worked_s() + seconds
     return lambda: worked_s() >= until_s

@@ -1,4 +1,4 @@
-"""What every reader of a server gets when it starts, but for where it begins."""
+"""The startup configuration common to all readers of a server."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from rewinddb.server.system_tables import Site
 
 
 class Template:
-    """make_forwarder: makes what runs the queries that a reader hands over; make_partner: what shares scans with it."""
+    """Builds each reader's `Setup`. For `make_forwarder` and `make_partner`, see `RunningReader`."""
 
     def __init__(
         self,
@@ -34,12 +34,12 @@ class Template:
         self._memory = memory
         self._folder = folder
         self._site = site
-        self.lock = folder.lock  # the open file that other servers are kept out with
+        self.lock = folder.lock  # descriptor of the data directory's lock
         self.make_forwarder = make_forwarder
         self.make_partner = make_partner
 
     def setup(self, rows: Path, terms: Terms, gives_scans: bool, place: int) -> Setup:
-        """For a reader that begins with a checkpoint."""
+        """The `Setup` for a reader that starts from the checkpoint `rows`."""
         identity = self._folder.identity
         return Setup(
             self._settings,

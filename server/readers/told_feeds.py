@@ -1,7 +1,7 @@
-"""Changefeeds of a reader's drivers: the server holds the answer of a write back until they have been told of it.
+"""A reader's changefeeds, and the acknowledgements that let the server release delayed write responses.
 
-One rule: a feed is open for its driver only once the server knows of it. From then on each change reaches the driver
-before its write is answered, as on the server itself.
+Invariant: a driver sees its feed as open only after the server knows of it. From then on, each change reaches the
+driver before the response to its write, as on the server itself.
 """
 
 from __future__ import annotations
@@ -20,9 +20,13 @@ LOOK_S: Final = 0.0005
 
 
 class ReaderFeeds:
-    """watched: the state machine's set of tables whose changes are told. soon: calls a function in the next turn.
+    """Connects a reader's `FeedHub` to the server.
 
-    follow: `ReaderData.follow`. is_shared: see `FeedHub`.
+    Args:
+        watched: The state machine's set of tables whose changes are reported.
+        soon: Schedules a call in the next loop iteration.
+        follow: `ReaderData.follow`.
+        is_shared: See `FeedHub`.
     """
 
     def __init__(
@@ -42,31 +46,31 @@ class ReaderFeeds:
         self._fibers = fibers
         self._soon = soon
         self._later = later
-        self._asked = 0  # how often the server was told which tables are watched
-        self._known = 0  # how often it has said that it knows
+        self._asked = 0  # WATCH messages sent
+        self._known = 0  # WATCHED acknowledgements received
         self._opening: list[tuple[int, Done]] = []
-        self._wanted = 0  # the server waits until feeds have all up to this entry
-        self._followed = 0  # as far as it is applied
-        self._awaited: list[int] = []  # entries that answers of writes wait for, in order
-        self._undelivered: dict[int, None] = {}  # entries that feeds do not have yet, in order
+        self._wanted = 0  # the highest entry whose delivery the server is waiting for
+        self._followed = 0  # the highest such entry that is applied
+        self._awaited: list[int] = []  # entries that write responses are waiting for, in order
+        self._undelivered: dict[int, None] = {}  # entries not yet delivered to the feeds, in order
         self._is_following = False
         self._follow_log = follow
 
     def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
-        """The state machine's port."""
+        """The state machine's change listener."""
         self.hub.on_changes(log_index, time_ms, changes)
         untold = self.hub.when_delivered(log_index)
-        if untold is not None:  # the server may ask when the hub has nothing more to tell, and a feed still evaluates
+        if untold is not None:  # track it now: a feed may still be evaluating when the server's request arrives
             self._undelivered[log_index] = None
             untold.append(partial(self._delivered, log_index))
 
     def settle(self) -> None:
-        """Returns when the server knows of all feeds that were opened so far. In a fiber."""
+        """Waits, in a fiber, until the server knows of all feeds opened so far."""
         if self._known < self._asked:
             self._fibers.wait_for(lambda done: self._opening.append((self._asked, done)))
 
     def known(self) -> None:
-        """The server knows of the feeds that it was told of next."""
+        """Handles the acknowledgement of the oldest outstanding WATCH."""
         self._known += 1
         opening, self._opening = self._opening, []
         for number, done in opening:
@@ -76,7 +80,7 @@ class ReaderFeeds:
                 self._opening.append((number, done))
 
     def told_until(self, log_index: int) -> None:
-        """The server waits until the feeds have been told of the log up to an entry."""
+        """Handles the server's request to deliver the log up to `log_index` to the feeds."""
         self._wanted = max(self._wanted, log_index)
         self._awaited.append(log_index)
         if not self._is_following:
@@ -96,8 +100,11 @@ class ReaderFeeds:
         self._tell()
 
     def _tell(self) -> None:
-        """Tells the server what all feeds have, two turns later: the event loop sends what drivers were told at the end
-        of a turn, and the server must not hear of it first."""
+        """Acknowledges the entries delivered to all feeds.
+
+        Deferred by two loop iterations: writes to drivers are flushed at the end of an iteration, and must go out
+        before the server gets the acknowledgement.
+        """
         up_to = min(self._followed, next(iter(self._undelivered), self._followed + 1) - 1)
         reached = [log_index for log_index in self._awaited if log_index <= up_to]
         if reached:

@@ -1,6 +1,6 @@
-"""Tells the server what its readers log, so that the system table `logs` shows it.
+"""Forwards a reader process's log records to the server, which lists them in rethinkdb.logs.
 
-One rule: a reader writes its lines itself; what is lost with the channel is missing in the table alone.
+The reader also writes them to the log itself, so a record lost with the channel is missing only from the table.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from rewinddb.server.readers.channel import Channel, Kind
 
 
 class ToldLines(logging.Handler):
-    """Threads may log."""
+    """A logging handler that may be called from any thread."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, channel: Channel) -> None:
         super().__init__()
@@ -22,7 +22,7 @@ class ToldLines(logging.Handler):
         self._channel = channel
 
     def attach(self) -> None:
-        """Tells all lines from now on."""
+        """Starts forwarding records."""
         for name in LOGGERS:
             logging.getLogger(name).addHandler(self)
 
