@@ -1,1 +1,1 @@
-"""The data as queries see it: reads, writes through the log, views of one moment."""
+"""The data access layer for queries: reads, writes through the log, and snapshot views."""

@@ -61,7 +61,7 @@ class CatalogLock:
             raise
 
     def release(self) -> None:
-        """To be called when the change is applied, or was given up."""
+        """Releases the lock. Call when the change has been applied or abandoned."""
         self._pending_releases += 1
         if self._pending_releases > 1:  # a waiter with nothing to change: the loop below continues, without recursion
             return

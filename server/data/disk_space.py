@@ -1,8 +1,8 @@
-"""Watches the free space on the data folder's disk: what happens while it is short, and how much log may be kept.
+"""Monitors free space on the data directory's disk, handles shortages and limits log retention.
 
-One rule: a full disk does not end a running server. Before the disk is full, retained history is deleted and log is
-released; only if that is not enough are writes refused. A write that finds no space all the same waits for it, in the
-log (`wal.space`) or here for the rows. Reads go on.
+A full disk does not stop a running server. As space runs low, retained history is deleted and log is released; writes
+are rejected only if that is not enough. A write that still finds no space waits, in the WAL (`wal.space`) or here for
+the storage engine. Reads continue.
 """
 
 from __future__ import annotations
@@ -25,33 +25,33 @@ from rewinddb.storage.machine import Machine
 log = logging.getLogger("rewinddb.server")
 
 MAX_RESERVED_BYTES: Final = 64 << 20
-RESERVED_SHARE: Final = 10  # of a small disk, one byte in so many is kept free
-ENOUGH: Final = 1.5  # times what is reserved: from there on rows are written again
-LOG_SHARE: Final = 2  # of what the log has and what is free, the log may keep one byte in so many for others
-FLUSH_SHARE: Final = 16  # the log grows by no more than that between two flushes, without which none of it can go
+RESERVED_SHARE: Final = 10  # 1/N of a small disk is kept free
+ENOUGH: Final = 1.5  # writes resume when this multiple of the reserve is free
+LOG_SHARE: Final = 2  # the retained log may take 1/N of its own size plus the free space
+FLUSH_SHARE: Final = 16  # flush whenever the log grows by 1/N of that sum, since only flushed log can be released
 MIN_FLUSH_BYTES: Final = 4 << 20
 DISK_NAME: Final = "The disk of this server"
-MAX_STALL_TICKS: Final = 60  # so long the storage engine may take to write again once there is space
+MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
 
 
 def disk_of(folder: Path) -> tuple[int, int]:
-    """(free bytes, all bytes) of the disk that holds a folder. Raises OSError."""
+    """Returns (free bytes, total bytes) of the disk that holds `folder`. Raises OSError."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
 
 
 def reserved_bytes(disk_bytes: int) -> int:
-    """A disk of this size counts as full with less than so many bytes free."""
+    """The free space below which a disk of this size counts as full."""
     return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_SHARE)
 
 
 def memtable_bytes(folder: Path) -> int:
-    """How large a memtable may be on the disk of a folder.
+    """The memtable size limit for the disk that holds `folder`.
 
-    After a write without space RocksDB goes on only once a whole memtable's bytes are free. So it is not larger than
-    what is kept free.
+    After running out of space, RocksDB resumes only when a whole memtable's worth is free, so a memtable must not
+    exceed the reserve.
     """
-    return reserved_bytes(disk_of(folder)[1]) or MAX_RESERVED_BYTES  # some network disks tell no size
+    return reserved_bytes(disk_of(folder)[1]) or MAX_RESERVED_BYTES  # some network file systems report no size
 
 
 class RetainedHistory(Protocol):
@@ -65,9 +65,9 @@ class RetainedHistory(Protocol):
 
 
 class PatientMachine:
-    """The state machine, as the node uses it: once `is_patient`, a full disk is a stall like others.
+    """A state machine wrapper that reports a full disk as a retryable stall, once `is_patient` is set.
 
-    The node tries again every few milliseconds; `failures` counts that.
+    The node retries every few milliseconds; `failures` counts the attempts.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -97,7 +97,7 @@ class PatientMachine:
 
 
 class Space:
-    """Looks at the disk each second (`tick`), from `begin` on."""
+    """The disk space monitor. After `begin`, `tick` must be called every second."""
 
     def __init__(
         self,
@@ -125,19 +125,19 @@ class Space:
         self._failures = 0
 
     def begin(self, node: Node, replica: Replica) -> None:
-        """To be called when the server is up. From now on it waits for space instead of ending."""
+        """Call once the server is up. From then on, writes wait for space instead of failing fatally."""
         self._node, self._replica = node, replica
         self.machine.is_patient = True
         self._store.wait_for_space(lambda: self.machine.is_waiting)
         self.tick()
 
     def log_limit(self) -> int:
-        """How many bytes of log may be kept for vaults, for other members and for looking back."""
-        free_bytes, _ = self._disk(self._folder)  # that of the last tick may be hundreds of megabytes too high
+        """How many bytes of log may be retained for archiving, lagging members and reads of past states."""
+        free_bytes, _ = self._disk(self._folder)  # the last tick's value may be hundreds of megabytes too high
         return (free_bytes + self._log_bytes()) // LOG_SHARE
 
     def tick(self) -> None:
-        """Checks that the folder exists and how much space is free, and reacts to it."""
+        """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
         try:
             self._data_folder.check()
         except FolderGone as error:
@@ -149,7 +149,7 @@ class Space:
         flushing.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, room // FLUSH_SHARE))
         reserved = reserved_bytes(self._disk_bytes)
         if self.machine.failures == self._failures:
-            self.machine.is_waiting = False  # nobody tries any more: a snapshot came in the place of these rows
+            self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
         self._failures = self.machine.failures
         is_waiting = self._store.is_out_of_space or self.machine.is_waiting
         was_short = self.is_short
@@ -174,7 +174,7 @@ class Space:
         return is_only_retrying or self._history.reclaim()
 
     def _check_engine(self, reserved: int) -> None:
-        """Ends the server if the storage engine does not write although there is space: a new start cures that."""
+        """Stops the server if the storage engine stays stalled despite free space. A restart fixes that."""
         is_stalled = self.machine.is_waiting and self.free_bytes >= reserved * ENOUGH
         self._stalled_ticks = self._stalled_ticks + 1 if is_stalled else 0
         if self._stalled_ticks == MAX_STALL_TICKS:
@@ -187,7 +187,7 @@ class Space:
             )
 
     def issues(self) -> Iterator[Issue]:
-        """The alarms about the disk."""
+        """The disk issues, for `current_issues`."""
         if self.is_short:
             info = {"free_bytes": self.free_bytes, "folder": str(self._folder)}
             yield Issue("disk_full", str(self._folder), True, self._replica.shortage, info)
@@ -203,7 +203,7 @@ class Space:
             log.error("%s", self._replica.shortage)
             self._store.drop_spares()
         self._node.flushing.hurry(self._node.applied_index)
-        if is_waiting:  # nobody should wait for the end of that
+        if is_waiting:  # fail the waiting writes instead of blocking them indefinitely
             self._node.give_up_waiting(self._node.core.raft_term, self._replica.shortage)
 
     def _log_bytes(self) -> int:

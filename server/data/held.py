@@ -1,7 +1,6 @@
-"""The data as a query sees them while it writes: what it reads is of one moment, what it writes goes on to the log.
+"""Data access for a query that writes while it reads: reads come from a snapshot, and writes go to the log.
 
-One rule: a write reads the state before it. Without this, rows that it has written come up in its own scans, and it may
-never end.
+Without the snapshot, the query's scans would see its own writes and might never end.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from rewinddb.server.data.ports import FixedRows
 
 
 class HeldData:
-    """The `Data` port whose reads stay as they are. What is not about reading rows goes to the live data."""
+    """A `Data` implementation that reads rows from a snapshot and delegates everything else to the live data."""
 
     def __init__(self, live: Any, rows: FixedRows) -> None:
         self._live = live
@@ -30,12 +29,10 @@ class HeldData:
         return getattr(self._live, name)
 
     def prepare_read(self, read_mode: str) -> None:
-        """It was prepared when the moment was taken."""
+        """Does nothing: the read was prepared when the snapshot was taken."""
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """The same for one row."""
         return True
 
     def can_read(self, log_index: int) -> bool:
-        """The same for any row."""
         return True

@@ -1,4 +1,4 @@
-"""Runs the construction of secondary indexes: some work in each turn of the reactor, until all are built."""
+"""Drives secondary index builds, one time slice per reactor iteration, until all are complete."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Any
 
 from rewinddb.storage.machine import Machine
 
-PAUSE_S = 0.0  # between slices, so that everything else gets its turn
+PAUSE_S = 0.0  # between slices; even 0 yields to the event loop
 
 
 class IndexBuilding:
-    """Calls `build_step` as long as there is more to do. `on_fatal` gets the error if it fails."""
+    """Calls `build_step` while work remains. `on_fatal` receives any error."""
 
     def __init__(self, machine: Machine, reactor: Any, on_fatal: Callable[[Exception], None]) -> None:
         self._machine = machine
@@ -21,12 +21,12 @@ class IndexBuilding:
         self._is_stopped = False
 
     def wake(self) -> None:
-        """To be called when there may be something to build."""
+        """Call when there may be an index to build."""
         if self._call is None and not self._is_stopped:
             self._call = self._reactor.callLater(PAUSE_S, self._step)
 
     def stop(self) -> None:
-        """Stops building. An index that is not ready begins anew at the next start."""
+        """Stops building. An unfinished build starts over at the next startup."""
         self._is_stopped = True
         if self._call is not None:
             self._call.cancel()
@@ -37,6 +37,6 @@ class IndexBuilding:
         try:
             if self._machine.build_step():
                 self.wake()
-        except Exception as error:  # as when an entry cannot be applied: what is stored may be damaged
+        except Exception as error:  # fatal, like a failed apply: the stored state may be damaged
             self.stop()
             self._on_fatal(error)

@@ -1,4 +1,4 @@
-"""What the data of a server needs of its other parts: the log, the applied state, pending writes, fibers."""
+"""The interfaces that the data access layer depends on: the log, the applied state, pending writes and fibers."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class FixedRows(Rows, Protocol):
 
 
 class LiveRows(Rows, Protocol):
-    """The applied state as it moves (`storage.rows.LiveStore`)."""
+    """The live applied state (`storage.rows.LiveStore`)."""
 
     replaced: Callable[[int, int], tuple[int, dict[tuple[int, bytes], list[bytes]]]]
 
@@ -75,7 +75,7 @@ class PendingRows(Protocol):
 
 
 class Waits(Protocol):
-    """The fibers. `current` is the one that runs."""
+    """The fiber pool. `current` is the running fiber."""
 
     current: Any
 

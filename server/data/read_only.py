@@ -1,6 +1,6 @@
-"""Tables and databases that only one fiber may change.
+"""Makes tables and databases read-only for all but one fiber.
 
-One rule: this is checked wherever effects go into the log, whatever query, job or system table they come from.
+The check runs wherever effects enter the log, whether they come from a query, a job or a system table.
 """
 
 from __future__ import annotations
@@ -13,8 +13,12 @@ from rewinddb.model.errors import ReqlOpFailedError
 
 
 class ReadOnly:
-    """why: the error for others who change a table (by its number) or a database (by its UUID). keeper: the fiber that
-    may."""
+    """The current write restrictions.
+
+    Attributes:
+        why: The error message, by table ID or database UUID.
+        keeper: The fiber that is exempt.
+    """
 
     def __init__(self) -> None:
         self.why: Mapping[int | str, str] = {}

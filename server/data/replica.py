@@ -1,9 +1,9 @@
-"""The data as queries see it: reads from the applied state, writes through the log.
+"""The server's data access for queries: reads from the applied state, and writes through the Raft log.
 
-One rule: every write sees all writes before it in the log. So it is evaluated against the applied state with all
-pending writes, and proposed at once, or added to the batch that is the next entry.
+Invariant: every write sees all writes before it in the log. It is evaluated against the applied state plus all pending
+writes, and then immediately proposed or added to the batch that becomes the next entry.
 
-Runs on the reactor's thread, inside fibers.
+Runs on the reactor thread, inside fibers.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from rewinddb.server.data.ports import FixedRows, LiveRows, Log, PastLog, Pendin
 from rewinddb.server.data.read_only import ReadOnly
 from rewinddb.server.data.write_batch import WriteBatch
 
-SOFT_WAITING_BYTES: Final = 32 << 20  # with more bytes not applied yet, a soft write waits like a hard one
+SOFT_WAITING_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
 ROW_EFFECTS: Final = (PUT_ROW, DELETE_ROW)
 GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
@@ -38,7 +38,7 @@ NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
 
 
 class CommitOutcome:
-    """The outcome of a commit. It can be asked for before and after the commit has ended."""
+    """The outcome of a commit, which can be awaited before or after it completes."""
 
     __slots__ = ("_answer", "_callback")
 
@@ -47,20 +47,20 @@ class CommitOutcome:
         self._callback: Done | None = None
 
     def done(self, error: Exception | None = None) -> None:
-        """It has ended."""
+        """Records the outcome."""
         self._answer = (error,)
         if self._callback is not None:
             self._callback(error)
 
     def when_done(self, told: Done) -> None:
-        """Calls `told` when the commit has ended, at once if it has."""
+        """Calls `told` when the commit completes, or immediately if it already has."""
         self._callback = told
         if self._answer is not None:
             told(*self._answer)
 
 
 class Replica:
-    """The `Data` port of the evaluator, over the log and the applied state of this server."""
+    """Implements the evaluator's `Data` interface on this server's log and applied state."""
 
     def __init__(
         self,
@@ -75,13 +75,17 @@ class Replica:
         on_soft_write: Callable[[int], None] | None = None,
         followed: Collection[int] = frozenset(),
     ) -> None:
-        """on_proposed(log_index, payload, (time_ms, effects)): gets what was proposed, to save decoding it.
+        """Connects the log, the applied rows and the pending writes.
 
-        past: resumed feeds read what they missed from it. on_catalog_changed: called in the fiber that has changed it.
-        on_soft_write: called with its log index before it is acknowledged. followed: tables with open changefeeds.
+        Args:
+            on_proposed: Receives (log_index, payload, (time_ms, effects)) of each proposal, to avoid decoding it.
+            past: The log from which resumed feeds read what they missed.
+            on_catalog_changed: Called in the fiber that changed the catalog.
+            on_soft_write: Called with a soft write's log index before it is acknowledged.
+            followed: The tables with open changefeeds.
         """
         self._log = log
-        self.writers: set[Any] = set()  # fibers whose present query has written
+        self.writers: set[Any] = set()  # fibers whose current query has written
         self._rows = rows
         self._pending = pending
         self._fibers = fibers
@@ -92,7 +96,7 @@ class Replica:
         self._newest = NOTHING_PROPOSED
         self._waiting: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
         self._waiting_bytes = 0
-        self._batch: WriteBatch | None = None  # the open one, see _add_to_batch
+        self._batch: WriteBatch | None = None  # the open batch; see _add_to_batch
         self._shared: deque[int] = deque()  # entries that are not applied yet and hold writes of several queries
         self._marks = OriginMarks()
         self.catalog_lock = CatalogLock(fibers)
@@ -100,11 +104,11 @@ class Replica:
         self.on_soft_write = on_soft_write
         self.followed = followed
         self.read_only = ReadOnly()
-        self.refusal = ""  # why nothing can be written, if so
-        self.shortage = ""  # why no rows can be added, if so
-        self.may_delete = True  # meanwhile
-        self.is_leaving = False  # the lead is about to be handed over, so no query may begin to write
-        # Bound methods save a call for each row that is read. All of these stay the same objects.
+        self.refusal = ""  # if set, the reason why all writes are rejected
+        self.shortage = ""  # if set, the reason why no rows can be added
+        self.may_delete = True  # whether deletes are allowed during a shortage
+        self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
+        # Bind the methods to save a call per row read. Their objects are never replaced.
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read
         self.get = rows.get
@@ -124,7 +128,7 @@ class Replica:
         return self._log.applied_index
 
     def log_first_index(self) -> int:
-        """The oldest entry that the log has; without a log, the one after the applied state."""
+        """The oldest retained entry; without a log, the one after the applied index."""
         return self._log.applied_index + 1 if self.past is None else self.past.first_index()
 
     def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
@@ -139,15 +143,14 @@ class Replica:
         return list(self._waiting)
 
     def prepare_read(self, read_mode: str) -> None:
-        """Waits until a read may look at the applied state. Raises NotLeader if this server may not answer it."""
+        """Waits until the applied state may be read. Raises NotLeader if this server may not serve the read."""
         if not self._may_look(read_mode):
             return
         if self.newest_soft[0] > self._log.applied_index:
             self._wait_for_soft_writes()
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """As `prepare_read`, for one row. It does not wait for soft writes of other rows. Gives whether all rows may be
-        read."""
+        """Like `prepare_read`, but ignores soft writes to other rows. Returns whether all rows are readable."""
         if not self._may_look(read_mode):
             return True
         if self.newest_soft[0] <= self._log.applied_index:
@@ -162,7 +165,7 @@ class Replica:
         return self.newest_soft[0] <= self._log.applied_index
 
     def can_write(self) -> bool:
-        """Whether a write would be accepted. It may still be refused when it comes."""
+        """Whether a write would currently be accepted. It may still be rejected when it is made."""
         return not self.refusal and self._log.can_serve
 
     @property
@@ -171,10 +174,10 @@ class Replica:
         return any(fiber.item is not None for fiber in self.writers)
 
     def _may_look(self, read_mode: str) -> bool:
-        """Returns when the applied state has all hard writes that the read has to show. Gives whether soft ones that
-        this server has acknowledged may still come.
+        """Waits until the applied state has every hard write that the read must see.
 
-        An outdated read shows those, too, but asks nobody whether this server still leads.
+        Returns whether the read must also wait for soft writes that this server has acknowledged. An outdated read sees
+        those too, but does not confirm leadership.
         """
         if read_mode == "outdated":
             return self._log.can_serve
@@ -182,7 +185,7 @@ class Replica:
         return True
 
     def _await_leadership(self, read_mode: str) -> None:
-        """Returns when the applied state has all that was acknowledged as hard."""
+        """Waits until the applied state has every acknowledged hard write."""
         if read_mode != "majority" and self._log.can_read():
             return
         if not self._log.can_serve:
@@ -190,11 +193,14 @@ class Replica:
         self._fibers.wait_for(self._log.read_index)
 
     def commit(self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0) -> None:
-        """Writes in one entry of the log. Hard: returns when it is on disk and applied. Soft: returns when it is in the
-        log.
+        """Writes `effects` in one log entry.
 
-        Hard writes of one row share an entry with those of other queries in the same turn of the reactor.
-        query: whose writes they are. new: how many of the rows were not there before.
+        A hard write returns once it is on disk and applied, a soft write once it is appended. Hard writes of a single
+        row share an entry with those of other queries in the same reactor iteration.
+
+        Args:
+            query: The query to record as the origin.
+            new: How many of the rows did not exist before.
         """
         begin = self._begin(effects, durability, query, new, goes_on=True)
         if begin is not None:
@@ -203,9 +209,9 @@ class Replica:
     def promise(
         self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0
     ) -> Callable[[Done], object] | None:
-        """As `commit`, but does not wait: gives `begin(done)` for what has to be waited for, or None.
+        """Like `commit` without waiting: returns `begin(done)` to await the write, or None if there is no need.
 
-        This is a query's last write, so its answer comes next. If feeds follow the table, they are told before.
+        For a query's last write, which its response follows. Changefeeds on the table get the change first.
         """
         begin = self._begin(effects, durability, query, new, goes_on=False)
         if begin is None and self.followed and any(effect[1] in self.followed for effect in effects):
@@ -219,7 +225,7 @@ class Replica:
         if self.read_only.why:
             self.read_only.check(effects, self._fibers.current)
         is_open = not self.refusal and not self.shortage and not self.is_leaving
-        if may_share and is_open and self._log.takes_proposals:  # if it would be refused, it is refused now
+        if may_share and is_open and self._log.takes_proposals:  # otherwise `_propose` rejects it right away
             return self._add_to_batch(effects[0], query, new, goes_on)
         place = self._propose(effects, query, new, goes_on)
         if durability == "soft" and self._waiting_bytes < SOFT_WAITING_BYTES:
@@ -232,16 +238,16 @@ class Replica:
     def commit_later(
         self, effects: list[Effect], query: WritingQuery | None = None, made: list[Effect] | None = None
     ) -> Callable[[], None]:
-        """Commits hard, and does not wait. Gives a function that waits for the end and raises what went wrong.
+        """Starts a hard commit. Returns a function that waits for it and raises any error.
 
-        made: the same effects, with rows that are needed when they are applied (model/effect.with_rows).
+        `made` is the same effects with their rows unpacked for applying (`model.effect.with_rows`).
         """
         settled = CommitOutcome()
         self._log.when_applied(*self._propose(effects, query, made=made), settled.done)
         return lambda: self._fibers.wait_for(settled.when_done)
 
     def confirm(self) -> None:
-        """Returns when the pending writes that were read are sure to stay. Raises NotLeader if they may be lost."""
+        """Waits until the pending writes that were read are committed. Raises NotLeader if they may be lost."""
         self._close_batch()
         if self._newest[0] > self._log.applied_index:
             try:
@@ -253,7 +259,7 @@ class Replica:
         self.prepare_read("single")
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
-        """Runs `change` under the catalog's lock, and commits its effects. Gives its result when they are applied."""
+        """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied."""
         self.catalog_lock.acquire()
         try:
             unused = count(self.catalog.next_id)
@@ -265,7 +271,7 @@ class Replica:
         if place is None:
             self.catalog_lock.release()
             return result
-        # The lock is released when the change is applied, even if its query ends before.
+        # The lock is released when the change is applied, even if its query ends earlier.
         self._log.when_applied(*place, lambda error: self.catalog_lock.release())
         self._wait_until_applied(place)
         if self.on_catalog_changed is not None:
@@ -273,26 +279,25 @@ class Replica:
         return result
 
     def note(self, query: WritingQuery, done: Sequence[str]) -> None:
-        """Notes in the log what a query did beside it: (change, what, name)."""
+        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
         self._wait_until_applied(self._propose([catalog_mark(query, done)], None, are_rows=False))
 
     def view(self) -> FixedRows:
-        """The applied state at this moment, for reading. To be closed."""
+        """A snapshot of the applied state, which the caller must close."""
         return self._rows.view()
 
     def hold(self) -> HeldData:
-        """The same data for a query that writes while it reads."""
+        """Data access with snapshot reads, for a query that writes while it reads."""
         return HeldData(self, self._rows.view())
 
     def sync(self, table_id: int) -> None:
-        """Returns when all that was proposed is on disk and applied. There is one log, so `table_id` does not
-        matter."""
+        """Waits until all proposals are on disk and applied. All tables share one log, so `table_id` is ignored."""
         self._close_batch()
         if self._newest[0] > self._log.applied_index:
             self._wait_until_applied(self._newest)
 
     def settle(self, applied_index: int) -> None:
-        """To be called when the log is applied up to there, before those who wait for that are told."""
+        """Drops the applied writes from the pending state. Call before their waiters are notified."""
         waiting = self._waiting
         while waiting and waiting[0][0] <= applied_index:
             self._waiting_bytes -= len(waiting.popleft()[1])
@@ -305,7 +310,7 @@ class Replica:
         return log_index in self._shared
 
     def drop(self) -> None:
-        """To be called when leadership is lost, since pending writes may never be applied."""
+        """Discards the pending writes, which may never be applied. Call when leadership is lost."""
         self._waiting.clear()
         self._waiting_bytes = 0
         self._shared.clear()
@@ -338,7 +343,7 @@ class Replica:
         else:
             if not are_rows:
                 effects = [catalog_mark(query), *effects]
-            elif effects[0][0] != PUT_ROWS:  # readers of packed rows refuse a mark
+            elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
                 effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
             place = self._put_into_log(effects, are_rows, made)
             if goes_on:
@@ -348,15 +353,14 @@ class Replica:
         return place
 
     def _refusal(self) -> Exception:
-        """Why nothing can be written."""
-        # A query may see its server lead again in a later term, before the pending writes are complete.
+        """The error for a write that cannot be accepted."""
+        # The server may be the leader again in a later term, before its pending writes are complete.
         return ReqlOpFailedError(self.refusal) if self.refusal else _not_leading()
 
     def _add_to_batch(
         self, effect: Effect, query: WritingQuery | None, new: int, goes_on: bool
     ) -> Callable[[Done], object]:
-        """Adds a hard write of one row to the batch. It is proposed when the next turn begins, or before any other
-        entry."""
+        """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
         batch = self._batch
         is_first = batch is None
         if batch is None:
@@ -381,15 +385,14 @@ class Replica:
         return batch.wait
 
     def _close_batch(self) -> None:
-        """Proposes the open batch, if there is one. Raises the error if it was refused, since the caller has seen its
-        rows."""
+        """Proposes the open batch, if any. Raises its error if it is rejected, since the caller has seen its rows."""
         if self._batch is not None:
             error = self._propose_batch()
             if error is not None:
                 raise error
 
     def _propose_batch(self) -> Exception | None:
-        """Proposes the open batch. If it is refused, gives the error to all who wait for it, and returns it."""
+        """Proposes the open batch. If it is rejected, passes the error to all its waiters and returns it."""
         batch, self._batch = self._batch, None
         if batch is None:
             return None
@@ -398,7 +401,7 @@ class Replica:
             if self.refusal or not self._log.can_serve:
                 raise self._refusal()
             place = self._put_into_log(batch.effects)
-        except Exception as error:  # whatever it is, all who wait are told
+        except Exception as error:  # any error must reach all waiters
             self._refuse(batch, error)
             return error
         for query, at in batch.going_on:
@@ -426,7 +429,7 @@ class Replica:
         log_index, size = place[0], len(payload)
         self._marks.count_entry(size)
         self._pending.stage(log_index, effects)
-        if are_rows and self._on_proposed is not None:  # effects on the catalog hold documents that others could change
+        if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if made is None else made))
         self._waiting.append((log_index, payload))
         self._waiting_bytes += size
@@ -436,12 +439,12 @@ class Replica:
         self._fibers.wait_for(lambda done: self._log.when_applied(*place, done))
 
     def _wait_for_soft_writes(self, up_to: int | None = None) -> None:
-        """Returns when the soft writes so far are applied, or those up to a log index."""
+        """Waits until all soft writes so far, or those up to log index `up_to`, are applied."""
         soft = self.newest_soft
         try:
             self._wait_until_applied(soft if up_to is None else (up_to, soft[1]))
         except LeadershipLost:
-            if self.newest_soft == soft:  # they are lost with the old leader, as soft writes may be
+            if self.newest_soft == soft:  # lost with the old leadership, as soft writes may be
                 self.newest_soft = NOTHING_PROPOSED
 
 

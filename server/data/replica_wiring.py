@@ -1,4 +1,4 @@
-"""Connects the data, as queries see them, to the log and the applied state of a server."""
+"""Builds a server's `Replica` from its Raft node, state machine and log store."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def make_replica(
     feeds: FeedHub,
     on_soft_write: Callable[[int], None] | None,
 ) -> Replica:
-    """store: the log's entries, for feeds that go on from before. on_soft_write: see `Replica`."""
+    """`store` provides log entries for resumed feeds. For `on_soft_write`, see `Replica`."""
     return Replica(
         node,
         machine.store,

@@ -1,7 +1,7 @@
-"""Random UUIDs of version 4 (RFC 9562), for rows without a primary key.
+"""Generates random version 4 UUIDs (RFC 9562) for rows without a primary key.
 
-One rule: nobody can guess one from others. The system's random bytes are fetched for many at once, since a system
-call and `uuid.UUID` with its checks cost more than the rest of an insert's own rules.
+They are unpredictable. System randomness is fetched in batches, because a system call and the checks of `uuid.UUID`
+would cost more than the rest of an insert's logic.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ _VARIANTS: Final = "89ab"
 
 
 class RandomUuids:
-    """The UUIDs of one thread."""
+    """A UUID generator. Not thread-safe."""
 
     def __init__(self) -> None:
         self._digits = ""
         self._at = 0
 
     def new(self) -> str:
-        """A new one, in RFC 9562's form."""
+        """A new UUID in its standard text form."""
         at = self._at
         if at == len(self._digits):
             self._digits = os.urandom(_AT_ONCE * _UUID_BYTES).hex()

@@ -1,8 +1,7 @@
-"""Views: the data of one moment, for several queries on several connections.
+"""Views: named snapshots of the data that several queries and connections can share.
 
-A row inserted into the system table `views` makes one, the run option `view` with the row's id reads from it, and
-deleting the row releases it. One rule: a view keeps memory and files in use, so there are only a few, and one that
-nobody reads for a while is released.
+Inserting a row into the `views` system table creates one, the run option `view` with the row's ID reads from it, and
+deleting the row releases it. A view pins memory and files, so their number is limited and idle ones are released.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ from rewinddb.proxy.places import Places
 from rewinddb.server.data.ports import FixedRows
 from rewinddb.server.system_tables import Change, Row, SystemTable
 
-MAX_VIEWS: Final = 22  # of one user 16 at most
+MAX_VIEWS: Final = 22  # at most 16 per user
 FOR_ADMIN: Final = 2
 IDLE_S: Final = 600.0
 
 
 class FixedData:
-    """The `Data` port over a point-in-time read. `used` is called at each read of a range, so that idleness shows."""
+    """A read-only `Data` implementation over a snapshot. `used` is called on each range read, to detect idleness."""
 
     newest_soft: Final = (0, 0)
 
@@ -45,7 +44,7 @@ class FixedData:
 
     @property
     def applied_index(self) -> int:
-        """The log index that the data are as of."""
+        """The log index of the snapshot."""
         return self._rows.applied_index
 
     def scan_rows(
@@ -67,7 +66,7 @@ class FixedData:
         return self._rows.scan_index_rows(index_id, table_id, low, high, limit, reverse)
 
     def log_first_index(self) -> int:
-        """A view has no log. The entry after it stands for the one from which changes are known."""
+        """The entry after the snapshot, since a view has no log."""
         return self._rows.applied_index + 1
 
     def read_log(self, low: int, high: int, max_bytes: int) -> NoReturn:
@@ -77,22 +76,19 @@ class FixedData:
         raise ReqlOpFailedError("A view is of the past and does not change.")
 
     def prepare_read(self, read_mode: str) -> None:
-        """The past is always ready to be read."""
+        """Does nothing: a snapshot is always readable."""
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """The same for one row."""
         return True
 
     def can_read(self, log_index: int) -> bool:
-        """The same for any row."""
         return True
 
     def can_write(self) -> bool:
-        """The past is not changed."""
         return False
 
     def confirm(self) -> None:
-        """The past stays as it is."""
+        """Does nothing: a snapshot has no pending writes."""
 
     def commit(self, effects: Sequence[Any], durability: str, query: Any = None, new: int = 0) -> NoReturn:
         raise ReqlOpFailedError("A view is of the past and cannot be written to.")
@@ -103,10 +99,10 @@ class FixedData:
         raise ReqlOpFailedError("A view is of the past and cannot be changed.")
 
     def sync(self, table_id: int) -> None:
-        """Nothing in a view waits for the disk."""
+        """Does nothing: a snapshot has nothing to sync."""
 
     def hold(self) -> FixedData:
-        """The past does not change, whatever is tried."""
+        """Returns this view, which is already immutable."""
         return self
 
     def view(self) -> FixedData:
@@ -139,7 +135,7 @@ class Views:
         self._places = Places(MAX_VIEWS, FOR_ADMIN)
 
     def open(self, view_id: Any, user: str) -> None:
-        """Opens a view of this moment for a user. Raises ReqlResourceLimitError when there are too many."""
+        """Opens a view of the current state for `user`. Raises ReqlResourceLimitError if there are too many."""
         self.drop_idle()
         if not self._places.has_one_for(user):
             raise ReqlResourceLimitError(
@@ -183,19 +179,19 @@ class Views:
         ]
 
     def drop_idle(self) -> None:
-        """Closes the views that nobody has read from for a while. To be called regularly."""
+        """Closes the views that have been idle for IDLE_S. Call periodically."""
         oldest_s = self._now_s() - IDLE_S
         for view_id in [view_id for view_id, view in self._views.items() if view.used_s < oldest_s]:
             self.close(view_id)
 
     def close_all(self) -> None:
-        """Closes all views, since the server stops."""
+        """Closes all views at shutdown."""
         for view_id in list(self._views):
             self.close(view_id)
 
 
 def views_table(views: Views) -> SystemTable:
-    """`views`: ours and not RethinkDB's, so it can be used, but is not listed."""
+    """The `views` system table. It is a RewindDB extension, so `table_list` omits it."""
 
     def write(change: Change) -> Row | None:
         if change.new is None:

@@ -1,10 +1,9 @@
-"""Writes of many queries in one entry of the log: those that come while one turn of the reactor lasts.
+"""Batches the single-row writes that queries make in one reactor iteration into one log entry.
 
-One rule: a collected write has no place in the log yet. Either all writes of a batch are proposed, or none of them
-and all get the same error.
+A batched write has no log index yet. Either all writes of a batch are proposed, or all fail with the same error.
 
-An entry of its own would cost a write of one row as much as its share of the disk: the core, the log's record, and
-applying it. A few more rows in an entry add nothing to that.
+The fixed cost of an entry (Raft core, WAL record, apply) is as large as a single-row write's share of the disk time,
+and a few more rows add nothing to it.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.origin import WritingQuery
 from rewinddb.proxy.answers import Done
 
-MAX_ROWS: Final = 64  # an entry is applied without a pause
+MAX_ROWS: Final = 64  # limited because an entry is applied without yielding
 MAX_BYTES: Final = 256 << 10
-EFFECT_BYTES: Final = 64  # of an effect, beside its row
+EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
 
 Tell = Callable[[Done], object]
-"""Calls `done` once the writes are applied, or with the error"""
+"""Arranges for `done` to be called once the writes are applied, or with the error."""
 
 
 class WriteBatch:
@@ -31,14 +30,14 @@ class WriteBatch:
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
-        self.going_on: list[tuple[WritingQuery, int]] = []  # queries that may write more, and the place of their effect
+        self.going_on: list[tuple[WritingQuery, int]] = []  # queries that may write more, with their effect's position
         self.writers: list[Any] = []  # fibers whose first write this is
         self._size = 0
         self._waiting: list[Done] = []
         self._tell: Tell | None = None  # set when the batch is closed
 
     def add(self, effect: Effect, row: bytes | None) -> bool:
-        """Adds a write; `row` is what its row becomes. Gives whether the batch is full now."""
+        """Adds a write that leaves its row as `row`. Returns whether the batch is now full."""
         effects = self.effects
         effects.append(effect)
         self._size += EFFECT_BYTES if row is None else EFFECT_BYTES + len(row)
@@ -52,7 +51,7 @@ class WriteBatch:
             self._tell(done)
 
     def close(self, tell: Tell) -> None:
-        """The batch was proposed, or refused: all callbacks go to `tell`."""
+        """Closes the batch after it was proposed or rejected, and passes all waiters to `tell`."""
         self._tell = tell
         for done in self._waiting:
             tell(done)

@@ -1,1 +1,1 @@
-"""What queries run outside of the server's process: scripts of `r.js`, requests of `r.http`."""
+"""Query operations that reach outside the server process: `r.js` scripts and `r.http` requests."""

@@ -1,7 +1,7 @@
-"""Sends the requests of `r.http`, with libcurl as in RethinkDB, in threads of its own.
+"""The HTTP client of `r.http`, which uses libcurl (as RethinkDB does) in worker threads.
 
-One rule: the address of every connection is checked when its socket is made, after the name was resolved and again
-for each redirect. So neither a name that changes its address nor a redirect leads to a forbidden one.
+Invariant: the address of every connection is checked when its socket is created, after name resolution and again for
+each redirect. Neither DNS rebinding nor a redirect can therefore reach a forbidden address.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from rewinddb.server.external.user_threads import UserThreads
 
 log = logging.getLogger("rewinddb.server")
 
-REQUESTS: Final = 22  # under way at the same time, of one user 16 at most; others wait for their turn
+REQUESTS: Final = 22  # concurrent requests, at most 16 per user; others are queued
 FOR_ADMIN: Final = 2
-QUICK_ATTEMPTS: Final = 5  # without a rest in between
+QUICK_ATTEMPTS: Final = 5  # attempts made without a pause
 REST_S: Final = 0.1
 TRANSIENT: Final = {
     pycurl.E_SEND_ERROR: "error when sending data",
@@ -38,7 +38,7 @@ TRANSIENT: Final = {
     pycurl.E_COULDNT_CONNECT: "could not connect to server",
 }
 TRANSIENT_STATUSES: Final = frozenset({408, 500, 502, 503, 504})
-WORDING: Final = {  # libcurl's own, which it only tells in C
+WORDING: Final = {  # libcurl's own messages, which it exposes only in C
     pycurl.E_UNSUPPORTED_PROTOCOL: "Unsupported protocol",
     pycurl.E_URL_MALFORMAT: "URL using bad/illegal format or missing URL",
     pycurl.E_COULDNT_RESOLVE_HOST: "Couldn't resolve host name",
@@ -55,7 +55,7 @@ NAT64: Final = ipaddress.ip_network("64:ff9b::/96")
 
 
 def is_public(address: str) -> bool:
-    """Whether an IP address belongs to the Internet, also by the IPv4 address that an IPv6 address may carry."""
+    """Whether an IP address is globally routable, including any IPv4 address embedded in an IPv6 one."""
     try:
         ip = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
@@ -72,7 +72,12 @@ def is_public(address: str) -> bool:
 
 
 class HttpClient:
-    """The Web port. soon: runs a function on the reactor's thread. max_bytes: of a response's body."""
+    """Implements the `Web` interface.
+
+    Args:
+        soon: Schedules a function on the reactor thread.
+        max_bytes: The size limit of a response body.
+    """
 
     def __init__(
         self, soon: Callable[[Callable[[], None]], object], private_addresses: bool, max_bytes: int, agent: str
@@ -92,7 +97,7 @@ class HttpClient:
         return response
 
     def close(self) -> None:
-        """Ends all requests."""
+        """Aborts all requests."""
         for exchange in list(self._under_way):
             exchange.gone.set()
         self._threads.close()
@@ -126,7 +131,7 @@ def _timed_out(request: WebRequest) -> WebFailure:
 
 
 class Exchange:
-    """One request with all its attempts, in one thread. `gone` ends it."""
+    """One request with all its retries, run in one thread. Setting `gone` aborts it."""
 
     def __init__(
         self,
@@ -137,9 +142,11 @@ class Exchange:
         ca_file: str = "",
         proxy: str = "",
     ) -> None:
-        """ca_file: with the certificates to trust, in place of the usual ones.
+        """Prepares a request.
 
-        proxy: its URL. Only for trusted requests: the check of private addresses would see the proxy's address alone.
+        Args:
+            ca_file: The certificates to trust instead of the default ones.
+            proxy: A proxy URL. Only for trusted requests, since the address check would see only the proxy.
         """
         self._proxy = proxy
         self.gone = Event()
@@ -149,7 +156,7 @@ class Exchange:
         self._agent = agent
         self._ca_file = ca_file or certifi.where()
         self._deadline = time.monotonic() + request.timeout_ms / 1000
-        self._refused: str | None = None  # the address that a connection was not made to
+        self._refused: str | None = None  # the address that was blocked
         self._is_too_long = False
         self._lines: list[str] = []
         self._body = bytearray()
@@ -177,7 +184,7 @@ class Exchange:
             curl.close()
 
     def _attempt_all(self, curl: Any) -> int:
-        """The status of the last attempt."""
+        """Performs the request, with retries. Returns the status of the last attempt."""
         attempt = 0
         while True:
             attempt += 1
@@ -292,7 +299,7 @@ class Exchange:
     def _take_header(self, raw: bytes) -> None:
         line = _text(raw)
         if line.startswith("HTTP/"):
-            self._lines.clear()  # of a redirect, of a refused login, or an interim response
+            self._lines.clear()  # discard the headers of a redirect, a rejected login or an interim response
             self._body.clear()
         elif line.strip():
             self._lines.append(line)

@@ -1,7 +1,7 @@
-"""`r.js`: scripts run in a few processes of their own (`javascript_worker`), never in the server's.
+"""Runs `r.js` scripts in a small pool of worker processes (`javascript_worker`), never in the server process.
 
-One rule: the reactor only waits for a Deferred. A thread per busy worker talks to it, and kills it if a script does
-not stop soon after its time is up, or if its query is gone.
+The reactor only waits for a Deferred. One thread per busy worker communicates with it, and kills it if a script does
+not stop soon after its timeout or if its query is cancelled.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from rewinddb.server.external.user_threads import UserThreads
 log = logging.getLogger("rewinddb.server")
 
 WORKER: Final = Path(__file__).with_name("javascript_worker.py")
-WORKERS: Final = 6  # scripts that run at the same time, of one user 4 at most; others wait for their turn
+WORKERS: Final = 6  # concurrent scripts, at most 4 per user; others are queued
 FOR_ADMIN: Final = 1
 START_S: Final = 30.0
-GRACE_S: Final = 0.5  # for a worker to say itself that a script ran out of time
+GRACE_S: Final = 0.5  # time for a worker to report a script's timeout itself
 MAX_MS: Final = 86_400_000
 
 Answer = list[Any]
@@ -42,7 +42,7 @@ TIMED_OUT: Final[Answer] = ["timeout"]
 
 
 class WorkerGone(Exception):
-    """The process ended, or was ended, before it answered."""
+    """The worker process exited before answering."""
 
 
 class Worker:
@@ -60,7 +60,7 @@ class Worker:
         self._read(time.monotonic() + START_S)
 
     def request(self, request: Answer, answers: int, limit_s: float) -> list[Answer]:
-        """The answers to a request, each within its time; the last one may be a failure."""
+        """Sends a request and reads up to `answers` replies, each within `limit_s`. The last may be a failure."""
         raw = json.dumps(request).encode()
         out: list[Answer] = []
         try:
@@ -119,11 +119,11 @@ class Session:
         self._number = number
 
     def evaluate(self, env: Env, source: str, limit_ms: int, array_limit: int) -> Answer:
-        """What a script comes to: ["value", JSON], ["function"], ["array"], ["timeout"], ["crash"], ["error", why]."""
+        """Evaluates a script: ["value", JSON], ["function"], ["array"], ["timeout"], ["crash"] or ["error", why]."""
         return self._ask(env, [self._number, source, None, limit_ms, array_limit], 1, limit_ms)[0]
 
     def call(self, env: Env, source: str, calls: list[list[Any]], limit_ms: int, array_limit: int) -> list[Answer]:
-        """The same for each call of the function that a script comes to, up to the first that fails."""
+        """Calls the function that a script evaluates to. Returns one answer per call, up to the first failure."""
         return self._ask(env, [self._number, source, calls, limit_ms, array_limit], len(calls), limit_ms)
 
     def _ask(self, env: Env, request: Answer, answers: int, limit_ms: int) -> list[Answer]:
@@ -137,7 +137,7 @@ class Session:
 
 
 class JavascriptEngines:
-    """The workers, started when they are first needed. soon: runs a function on the reactor's thread."""
+    """The worker pool, started on demand. `soon` schedules a function on the reactor thread."""
 
     def __init__(self, soon: Callable[[Callable[[], None]], object]) -> None:
         self._threads = UserThreads(Places(WORKERS, FOR_ADMIN), "javascript", soon)
@@ -151,7 +151,7 @@ class JavascriptEngines:
         return Session(self, next(self._numbers))
 
     def submit(self, work: Callable[[Worker], list[Answer]], session: int, user: str) -> Deferred[list[Answer]]:
-        """Runs `work` for a user with a worker in a thread. Cancelling the Deferred kills the worker that is at it."""
+        """Runs `work` with a worker, in a thread. Cancelling the Deferred kills that worker."""
         at: list[Worker] = []
         gone = False
 
@@ -160,7 +160,7 @@ class JavascriptEngines:
                 return []
             worker = self._acquire(session)
             at.append(worker)
-            if gone:  # while the worker was starting, when there was none yet to kill
+            if gone:  # cancelled during startup, when there was no worker to kill
                 worker.kill()
             try:
                 return work(worker)
@@ -186,7 +186,7 @@ class JavascriptEngines:
         return answer
 
     def close(self) -> None:
-        """Ends all workers."""
+        """Kills all workers."""
         with self._lock:
             self._closed = True
             workers = [*self._idle, *self._busy]
@@ -205,7 +205,7 @@ class JavascriptEngines:
         worker = Worker()
         with self._lock:
             self._busy.add(worker)
-            if self._closed:  # while it was starting, when `close` could not see it
+            if self._closed:  # closed during its startup, when `close` could not see it
                 worker.kill()
         return worker
 

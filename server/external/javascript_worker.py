@@ -1,14 +1,14 @@
-"""The process in which `r.js` runs scripts: one request after the other, read from stdin, answered on stdout.
+"""The sandboxed worker process for `r.js`: reads requests from stdin and writes answers to stdout, one at a time.
 
-It is started as a file in an isolated interpreter (`python -I`), so it imports nothing of the server, gets no
-environment, and gives up files and memory beyond what scripts may have before it reads anything. One rule: a script
-gets at nothing but the language; JavaScript values become JSON texts inside the engine (PRELUDE), and nothing else
-comes out.
+It runs as a script in an isolated interpreter (`python -I`) with an empty environment, imports nothing from the server,
+and lowers its file and memory limits before reading any input. Scripts have access only to the JavaScript language
+itself. Values are converted to JSON inside the engine (PRELUDE), and nothing else leaves it.
 
-It says [] when it is ready. A frame is its length in four bytes, big endian, and JSON. A request is [session,
-source, calls, limit_ms, array_limit]: calls is null to evaluate the source, else a list of argument lists for the
-function that the source gives. The answer is a frame for the evaluation, or one for each call, up to the first one
-that fails:
+A frame is a four-byte big-endian length followed by JSON. The worker sends [] when it is ready. A request is [session,
+source, calls, limit_ms, array_limit], where `calls` is null to evaluate the source, or a list of argument lists for the
+function that the source evaluates to. The reply is one frame for the evaluation, or one per call up to the first
+failure:
+
 ["value", JSON text] | ["function"] | ["array"] (too long) | ["timeout"] | ["error", message].
 """
 
@@ -27,8 +27,8 @@ import quickjs
 PROCESS_BYTES = 1 << 30
 SCRIPT_BYTES = 64 << 20
 STACK_BYTES = 4 << 20
-SESSIONS = 12  # whose engines are kept; an older one starts anew when its query comes again
-HELD_S = 0.05  # answers are sent together after so long: each wakes the server, which may need this very processor
+SESSIONS = 12  # engines kept; an evicted session starts over on its next request
+HELD_S = 0.05  # answers are batched for this long, since each flush wakes the server, which may need this core
 FUNCTIONS = 100  # kept per session
 
 PRELUDE = r"""
@@ -127,7 +127,7 @@ PRELUDE = r"""
 })()
 """.replace("FUNCTIONS", str(FUNCTIONS))
 
-# Where people meet it often, this engine's wording is turned into that of the older one in RethinkDB.
+# Rewrites this engine's most common error messages to match those of RethinkDB's older engine.
 WORDING = (
     (re.compile(r"ReferenceError: (\S+) is not defined\Z"), r"ReferenceError: '\1' is not defined"),
     (re.compile(r"RangeError: Maximum call stack size exceeded\Z"), "InternalError: stack overflow"),
@@ -135,7 +135,7 @@ WORDING = (
 
 
 class Engine:
-    """One session's JavaScript world."""
+    """The JavaScript context of one session."""
 
     def __init__(self) -> None:
         self._context = quickjs.Context()
@@ -202,14 +202,15 @@ def say(answer: list[Any]) -> None:
 
 
 def give_up_rights() -> None:
-    """From here on the process can neither write files nor open many, nor start others, nor grow without end."""
+    """Sets resource limits: no file writes, no core dumps, no new descriptors, and bounded memory."""
     for what, most in (
         (resource.RLIMIT_AS, PROCESS_BYTES),
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_FSIZE, 0),
         (resource.RLIMIT_NOFILE, 3),
     ):
-        if what != resource.RLIMIT_AS or sys.platform == "linux":  # macOS refuses it; the scripts' own limit holds
+        # macOS rejects it; the engine's own limit still applies
+        if what != resource.RLIMIT_AS or sys.platform == "linux":
             resource.setrlimit(what, (most, most))
 
 

@@ -1,6 +1,6 @@
-"""Threads for work that queries wait for: scripts, and requests to other servers.
+"""A thread pool with per-user concurrency quotas (proxy/places), for scripts and HTTP requests.
 
-One rule: what a user starts waits for that user's places (proxy/places), and for nobody else's.
+Work that waits for one user's quota does not delay other users.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class UserThreads:
-    """To be used on the reactor's thread, where `soon` runs a function."""
+    """Used on the reactor thread, on which `soon` schedules a function."""
 
     def __init__(self, places: Places, name: str, soon: Callable[[Callable[[], None]], object]) -> None:
         self._places = places
@@ -27,12 +27,12 @@ class UserThreads:
         self._is_closed = False
 
     def submit(self, user: str, work: Callable[[], T], report: Callable[[Future[T]], None]) -> None:
-        """Runs `work` in a thread once the user has a place, and `report` on the reactor's thread when it has ended."""
+        """Runs `work` in a thread once `user` has a free slot, then calls `report` on the reactor thread."""
         self._waiting.append((user, work, report))
         self._start()
 
     def close(self) -> None:
-        """Starts nothing more. What waits is reported as cancelled."""
+        """Stops the pool. Queued work is reported as cancelled."""
         self._is_closed = True
         waiting, self._waiting = self._waiting, deque()
         for _, _, report in waiting:
@@ -42,7 +42,7 @@ class UserThreads:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def _start(self) -> None:
-        """Starts all that have a place, in the order in which they came."""
+        """Starts all queued work that has a free slot, in arrival order."""
         full: set[str] = set()
         for entry in list(self._waiting):
             user, work, report = entry

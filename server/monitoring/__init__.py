@@ -1,11 +1,11 @@
-"""The state of the server: system tables for monitoring, metrics, logs.
+"""Server monitoring: the monitoring system tables, Prometheus metrics and logs.
 
-    stats      connections, queries, rows and bytes        rates       totals into rates
-    jobs       queries, index construction, compaction     issues      problems that need attention
-    recent_log  audit_log  the log                         member_questions  figures of the other servers
-    metrics  web           figures for Prometheus          wiring      connects it to a server
+    stats       connections, queries, rows and bytes         rates              per-second rates from totals
+    jobs_table  queries, index builds, compaction            issues             problems that need attention
+    recent_log  audit_log  logs                              member_questions   statistics from other servers
+    metrics  web           Prometheus metrics                monitoring_wiring  connects these to a server
 
-One rule: a figure that nobody reads costs next to nothing.
+Statistics are computed on request where possible, so unread ones cost almost nothing.
 """
 
 from typing import Final

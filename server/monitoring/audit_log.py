@@ -1,7 +1,7 @@
-"""The audit log: who changed users, rights, tables, settings and the like, as a file of JSON lines.
+"""The audit log: a JSON-lines file of who changed users, permissions, tables, settings and other catalog objects.
 
-One rule: each server writes what it applies, whichever server the query came to. So every member has the whole record,
-and what is in it was surely done.
+Each server writes what it applies, whichever server received the query. Every member therefore has the complete record,
+and it contains only committed changes.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from rewinddb.model.origin import Origin, is_catalog_mark, origin_of
 log = logging.getLogger("rewinddb.server")
 
 LOGGER: Final = "rewinddb.audit"
-TAIL_BYTES: Final = 64 << 10  # in which the last line is looked for
+TAIL_BYTES: Final = 64 << 10  # searched for the last line
 
 
 class AuditFile(logging.FileHandler):
-    """The file, which is opened anew with the other log files after a rotation."""
+    """The audit file, which is reopened with the other log files after rotation."""
 
     def __init__(self, path: str) -> None:
         """Raises BadSetting if it cannot be written."""
@@ -40,14 +40,16 @@ class AuditFile(logging.FileHandler):
             ) from error
 
     def handleError(self, record: logging.LogRecord) -> None:
-        """A line that could not be written is in the usual log."""
+        """Writes a record that could not be written to the server log instead."""
         log.error("the audit log cannot be written (%s): %s", sys.exc_info()[1], record.getMessage())
 
 
 class AuditLog:
-    """Writes a line for each entry of the log that changes the catalog for a user.
+    """Writes a line for each log entry in which a user changed the catalog.
 
-    catalog: as it is before a change. soon: calls a function once the entry that is being applied is done with.
+    Args:
+        catalog: Returns the catalog as it is before a change.
+        soon: Schedules a call for after the current entry has been applied.
     """
 
     def __init__(
@@ -72,10 +74,10 @@ class AuditLog:
         self._entry: tuple[int, int, Origin, list[CatalogChange]] | None = None
 
     def before_change(self, log_index: int, time_ms: int, effect: Effect) -> None:
-        """To be called with each effect on the catalog before it is applied."""
+        """Call with each catalog effect before it is applied."""
         if is_catalog_mark(effect):
             self._write()
-            if log_index > self._told_index:  # else it is applied again, after a crash
+            if log_index > self._told_index:  # otherwise it is being replayed after a crash
                 self._entry = log_index, time_ms, origin_of(effect), []
                 self._soon(self._write)
         if self._entry is not None and self._entry[0] == log_index:
@@ -84,7 +86,7 @@ class AuditLog:
                 self._entry[3].append(change)
 
     def close(self) -> None:
-        """Writes what is left, and closes the file."""
+        """Writes the pending record and closes the file."""
         self._write()
         self._logger.removeHandler(self._handler)
         self._handler.close()
@@ -109,9 +111,9 @@ class AuditLog:
 
 
 def last_index(path: Path, cluster_id: str) -> int:
-    """The newest entry of the log that the file tells of; 0 if it ends with lines of another cluster.
+    """The last log index recorded in the file, or 0 if its last record is from another cluster.
 
-    A line that a crash has cut off gets its end, so that the next one stands by itself.
+    Also terminates a line left incomplete by a crash, so that the next record starts on its own line.
     """
     with path.open("rb+") as file:
         file.seek(max(file.seek(0, os.SEEK_END) - TAIL_BYTES, 0))
@@ -123,5 +125,5 @@ def last_index(path: Path, cluster_id: str) -> int:
             told = json.loads(line)
             return int(told["log_index"]) if told["cluster"] == cluster_id else 0
         except (ValueError, LookupError, TypeError):
-            continue  # it was cut off, or is somebody else's
+            continue  # truncated, or not an audit record
     return 0

@@ -1,7 +1,6 @@
-"""`connections`: who is connected to this server; deleting a row closes the connection.
+"""The `connections` system table, which lists this server's client connections. Deleting a row closes one.
 
-The table is ours and not RethinkDB's, so it can be used, but is not listed. One rule: as in `jobs`, `admin` sees all,
-and other users see what is their own.
+It is a RewindDB extension, so `table_list` omits it. As in `jobs`, `admin` sees all rows and other users their own.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ CONNECTIONS: Final = "connections"
 
 
 class Connected(Protocol):
-    """What is asked of `proxy.user_connections.UserConnections` and of readers."""
+    """The required interface of `proxy.user_connections.UserConnections` and of readers."""
 
     def connections(self) -> list[OpenConnection]: ...
     def close(self, connection_id: str) -> bool: ...
@@ -28,8 +27,11 @@ class Connected(Protocol):
 def connections_table(
     system: SystemTables, processes: Sequence[Connected], wall_s: Callable[[], float], seconds: Callable[[], float]
 ) -> SystemTable:
-    """processes: those of this server. wall_s: the time; seconds: the clock of `OpenConnection.since_s`."""
-    offset_s = wall_s() - seconds()  # measured once, so that a row stays as it is
+    """Builds the table for this server's `processes`.
+
+    `wall_s` is the wall clock, and `seconds` the clock of `OpenConnection.since_s`.
+    """
+    offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         server = system.own(env.data.catalog).named(form)
@@ -50,7 +52,7 @@ def connections_table(
     def write(change: Change) -> Row | None:
         if change.new is not None:
             raise ReqlOpFailedError(f"The `rethinkdb.{CONNECTIONS}` system table only allows deletions.")
-        if change.old is not None:  # which only those see who may
+        if change.old is not None:  # None unless the user may see the row
             any(process.close(change.key) for process in processes)
         return None
 

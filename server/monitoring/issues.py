@@ -1,6 +1,6 @@
-"""`current_issues`: problems that need somebody's attention (clustering/administration/issues).
+"""The `current_issues` system table: problems that need attention (clustering/administration/issues).
 
-One rule: an issue is there as long as its cause is, with the same id all the while.
+An issue is listed, with a stable ID, for as long as its cause persists.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ LEADERLESS: Final = "cluster_unavailable"
 
 
 FindIssues = Callable[[Catalog, str], Iterable[Issue]]
-"""(catalog, identifier_format) -> the issues that there are now."""
+"""(catalog, identifier_format) -> the current issues."""
 
 
 class Issues:
-    """The table `current_issues`. Whoever knows of issues adds a function that finds them."""
+    """The `current_issues` table. Components register functions that find their issues."""
 
     def __init__(self) -> None:
         self._finders: list[FindIssues] = []
@@ -32,7 +32,7 @@ class Issues:
         self._finders.append(find)
 
     def current(self, catalog: Catalog, form: str = "name") -> Iterator[Issue]:
-        """All that there are now."""
+        """All current issues."""
         for find in self._finders:
             yield from find(catalog, form)
 
@@ -51,7 +51,7 @@ class Issues:
 
 
 def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[str, str]]) -> FindIssues:
-    """The issues of logs that cannot be written. write_errors: why, by the servers' ids."""
+    """Finds `log_write_error` issues. `write_errors` returns the error messages by server ID."""
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         errors = write_errors()
@@ -72,7 +72,7 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
 
 
 def cluster_issues(system: SystemTables) -> FindIssues:
-    """The issue of a cluster in which nobody leads."""
+    """Finds the issue of a cluster without a leader."""
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
@@ -88,7 +88,7 @@ def cluster_issues(system: SystemTables) -> FindIssues:
 
 
 def table_availability_issues(system: SystemTables) -> FindIssues:
-    """An issue for each table as long as servers are missing, or nobody leads (issues/table.cc)."""
+    """Finds an issue for each table while servers are unreachable or there is no leader (issues/table.cc)."""
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)

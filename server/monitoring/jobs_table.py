@@ -1,7 +1,7 @@
-"""`jobs`: what the server is doing, and a way to end queries (clustering/administration/jobs).
+"""The `jobs` system table: running queries, index builds and compactions (clustering/administration/jobs).
 
-A row's id is [type, UUID]; deleting a row of type "query" ends the query. One rule: monitors know RethinkDB's types
-and fail on others, so there are no others; work on backups has tables of its own.
+A row's ID is [type, UUID]; deleting a row of type "query" kills the query. Only RethinkDB's job types appear, because
+monitors fail on unknown ones. Backup jobs have their own tables.
 """
 
 from __future__ import annotations
@@ -23,21 +23,24 @@ from rewinddb.server.system_tables.site import database_of
 INDEXES: Final = UUID("74d855a5-0c40-4930-a451-d1ce508ef2d2")
 COMPACTIONS: Final = UUID("b8766ece-d15c-4f96-bee5-c0edacf10c9c")
 WIDTH: Final = 89
-MAX_QUERY_BYTES: Final = 64 << 10  # longer queries are not printed: that alone would take long
+MAX_QUERY_BYTES: Final = 64 << 10  # longer queries are not printed, which would take too long
 NAMES: Final = {int(id): id.name for id in Term}.__getitem__
 
 
 class Queries(Protocol):
-    """What is asked of `proxy.clients.Clients` and `proxy.forward.Forwarder`."""
+    """The required interface of `proxy.clients.Clients` and `proxy.forward.Forwarder`."""
 
     def running(self) -> list[RunningQuery]: ...
     def kill(self, query_id: str) -> bool: ...
 
 
 class Jobs:
-    """The table `jobs` of one server. sizes: figures of the storage engine; seconds: a monotonic clock.
+    """The `jobs` table of one server.
 
-    queries: those of its own drivers, and those that it runs for drivers of other servers.
+    Args:
+        queries: The queries of its own clients, and those that it runs for other servers' clients.
+        sizes: Returns the storage engine's statistics.
+        seconds: A monotonic clock.
     """
 
     def __init__(
@@ -58,7 +61,7 @@ class Jobs:
         return SystemTable("jobs", self._rows, write=self._write, is_listed=True)
 
     def index_began(self, index_id: int) -> None:
-        """A secondary index is to be built from now on."""
+        """Records the start time of a secondary index build."""
         self._building_since[index_id] = self._seconds()
 
     def _rows(self, env: Env, form: str) -> Iterator[Row]:
@@ -109,7 +112,7 @@ class Jobs:
             return None
         if key[0] != "query":
             raise ReqlOpFailedError(f"Jobs of type `{key[0]}` cannot be interrupted.")
-        if change.old is not None:  # which only those see who may
+        if change.old is not None:  # None unless the user may see the row
             any(queries.kill(key[1]) for queries in self._queries)
         return None
 
@@ -133,10 +136,10 @@ def _query_row(query: RunningQuery) -> Row:
 
 
 def query_text(body: bytes) -> str:
-    """A query as RethinkDB's JavaScript driver would spell it. body: the JSON text of [1, term, optargs]."""
+    """Formats a query in JavaScript driver syntax. `body` is the JSON text of [1, term, optargs]."""
     if len(body) > MAX_QUERY_BYTES:
         return f"(a query of {len(body)} bytes)"
     try:
         return term_text(parse_query(body)[1], NAMES, WIDTH)
     except (ReqlError, LookupError, TypeError, RecursionError):
-        return body.decode("utf-8", "replace")  # not a query at all: it is about to fail
+        return body.decode("utf-8", "replace")  # not a valid query; it is about to fail

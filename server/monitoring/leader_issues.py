@@ -1,6 +1,6 @@
-"""Issues that only the leader knows of, on every member: it tells the others each second.
+"""Makes issues that only the leader can detect visible on every member.
 
-One rule: there are few of them, because all members are sent them.
+The leader sends them to all members every second, so their number must stay small.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from rewinddb.server.monitoring.issues import FindIssues
 def issues_of_leader(
     subject: str, found: Callable[[], Iterable[Issue]], cluster: Cluster, shared_status: SharedStatus
 ) -> FindIssues:
-    """The issues for `current_issues` on this member. found: what this one knows; used if it leads, or nobody does."""
+    """Finds the leader's issues. `found` returns this member's own, used on the leader or if none were received."""
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         leader = cluster.leader_id

@@ -1,4 +1,4 @@
-"""Which system tables a server lists, without a server."""
+"""Returns the names of the listed system tables without a running server."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Figures that each server has only of itself, requested from the others when somebody reads a system table.
+"""Requests per-server statistics from the other members when a system table is read.
 
-    one server ──► ASK: number, subject, about what of it        another ──► TOLD: number, its figures
+    requester ──► ASK: number, subject, about        responder ──► TOLD: number, its statistics
 
-One rule: all servers are asked at once, with a short time limit. A server that has not answered by then is left out.
+All servers are queried in parallel, with a short timeout. A server that has not replied by then is omitted.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ TOLD: Final = MARK + b"T"
 PATIENCE_S: Final = 2.0
 
 AskOthers = Callable[[Any, str, str, Collection[str]], Mapping[str, Any]]
-"""(env, subject, about, ids of servers) -> the figures of those that answered, by id."""
+"""(env, subject, about, server IDs) -> the statistics of the servers that replied, by ID."""
 
 
 def nobody(env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
-    """The others of a server on its own."""
+    """The `AskOthers` of a standalone server."""
     return {}
 
 
 class MemberQuestion(msgspec.Struct, array_like=True, frozen=True):
-    """number: the asking server's, for the answer."""
+    """A request. The requester assigns `number` to match the reply."""
 
     number: int
     subject: str
@@ -40,7 +40,7 @@ class MemberQuestion(msgspec.Struct, array_like=True, frozen=True):
 
 
 class MemberAnswer(msgspec.Struct, array_like=True, frozen=True):
-    """The answer to the question of that number."""
+    """The reply to request `number`."""
 
     number: int
     figures: Any
@@ -52,7 +52,7 @@ _answers: Final = msgspec.msgpack.Decoder(MemberAnswer)
 
 
 class MemberQuestions:
-    """One per server: answers the others, and asks them."""
+    """Sends requests to the other members and answers theirs. One per server."""
 
     def __init__(self, links: Cluster) -> None:
         self._links = links
@@ -63,11 +63,11 @@ class MemberQuestions:
         links.add_handler(TOLD, self._on_message)
 
     def publish(self, subject: str, figures: Callable[[str], Any]) -> None:
-        """From now on the others can ask for `figures(about)`: what MessagePack can hold."""
+        """Registers the handler of a subject. `figures(about)` must return a MessagePack-encodable value."""
         self._subjects[subject] = figures
 
     def ask(self, env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
-        """Asks other servers; inside a query (the `AskOthers` port)."""
+        """Implements `AskOthers`. Must run inside a query."""
         members = {member: one.server_id for member, one in self._links.members.items() if one.server_id in server_ids}
         if not members:
             return {}
@@ -92,7 +92,7 @@ class MemberQuestions:
     def _answer(self, member: int, message: bytes) -> None:
         question = _questions.decode(message[len(ASK) :])
         figures = self._subjects.get(question.subject)
-        if figures is not None:  # else a newer version asks
+        if figures is not None:  # an unknown subject comes from a newer version
             self._links.send(member, TOLD + _encoder.encode(MemberAnswer(question.number, figures(question.about))))
 
     def _on_message(self, member: int, message: bytes) -> None:
@@ -103,7 +103,7 @@ class MemberQuestions:
 
 
 class _Round:
-    """One question to several servers. members: server ids by member id."""
+    """One request to several servers. `members` maps member IDs to server IDs."""
 
     def __init__(self, members: dict[int, str]) -> None:
         self._silent = members.copy()
@@ -111,13 +111,12 @@ class _Round:
         self.done: Done | None = None
 
     def add_answer(self, member: int, figures: Any) -> None:
-        """A member answered."""
         if member in self._silent:
             self.told[self._silent[member]] = figures
             self.leave_out(member)
 
     def leave_out(self, member: int) -> None:
-        """Nothing more is expected of a member."""
+        """Stops waiting for a member."""
         del self._silent[member]
         done = self.done
         if not self._silent and done is not None:

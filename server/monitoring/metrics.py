@@ -1,6 +1,6 @@
-"""Figures for Prometheus that alerts need: disk, stalls, the cluster, and rows of `current_issues`.
+"""Prometheus health metrics for alerting: disk space, event loop stalls, cluster state and current issues.
 
-One rule: they are read on request, and equal those of the system tables.
+They are computed on each scrape, and agree with the system tables.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from rewinddb.server.membership.members import role_of
 
 
 class HealthCollector(Collector):
-    """Of one server, and of the cluster as it sees it. folder: on the disk of the data."""
+    """Collects the health of one server and its view of the cluster. `folder` is on the data disk."""
 
     def __init__(self, cluster: Cluster, issues: Callable[[], Iterable[Issue]], folder: Path) -> None:
         self._cluster = cluster

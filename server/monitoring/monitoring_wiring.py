@@ -1,4 +1,4 @@
-"""Connects the system tables for monitoring to a server."""
+"""Creates the monitoring system tables and connects them to a server."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.table_sizes import TableSizes
 
-WRITE_ERROR: Final = "log_write_error"  # what members tell each other of
+WRITE_ERROR: Final = "log_write_error"  # subjects of the status shared between members
 OWN_ISSUES: Final = "issues"
 
 
@@ -45,10 +45,13 @@ def wire_monitoring(
     processes: Callable[[], list[Row]],
     connected: Sequence[Connected],
 ) -> tuple[Jobs, Issues]:
-    """Adds the tables. queries: of its own drivers, of other servers, and of readers.
+    """Registers the monitoring tables.
 
-    connected: where its drivers are. alarms: issues that are the same on all members. own_issues: those of this server
-    alone, sent to the others.
+    Args:
+        queries: The queries of this server's clients, of other servers and of readers.
+        alarms: Returns the issues that are the same on all members.
+        own_issues: Returns the issues of this server alone, which are sent to the others.
+        connected: The processes that hold its client connections.
     """
     table_sizes = TableSizes()
 
@@ -91,7 +94,7 @@ def disk_issues(cluster: Cluster) -> Iterator[Issue]:
 def _issues_of_servers(
     cluster: Cluster, shared_status: SharedStatus, own: Callable[[], Iterable[Issue]]
 ) -> Iterator[Issue]:
-    """The issues that each server alone knows of, with its name."""
+    """The local issues of every server, labelled with its name."""
     for member_id, member in cluster.members.items():
         told = msgspec.convert(shared_status.of(member_id, OWN_ISSUES) or [], list[Issue])
         for issue in own() if member_id == cluster.member_id else told:
@@ -101,7 +104,7 @@ def _issues_of_servers(
 
 
 def _write_errors(cluster: Cluster, shared_status: SharedStatus, recent: RecentLog) -> dict[str, str]:
-    """Why servers cannot write to their logs, by their ids."""
+    """The log write error of each server that has one, by server ID."""
     told = {member.server_id: shared_status.of(member_id, WRITE_ERROR) for member_id, member in cluster.members.items()}
     told[cluster.me.server_id] = recent.write_error
     return {server_id: message for server_id, message in told.items() if message is not None}

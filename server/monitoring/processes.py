@@ -1,6 +1,6 @@
-"""`processes`: what each server consists of: its own process, and the readers beside it (server/readers).
+"""The `processes` system table, which lists each server's main process and its readers (server/readers).
 
-The table is ours and not RethinkDB's, so it can be used, but is not listed. One rule: each server tells of its own.
+It is a RewindDB extension, so `table_list` omits it. Each server reports its own rows.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ PROCESSES: Final = "processes"
 
 
 def processes_table(system: SystemTables, own: Callable[[], list[Row]], ask: AskOthers = nobody) -> SystemTable:
-    """own: the rows of this server."""
+    """`own` returns the rows of this server."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         me = system.site.server_id

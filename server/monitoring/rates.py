@@ -1,7 +1,7 @@
-"""Totals of each table, and how much they grew in the last second.
+"""Per-table traffic totals and their per-second rates.
 
-Bytes on disk are read and written for all tables together. Each table gets a share, by its rows that were read or
-written in the same second. One rule: `tick` costs one step per table that is in use.
+Disk I/O is measured only for the whole process, and is attributed to tables in proportion to the rows that each read or
+wrote in the same second. `tick` takes one step per table in use.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Final
 
 from rewinddb.proxy.reql.traffic import Traffic
 
-_IO: Final = Path("/proc/self/io")  # of Linux: what this process read from and wrote to disks
+_IO: Final = Path("/proc/self/io")  # Linux: this process's disk I/O counters
 
 
 def disk_totals() -> tuple[int, int]:
-    """(bytes read, bytes written) by this process, on disk. Zeros where the system does not tell."""
+    """(bytes read, bytes written) on disk by this process, or zeros if the system does not report them."""
     try:
         lines = dict(line.split(": ") for line in _IO.read_text(encoding="ascii").splitlines())
         return int(lines["read_bytes"]), int(lines["write_bytes"])
@@ -25,7 +25,7 @@ def disk_totals() -> tuple[int, int]:
 
 
 class TableRates(Traffic):
-    """One table: totals since the start, and per second in the last whole second."""
+    """One table's totals since startup, and its rates over the last second."""
 
     __slots__ = (
         "disk_read", "disk_read_per_s", "disk_written", "disk_written_per_s", "last_read", "last_written", "read_per_s",
@@ -44,7 +44,7 @@ NO_TRAFFIC: Final = TableRates()
 
 
 class TrafficTotals:
-    """All tables of a server, and its queries. seconds: a monotonic clock; totals: as `disk_totals`."""
+    """The traffic of all tables and the query rate. `seconds` is a monotonic clock; `totals` is like `disk_totals`."""
 
     def __init__(self, seconds: Callable[[], float], totals: Callable[[], tuple[int, int]] = disk_totals) -> None:
         self._seconds = seconds
@@ -56,21 +56,21 @@ class TrafficTotals:
         self.queries_per_s = 0.0
 
     def traffic(self, table_id: int) -> Traffic:
-        """Where the queries of a table are to be counted."""
+        """The counters that a table's queries update."""
         rates = self._tables.get(table_id)
         if rates is None:
             rates = self._tables[table_id] = TableRates()
         return rates
 
     def rates(self, table_id: int) -> TableRates:
-        """What is known of a table's traffic."""
+        """A table's totals and rates; zeros if it has had no traffic."""
         return self._tables.get(table_id, NO_TRAFFIC)
 
     def all(self) -> list[TableRates]:
         return list(self._tables.values())
 
     def tick(self, queries_total: int, tables: Container[int]) -> None:
-        """To be called every second. `tables`: those that exist; others are forgotten."""
+        """Updates the rates, and drops tables that are not in `tables`. Call every second."""
         now_s = self._seconds()
         elapsed_s = now_s - self._ticked_s
         if elapsed_s <= 0:

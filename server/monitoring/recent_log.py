@@ -1,6 +1,6 @@
-"""`logs`: the newest log lines of each server, which keeps its own in memory (logs/logs_backend.cc).
+"""The `logs` system table: the most recent log lines, which each server keeps in memory (logs/logs_backend.cc).
 
-One rule: their number is bounded, and every line has a time of its own, since the time is its id.
+Their number is bounded. Every line gets a distinct timestamp, because the timestamp is its ID.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ MAX_LINES: Final = 1000  # as many as RethinkDB shows of each server
 MAX_LINE_CHARACTERS: Final = 4096
 LOGGERS: Final = ("rewinddb", "twisted", "asyncio")
 LEVELS: Final = {"WARNING": "warn", "CRITICAL": "error"}
-SET_BACK_NS: Final = 1_000_000_000  # a clock that shows so much less was set back
+SET_BACK_NS: Final = 1_000_000_000  # a larger backward step means that the clock was set back
 
 
 class Line(NamedTuple):
-    """time_ns: since 1970. uptime_s: how long the server had been running."""
+    """One log line. `time_ns` counts from 1970; `uptime_s` is the server's uptime."""
 
     time_ns: int
     uptime_s: float
@@ -37,7 +37,7 @@ class Line(NamedTuple):
 
 
 class RecentLog(logging.Handler):
-    """Keeps the newest lines of all loggers of the server, and notices when a log cannot be written."""
+    """A handler that keeps the server's most recent log lines, and detects write failures of the other handlers."""
 
     def __init__(
         self,
@@ -45,10 +45,10 @@ class RecentLog(logging.Handler):
         started_s: float | None = None,
         seconds: Callable[[], float] = time.monotonic,
     ) -> None:
-        """now_ns: the system clock. started_s: what it showed when the server started. seconds: a monotonic clock."""
+        """`now_ns` is the system clock, `started_s` its time at server startup, and `seconds` a monotonic clock."""
         super().__init__()
         self.lines: deque[Line] = deque(maxlen=MAX_LINES)
-        self.write_error: str | None = None  # of the last line that could not be written, until one could
+        self.write_error: str | None = None  # the last write error, until a write succeeds
         self._failed: logging.LogRecord | None = None
         self._now_ns = now_ns
         self._seconds = seconds
@@ -56,7 +56,7 @@ class RecentLog(logging.Handler):
         self._last_ns = 0
 
     def attach(self) -> None:
-        """Listens from now on."""
+        """Starts capturing log records."""
         for name in LOGGERS:
             logger = logging.getLogger(name)
             for handler in logger.handlers:
@@ -69,22 +69,22 @@ class RecentLog(logging.Handler):
             logging.getLogger(name).removeHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keeps a line. The handlers that write it have had their turn."""
+        """Keeps a record. Runs after the handlers that write it."""
         if self._failed is not record:
             self.write_error = None
         self.logged(record.levelname, message_of(record))
 
     def logged(self, level: str, message: str) -> None:
-        """Keeps a line that this process has logged, or one of its readers."""
+        """Keeps a line logged by this process or one of its readers."""
         self._keep(LEVELS.get(level, level.lower()), message)
 
     def note(self, message: str) -> None:
-        """Keeps a line that the server prints, which RethinkDB's log has as a notice."""
+        """Keeps a line that the server prints, at RethinkDB's level "notice"."""
         self._keep("notice", message)
 
     def _keep(self, level: str, message: str) -> None:
         now_ns = self._now_ns()
-        if 0 <= self._last_ns - now_ns < SET_BACK_NS:  # lines are told apart by their times
+        if 0 <= self._last_ns - now_ns < SET_BACK_NS:  # timestamps must be unique
             now_ns = self._last_ns + 1
         self._last_ns = now_ns
         self.lines.append(Line(now_ns, self._seconds() - self._started_s, level, message[:MAX_LINE_CHARACTERS]))

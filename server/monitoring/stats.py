@@ -1,11 +1,9 @@
-"""`stats`: rows for the cluster, each server, each table, and each table on each server (stats/request.cc).
+"""The `stats` system table: rows for the cluster, each server, each table and each replica (stats/request.cc).
 
-One rule: rows and fields are RethinkDB's, so its tools can draw them. A row that RethinkDB does not have is found by
-its key only. What the engine counts for all tables together (bytes in cache and on disk) is divided by their
-estimated sizes (`storage.table_sizes`).
+Rows and fields are RethinkDB's, so that its tools can chart them. Additional rows are accessible only by key.
+Engine-wide sizes (cache and disk bytes) are divided among the tables by their estimated sizes (`storage.table_sizes`).
 
-A server has its own figures, each under its subject: SERVER, REACTOR or a table's UUID. It asks the others for
-theirs.
+Each server has its own statistics, keyed by subject (SERVER, REACTOR or a table's UUID), and requests the others'.
 """
 
 from __future__ import annotations
@@ -26,19 +24,21 @@ from rewinddb.server.system_tables.fields import is_uuid
 from rewinddb.server.system_tables.site import Server, database_of
 
 STATS: Final = "stats"
-UNKNOWN: Final = "Timed out. Unable to retrieve stats."  # of a server that does not answer
+UNKNOWN: Final = "Timed out. Unable to retrieve stats."  # shown for a server that does not reply
 EVERYTHING: Final = "everything"
 SERVER: Final = "server"
 REACTOR: Final = "reactor"
 
 Told = Mapping[str, Mapping[str, Row]]
-"""Figures of servers, by server id and by what they are about."""
+"""Statistics by server ID and subject."""
 
 
 class Stats:
-    """The table `stats` of one server. sizes: bytes of the storage engine by name (`RocksEngine.sizes`).
+    """The `stats` table of one server.
 
-    shares: each table's part of those bytes, by table ID.
+    Args:
+        sizes: Returns the storage engine's sizes by name (`RocksEngine.sizes`).
+        shares: Returns each table's fraction of those bytes, by table ID.
     """
 
     def __init__(
@@ -64,10 +64,10 @@ class Stats:
     def declared(self) -> SystemTable:
         return SystemTable(STATS, self._rows, self._row, is_listed=True)
 
-    # -- this server's own
+    # -- local statistics
 
     def figures(self, about: str) -> dict[str, Row]:
-        """What this server tells about one thing, or about EVERYTHING."""
+        """This server's statistics for one subject, or for EVERYTHING."""
         found = {}
         if about in (SERVER, EVERYTHING):
             found[SERVER] = self._server()
@@ -94,7 +94,7 @@ class Stats:
         }
 
     def _reactor(self) -> Row:
-        """How smoothly this server runs."""
+        """The event loop stall statistics."""
         stalls = self._stalls
         return {"longest_stall_ms": d.number(round(stalls.longest_ms(), 1)), "stalls_over_50_ms": stalls.too_long}
 
@@ -111,7 +111,7 @@ class Stats:
     # -- rows
 
     def _told(self, env: Env, about: str, servers: Iterable[Server]) -> Told:
-        """What these servers tell, as far as they answer."""
+        """Collects the statistics of those `servers` that reply."""
         ids = {server.server_id for server in servers}
         own = self._system.site.server_id
         told = dict(self._ask(env, STATS, about, ids - {own}))
@@ -219,7 +219,7 @@ class _Storage:
 
     def __init__(self, sizes: dict[str, int], shares: Mapping[int, float]) -> None:
         self._shares = shares
-        self._cache = sizes.get("cache_bytes", 0)  # memtables are a part of it
+        self._cache = sizes.get("cache_bytes", 0)  # includes the memtables
         self._live = sizes.get("live_bytes", 0)
         self._garbage = max(0, sizes.get("file_bytes", 0) - self._live)
         self._metadata = sizes.get("table_reader_bytes", 0)

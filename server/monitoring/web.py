@@ -1,7 +1,4 @@
-"""The figures for Prometheus on the web port.
-
-One rule: figures are read on request.
-"""
+"""Prometheus metrics of the log, the storage engine and the tables, computed on each scrape of the web port."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ from rewinddb.storage.machine import Machine
 
 
 class ServerStats:
-    """Reads the figures of one server. `site` describes the server as it is."""
+    """Reads the metrics of one server. `site` returns its current `Site`."""
 
     def __init__(
         self, site: Callable[[], Site], node: Node, store: LogStore, machine: Machine, clients: Clients
@@ -35,7 +32,7 @@ class ServerStats:
         self._clients = clients
 
     def pages(self, *more: Collector) -> Pages:
-        """For the web port; `more` figures come from other folders."""
+        """The pages for the web port. `more` adds collectors from other packages."""
         registry = CollectorRegistry()
         ProcessCollector(registry=registry)
         for collector in more:
@@ -57,7 +54,7 @@ class ServerStats:
         return found is not None and rights.has("read", found.database, found.uuid)
 
     def figures(self) -> dict[str, tuple[str, float]]:
-        """Name -> (what it is, value) of the log and the storage."""
+        """The log and storage metrics, as name -> (help text, value)."""
         figures: dict[str, tuple[str, float]] = {
             "log_last_index": ("The last entry of the log.", self._node.last_index),
             "log_synced_index": ("The last entry that is on disk.", self._store.synced_index),
@@ -81,7 +78,7 @@ class ServerStats:
 
 
 class ServerCollector(Collector):
-    """The figures of the log, the storage and the tables."""
+    """Collects the metrics of the log, the storage engine and the tables."""
 
     def __init__(self, stats: ServerStats) -> None:
         self._stats = stats

@@ -1,11 +1,11 @@
-"""The database `rethinkdb`: the system tables of drivers, tools and monitors.
+"""The system tables of the `rethinkdb` database, used by drivers, tools and monitors.
 
-    table       what a system table is, and how terms read it       writing    writes to system tables
-    tables      the list of all of them                             site       what a server knows of itself
-    databases  configs  statuses  servers  accounts  grants  scratch            the tables, by subject
-    fields      checks of rows that users write                     registry   what all tables share
+    table       the table definition and its read path      writing    the write path
+    table_list  the list of all system tables               site       a server's information about itself
+    fields      validation of rows that users write         registry   state shared by all tables
+    databases  configs  statuses  servers  accounts  grants  scratch    the individual tables
 
-One rule: names, ids, shapes and messages are RethinkDB's. Tables of our own are not listed, but found by name.
+Names, IDs, row shapes and messages are RethinkDB's. RewindDB's additional tables are unlisted but accessible by name.
 """
 
 from rewinddb.server.system_tables.site import Row, Site

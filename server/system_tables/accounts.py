@@ -1,8 +1,9 @@
-"""`users`, who may log in (auth/user.cc, password.cc), and `user_credentials`, how their passwords are checked.
+"""The system tables `users` (auth/user.cc, password.cc) and `user_credentials`, which holds password verifiers.
 
-A user is a document of the catalog's collection `users`: SCRAM's salt, iterations, stored key and server key, whether
-the password is empty, and the user's permissions. One rule: a password is turned into keys at once. Neither the log
-nor a table nor an answer ever shows it.
+A user is a document in the catalog collection `users`: SCRAM salt, iterations, stored key and server key, whether the
+password is empty, and the user's permissions.
+
+Invariant: a password is converted to keys immediately and never appears in the log, a table or a response.
 """
 
 from __future__ import annotations
@@ -27,20 +28,20 @@ from rewinddb.server.system_tables.table import Change, SystemTable
 
 MAX_ITERATIONS: Final = 10_000_000  # about four seconds of work; more is a mistake or an attack
 MAX_LIMIT: Final = 1_000_000_000
-LIMITS: Final = (MAX_CONNECTIONS, MAX_QUERY_SECONDS)  # fields of a row that are there only where they are set
+LIMITS: Final = (MAX_CONNECTIONS, MAX_QUERY_SECONDS)  # row fields that are present only when set
 CHEAP_ITERATIONS: Final = 8192  # about three milliseconds
 
 MakeCredential = Callable[[Any, str, int | None], Credential]
-"""(env, password, iterations or None for the usual) -> its credential. Many iterations take seconds: may wait."""
+"""(env, password, iterations or None for the default) -> credential. May wait: many iterations take seconds."""
 
 
 def make_at_once(env: Env, password: str, iterations: int | None) -> Credential:
-    """A MakeCredential that does not wait."""
+    """A MakeCredential that computes inline."""
     return make_credential(password) if iterations is None else make_credential(password, iterations)
 
 
 def make_in_thread(env: Env, password: str, iterations: int | None) -> Credential:
-    """A MakeCredential for a server: where it would hold up others, they go on meanwhile."""
+    """A MakeCredential that moves expensive key derivation to a thread, so that other queries keep running."""
     if iterations is None or iterations <= CHEAP_ITERATIONS:
         return make_at_once(env, password, iterations)
     made: Credential = env.fibers.wait(threads.deferToThread(make_credential, password, iterations))
@@ -86,7 +87,7 @@ def _write_user(change: Change, make: MakeCredential) -> Row | None:
 
 
 def _changed(change: Change, document: dict[str, Any] | None, make: MakeCredential) -> dict[str, Any]:
-    """The user's document as the new row wants it."""
+    """The user's document, updated from the new row."""
     new = change.new
     assert new is not None
     if not change.key:
@@ -97,7 +98,7 @@ def _changed(change: Change, document: dict[str, Any] | None, make: MakeCredenti
     limits = _limits(change.key, new)
     wanted = new["password"]
     if wanted is None and document is not None and document.get(LOCKED):
-        wanted = True  # as it is
+        wanted = True  # keep the current password
     iterations = None
     if wanted.__class__ is bool:
         has_password = document is not None and bool(document.get("has_password"))
@@ -119,7 +120,7 @@ def _changed(change: Change, document: dict[str, Any] | None, make: MakeCredenti
 
 
 def _limits(name: str, new: Row) -> dict[str, int]:
-    """What limits a user; null and a field that is left out limit nothing."""
+    """Validates and returns a user's limits. A null or missing field means no limit."""
     limits = {field: new[field] for field in LIMITS if new.get(field) is not None}
     if limits and name == ADMIN:
         raise ReqlOpFailedError(f"The user `{name}` has no limits: it is who can set them.")
@@ -160,9 +161,11 @@ def _password_of(wanted: dict[str, Any]) -> tuple[str, int]:
 
 
 def credentials_table() -> SystemTable:
-    """For backups: {"id", "iterations", "salt", "stored_key", "server_key"}, the last three in base64, and for some
-    passwords `latin1` (see Credential). They check a password, but let nobody log in. A row that is put changes an
-    existing user's password."""
+    """The `user_credentials` table, for backups. Writing a row changes an existing user's password.
+
+    A row is {"id", "iterations", "salt", "stored_key", "server_key"}, the last three in base64, plus `latin1` for some
+    passwords (see Credential). These can verify a password but cannot be used to log in.
+    """
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         for name, document in env.data.catalog.documents(USERS).items():

@@ -1,8 +1,8 @@
-"""The kinds of documents that alerts keep in the log. One rule: nothing is imported here."""
+"""The names of the system collections in which alerts store their documents. Imports nothing from the project."""
 
 from __future__ import annotations
 
 from typing import Final
 
 TARGETS: Final = "alert_targets"
-ALERTS: Final = "alerts"  # as `alarms` describes them
+ALERTS: Final = "alerts"  # documents as described in `alarms`

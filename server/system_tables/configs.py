@@ -1,6 +1,6 @@
-"""`table_config`: the settings of tables. Changed rows rename, move and reconfigure tables (tables/table_config.cc).
+"""The `table_config` system table, whose writes rename, move and reconfigure tables (tables/table_config.cc).
 
-One rule: a row is checked as a whole, against the newest catalog, before anything changes.
+A row is validated as a whole, against the latest catalog, before anything changes.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has
 
 
 def table_config_row(registry: Registry, catalog: Catalog, table: Table, form: str = "name") -> Row:
-    """A row of `table_config`, which is also what `config` answers."""
+    """A row of `table_config`, which is also the result of `config`."""
     return _row_of(_shard_of(registry, catalog, form), catalog, table, table.options, form)
 
 
 def planned_row(registry: Registry, catalog: Catalog, table: Table, shards: int) -> Row:
-    """The row of `table_config` that a table would have with so many shards."""
+    """The row of `table_config` that a table would have with `shards` shards."""
     return _row_of(_shard_of(registry, catalog, "name"), catalog, table, {**table.options, "shards": shards}, "name")
 
 
 def _shard_of(registry: Registry, catalog: Catalog, form: str) -> Row:
-    """Where each shard of each table is."""
+    """The replica placement, which is the same for every shard of every table."""
     servers = registry.servers(catalog)
     leader = next((server for server in servers if server.is_leader), None) or registry.own(catalog)
     return {
@@ -62,7 +62,7 @@ def _row_of(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any],
 
 @dataclass(slots=True)
 class Wanted:
-    """What a row asks for. database: UUID."""
+    """The configuration requested by a row. `database` is a UUID."""
 
     name: str
     database: str

@@ -1,4 +1,4 @@
-"""`db_config`: the databases by name; rows that are changed rename them, new ones make them (tables/db_config.cc)."""
+"""The `db_config` system table, whose writes create, rename and drop databases (tables/db_config.cc)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def _write(change: Change) -> Row | None:
 
 
 def drop_effects(database: Database) -> list[Effect]:
-    """What drops a database and its tables."""
+    """The effects that drop a database and its tables."""
     effects: list[Effect] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
     return [*effects, (int(Kind.DROP_DATABASE), database.uuid)]
 

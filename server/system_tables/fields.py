@@ -1,7 +1,4 @@
-"""Checks of rows that users write into system tables (clustering/administration/datum_adapter.cc).
-
-One rule: every message is exactly RethinkDB's.
-"""
+"""Validates rows written to system tables, with RethinkDB's messages (clustering/administration/datum_adapter.cc)."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ UUID_TEXT: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{1
 
 
 class Fields:
-    """An object whose fields are taken one by one; what is left at the end is wrong."""
+    """Reads an object field by field; `end` rejects any field that was not read."""
 
     def __init__(self, row: Any) -> None:
         if d.type_name(row) != "OBJECT":
@@ -39,14 +36,14 @@ class Fields:
         return name in self._row
 
     def end(self) -> None:
-        """Raises if there are fields that nobody took."""
+        """Raises if any field was not read."""
         if self._extra:
             raise ReqlOpFailedError("Unexpected key(s): " + " ".join(sorted(self._extra, key=str.encode)))
 
 
 @contextmanager
 def within(place: str) -> Iterator[None]:
-    """Puts where it is in front of the message of an error."""
+    """Prefixes the message of a ReqlOpFailedError with `place`."""
     try:
         yield
     except ReqlOpFailedError as error:
@@ -54,7 +51,7 @@ def within(place: str) -> Iterator[None]:
 
 
 def name(value: Any, what: str) -> str:
-    """A name of something, such as a "table name"."""
+    """Validates a name. `what` describes it in errors, such as "table name"."""
     if value.__class__ is not str:
         raise ReqlOpFailedError(f"Expected a {what}; got {d.print_datum(value)}")
     if not NAME.match(value):
@@ -85,7 +82,7 @@ def array_of(value: Any, read: Callable[[Any], T]) -> list[T]:
 
 
 def set_of(value: Any, read: Callable[[Any], T]) -> set[T]:
-    """The different items of an array, none of which may be there twice."""
+    """Reads an array as a set, rejecting duplicates."""
     items = array_of(value, read)
     out: set[T] = set()
     for at, item in enumerate(items):

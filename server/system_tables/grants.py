@@ -1,6 +1,6 @@
-"""`permissions`: what users may do, a row for each scope (auth/permissions_artificial_table_backend.cc).
+"""The `permissions` system table, with a row per user and scope (auth/permissions_artificial_table_backend.cc).
 
-One rule: permissions are in the user's document, so they come and go with the user.
+Permissions are stored in the user's document, so they are deleted with the user.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ NameOf = Callable[[str], str | None]
 
 
 def permissions_table(name_of: NameOf) -> SystemTable:
-    """The table; name_of: for grants on system tables, which the catalog does not know."""
+    """`name_of` resolves grants on system tables, which are not in the catalog."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         return _rows(_Names(env.data.catalog, name_of, form))
@@ -51,7 +51,7 @@ def permissions_table(name_of: NameOf) -> SystemTable:
 
 @dataclass(frozen=True, slots=True)
 class _Names:
-    """How databases and tables are called in the rows. form: "name" or "uuid"."""
+    """Formats database and table identifiers for rows. `form` is "name" or "uuid"."""
 
     catalog: Catalog
     name_of: NameOf
@@ -154,7 +154,7 @@ def _parse_key(names: _Names, key: Any) -> tuple[str, Target]:
 
 
 def _check_names(new: Row, names: _Names, user: str, target: Target) -> None:
-    """What a row says beside its key may not say otherwise."""
+    """Checks that a row's user, database and table fields match its primary key."""
     named: list[tuple[str, str]] = [("user", user)]
     if target:
         named.append(("database", names.database(target[0])))

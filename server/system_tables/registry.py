@@ -1,6 +1,6 @@
-"""What all system tables share: the site, which is complete only once the ports are known, and the cluster.
+"""The state shared by all system tables: this server's `Site` and its view of the cluster.
 
-One rule: every server of the cluster holds every table, with the same role as in the cluster.
+Every server holds a replica of every table, with the same role that it has in the cluster.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from rewinddb.server.system_tables.site import SeeServers, Server, Site, alone, 
 
 @dataclass(slots=True)
 class Registry:
-    """One per server. `site` is replaced when more is known of it; `see` gives all servers."""
+    """One per server. `site` is replaced once the ports are known; `see` lists all servers."""
 
     site: Site
     see: SeeServers = alone
@@ -23,9 +23,9 @@ class Registry:
         return self.see(self.site, catalog)
 
     def reached(self, catalog: Catalog) -> list[Server]:
-        """Those that answer."""
+        """The reachable servers."""
         return [server for server in self.servers(catalog) if server.is_reached]
 
     def own(self, catalog: Catalog) -> Server:
-        """This one."""
+        """This server."""
         return configured(self.site, catalog)

@@ -1,4 +1,4 @@
-"""`_debug_scratch`: a table in memory that takes whatever is written to it, for tests of system tables."""
+"""The `_debug_scratch` system table: an in-memory table that accepts any row, for testing system tables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MAX_ROWS = 10_000
 
 
 def scratch_table() -> SystemTable:
-    """A new one, empty. Its rows are gone with the process."""
+    """Creates an empty table. Its rows are lost when the process exits."""
     held: dict[bytes, Row] = {}
 
     def rows(env: Env, form: str) -> Iterable[Row]:

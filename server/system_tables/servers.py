@@ -1,4 +1,4 @@
-"""Tables about servers: server_config, server_status, cluster_config (clustering/administration/servers)."""
+"""The system tables `server_config`, `server_status` and `cluster_config` (clustering/administration/servers)."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def _logged(old_name: str, new: Row) -> Callable[[], Row]:
 
 
 def _read_server(new: Row) -> tuple[str, Row]:
-    """(server id, the document to be kept of it)"""
+    """Validates a row. Returns (server ID, the document to store)."""
     row = fields.Fields(new)
     given = row.require("name")
     with fields.within("In `name`: "):

@@ -1,7 +1,7 @@
-"""What a server knows of itself and shows in system tables.
+"""The information about a server that system tables show: identity, ports and configuration.
 
-One rule: what users change while servers run (a name, tags, a cache size) is in the catalog, so all servers know it.
-The rest, such as ports, is each server's own.
+Settings that users change at run time (name, tags, cache size) are in the catalog, so all servers know them. The rest,
+such as ports, is local to each server.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SERVERS: Final = "servers"  # server id -> {"name", "tags", "cache_size_mb"}
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """What is known of this server beside its data. Ports are the ones it listens on; `started` is in seconds."""
+    """A server's identity and process information. Ports are those it listens on; `started` is in seconds."""
 
     server_id: str
     name: str
@@ -33,15 +33,18 @@ class Site:
     driver_port: int = 0
     cluster_port: int = 0
     http_port: int = 0
-    addresses: tuple[str, ...] = ()  # where this server can be reached; none: at its host name
+    addresses: tuple[str, ...] = ()  # where this server can be reached; if empty, at its host name
     advertised: tuple[tuple[str, int], ...] = ()  # (host, port or 0), from `cluster.advertise` and `cluster.aliases`
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A server of the cluster. is_voter: a learner's replicas do not vote. reaches: ids of servers it has a link to.
+    """A server of the cluster.
 
-    cache_size_mb: as configured, a number or "auto".
+    Attributes:
+        cache_size_mb: As configured: a number or "auto".
+        is_voter: False for a learner, whose replicas do not vote.
+        reaches: The IDs of the servers that it is connected to.
     """
 
     site: Site
@@ -70,7 +73,7 @@ class Server:
 
 
 def configured(site: Site, catalog: Catalog, **seen: Any) -> Server:
-    """A server as it is configured at the moment; `seen` is what else is known of it."""
+    """A server with its current configuration. `seen` supplies further `Server` fields."""
     changed: Mapping[str, Any] = catalog.documents(SERVERS).get(site.server_id, {})
     name = changed.get("name", site.name)
     return Server(

@@ -1,6 +1,6 @@
-"""`table_status`: whether tables can be used, and where their replicas are (tables/calculate_status.cc).
+"""The `table_status` system table: table availability and replica states (tables/calculate_status.cc).
 
-One rule: all tables are on all servers, so what can be done with one of them can be done with all.
+Every table is on every server, so all tables have the same availability.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from rewinddb.server.system_tables.table import SystemTable
 
 
 def has_leader(servers: list[Server]) -> bool:
-    """Whether somebody leads; without a majority nobody does for long. Else tables give outdated reads alone."""
+    """Whether there is a leader. Without one, tables serve only outdated reads."""
     return any(server.is_leader for server in servers)
 
 
 def table_status_row(registry: Registry, catalog: Catalog, table: Table, form: str = "name") -> Row:
-    """A row of `table_status`, which is also what `status` answers."""
+    """A row of `table_status`, which is also the result of `status`."""
     return _row_of(registry.servers(catalog), catalog, table, form)
 
 
@@ -35,7 +35,7 @@ def _row_of(servers: list[Server], catalog: Catalog, table: Table, form: str) ->
 
 
 def table_status_of(servers: list[Server], table: Table, form: str) -> Row:
-    """Where a table's replicas are, and what they can do."""
+    """A table's replica states and availability."""
     leaders = [server.named(form) for server in servers if server.is_leader]
     reached = "ready" if leaders else "waiting_for_primary"
     replicas = [

@@ -1,9 +1,9 @@
-"""What a system table is, and how terms read it.
+"""Defines `SystemTable`, and the read path by which ReQL terms access one.
 
     SystemTable("backups", rows, write=write, is_listed=False)
 
-One rule: a system table is a function from the server's state to rows, called at every read. It has the interface of
-stored tables, so every term of ReQL works on it.
+A system table is a function from the server's state to rows, called on every read. It has the same interface as a
+stored table, so every ReQL term works on it.
 """
 
 from __future__ import annotations
@@ -29,11 +29,17 @@ TABLE_UUIDS: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
 
 @dataclass(slots=True)
 class Change:
-    """One row that a query writes: `old` is what stands there (None for nothing), `new` what is to stand.
+    """A write to one row of a system table.
 
-    key_is_made: the insert made the key up. form: "name" or "uuid". What is to become of the catalog is put into
-    `effects`; `catalog` is the newest, and nobody else changes it meanwhile. `after` is called once the effects are
-    applied, may wait, and gives the row to be shown; what it raises is the write's error.
+    Attributes:
+        old, new: The current and the requested row; None for an absent row.
+        key_is_made: The insert generated the primary key.
+        form: The identifier format, "name" or "uuid".
+        catalog: The latest catalog, which cannot change during the write.
+        unused: Allocates a table or index ID.
+        effects: The table's `write` appends its catalog effects here.
+        after: Optionally set by `write`. Called once the effects are applied, and may wait. Returns the row to show; an
+            exception becomes the write's error.
     """
 
     env: Env
@@ -48,7 +54,7 @@ class Change:
     after: Callable[[], Row | None] | None = None
 
     def document(self, collection: str) -> Row | None:
-        """What the catalog holds under the row's key, which may be anything, while documents are found by texts."""
+        """The system document under the row's key, or None if there is none or the key is not a string."""
         return self.catalog.documents(collection).get(self.key) if self.key.__class__ is str else None
 
 
@@ -56,20 +62,23 @@ RowsOf = Callable[[Any, str], Iterable[Row]]
 """(env, identifier_format) -> all rows, in any order."""
 
 RowOf = Callable[[Any, Any, str], Row | None]
-"""(env, key, identifier_format) -> the row under a key, where that is cheaper than to make all rows."""
+"""(env, key, identifier_format) -> one row, for tables where that is cheaper than building all rows."""
 
 Write = Callable[[Change], Row | None]
-"""Makes a change, or raises ReqlRuntimeError. Gives the row as it stands then, to be shown; None if there is none."""
+"""Performs a change, or raises ReqlRuntimeError. Returns the resulting row to show, or None if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class SystemTable:
-    """A table of database `rethinkdb`.
+    """A table of the `rethinkdb` database.
 
-    is_listed: shown by `table_list`; only RethinkDB's own are, because tools compare the list. changes_catalog:
-    `write` gives effects, so it has to wait for its turn. admin_only: not even a grant lets others see it. is_open:
-    every user may use it; `rows` and `write` look who it is. only_grows: rows that are gone are too old to be kept,
-    which feeds do not tell. is_noted: the log says who changes its rows, though they are not in the catalog.
+    Attributes:
+        is_listed: Shown by `table_list`. Only RethinkDB's own tables are, because tools compare the list.
+        changes_catalog: `write` produces effects, so it runs under the catalog lock.
+        admin_only: Other users cannot access it, even with a grant.
+        is_open: Every user may access it; `rows` and `write` check the user themselves.
+        only_grows: Rows disappear only by expiring, which changefeeds do not report.
+        is_noted: The log records who changes its rows, although they are not in the catalog.
     """
 
     name: str
@@ -96,7 +105,7 @@ def system_table_uuid(name: str) -> str:
 
 
 def refuse_writes(name: str, what: str = "table") -> Write:
-    """The `write` of a table that takes none."""
+    """The `write` function of a read-only table."""
 
     def refuse(change: Change) -> Row | None:
         raise ReqlOpFailedError(f"It's illegal to write to the `{SYSTEM_DB}.{name}` {what}.")
@@ -105,7 +114,7 @@ def refuse_writes(name: str, what: str = "table") -> Write:
 
 
 class SystemSource:
-    """A system table in a query: the TableSource port. Every read asks whether the query's user may, still."""
+    """Implements `TableSource` for a system table. Permissions are rechecked on every read."""
 
     table: Final = None  # not stored
 
@@ -161,7 +170,7 @@ class SystemSource:
         return len(self.rows(env))
 
     def doc_counts(self, env: Env) -> list[int]:
-        """The number of rows, as RethinkDB's `info` tells everybody."""
+        """The number of rows, which `info` shows to every user, as in RethinkDB."""
         return [len(self._all(env))]
 
     def stream(self, env: Env, table: Any, part: Any) -> ComputedRows:

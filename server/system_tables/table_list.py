@@ -1,6 +1,6 @@
-"""The list of all system tables of a server, by which terms find them.
+"""The collection of a server's system tables, in which terms look them up by name.
 
-One rule: a table is added by one `SystemTable`; nothing else knows how many there are.
+Adding a table takes one `SystemTable` and no other change.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from rewinddb.server.system_tables.writing import WritableSource
 
 
 class SystemTables:
-    """The tables of database `rethinkdb`: those about the catalog from the start, others as they are added."""
+    """The tables of the `rethinkdb` database. The catalog tables are built in; others are registered with `add`."""
 
     def __init__(
         self, site: Site, make_credential: MakeCredential = make_at_once, see_servers: SeeServers = alone
@@ -57,7 +57,7 @@ class SystemTables:
 
     @property
     def site(self) -> Site:
-        """What is known of this server; to be replaced once more is known."""
+        """This server's `Site`, which is replaced once its ports are known."""
         return self._registry.site
 
     @site.setter
@@ -65,7 +65,7 @@ class SystemTables:
         self._registry.site = site
 
     def add(self, *tables: SystemTable) -> None:
-        """Makes tables known by their names."""
+        """Registers tables."""
         for table in tables:
             assert table.name not in self._tables, f"the system table {table.name} is there twice"
             self._tables[table.name] = table
@@ -76,7 +76,7 @@ class SystemTables:
         return sorted(table.name for table in self._tables.values() if table.is_listed)
 
     def all_names(self) -> list[str]:
-        """Also those that `table_list` does not show."""
+        """All table names, including unlisted ones."""
         return sorted(self._tables)
 
     def has(self, name: str) -> bool:
@@ -94,7 +94,7 @@ class SystemTables:
         return table_config_row(self._registry, env.data.catalog, table)
 
     def planned_config_row(self, env: Env, table: Table, shards: int) -> Row:
-        """The row of `table_config` that a stored table would have with so many shards."""
+        """The row of `table_config` that a stored table would have with `shards` shards."""
         return planned_row(self._registry, env.data.catalog, table, shards)
 
     def table_status_row(self, env: Env, table: Table) -> Row:
@@ -102,21 +102,21 @@ class SystemTables:
         return table_status_row(self._registry, env.data.catalog, table)
 
     def servers(self, catalog: Catalog) -> list[TaggedServer]:
-        """The servers that tables can be put on."""
+        """The servers available for replicas."""
         return [server.tagged for server in self._registry.reached(catalog)]
 
     def all_servers(self, catalog: Catalog) -> list[Server]:
-        """All servers of the cluster, by id, whether they answer or not."""
+        """All servers of the cluster, by ID, reachable or not."""
         return self._registry.servers(catalog)
 
     def is_complete(self, catalog: Catalog) -> bool:
-        """Whether all replicas of all tables are there."""
+        """Whether all replicas of all tables are reachable."""
         return all(server.is_reached for server in self._registry.servers(catalog))
 
     def has_leader(self, catalog: Catalog) -> bool:
-        """Whether tables can be written, and read up to date."""
+        """Whether tables accept writes and up-to-date reads."""
         return has_leader(self._registry.servers(catalog))
 
     def own(self, catalog: Catalog) -> Server:
-        """This server, as it is configured at the moment."""
+        """This server, with its current configuration."""
         return self._registry.own(catalog)

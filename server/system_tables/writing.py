@@ -1,7 +1,7 @@
-"""Writes to system tables: decided like writes to stored rows, but each table carries out its own changes.
+"""The write path of system tables. New rows are computed as for stored tables, and each table applies its own changes.
 
-One rule: the new row is decided from the newest row while nobody else changes the catalog. A write that a table
-refuses is an error in the write's result, in RethinkDB's words.
+The new row is computed from the latest row, with no concurrent catalog change. A write that a table rejects is reported
+as an error in the write result, with RethinkDB's message.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
 
 
 class SystemWriter:
-    """What insert, update, replace and delete write through (the port of `proxy.reql.writing.RowWriter`)."""
+    """Performs insert, update, replace and delete; implements `proxy.reql.writing.RowWriter`."""
 
     is_full: Final = False
 
@@ -45,7 +45,7 @@ class SystemWriter:
         self._source.require(self._env, "write")
 
     def write(self, key: bytes, decide: Decide, offered: Any = None, key_is_made: bool = False) -> None:
-        """Decides on one row and makes the change. Errors are counted, not raised."""
+        """Computes and writes one row. Errors are counted in the result, except permission errors."""
         self.require_permission()
         stats = self._stats
         stats.was_used = True
@@ -75,15 +75,15 @@ class SystemWriter:
             stats.add_change({"old_val": old, "new_val": stands})
 
     def _note(self, change: str, name: Any) -> None:
-        """What was done stays done, also where nobody can note it."""
-        data: Any = self._env.data  # the server's own, since readers and views write nothing
+        """Records the change in the log. A failure is only logged, since the change is already done."""
+        data: Any = self._env.data  # always the server's own, since readers and views do not write
         try:
             data.note(self._env.query, (change, self._source.name, str(name)))
         except (ReqlError, RewindError) as error:
             log.warning("the log could not note who changed `%s` in `%s`: %s", name, self._source.name, error)
 
     def flush(self, is_last: bool = False) -> None:
-        """Every change was made at once."""
+        """Does nothing: changes are not buffered."""
 
     def _tell_feeds(self) -> None:
         feeds = self._env.world.feeds
@@ -93,7 +93,7 @@ class SystemWriter:
 
 
 class _Attempt:
-    """One change, from the row as it stands to the effects; to be run when the catalog stands still."""
+    """Turns one row change into effects. Must run with no concurrent catalog change."""
 
     def __init__(self, writer: SystemWriter, datum: Any, key: bytes, decide: Decide, key_is_made: bool) -> None:
         self._writer = writer
@@ -119,10 +119,9 @@ class _Attempt:
 
 
 class WritableSource(SystemSource):
-    """A system table, as ReQL reads and writes it."""
+    """A system table source that also supports writes."""
 
     def writer(self, env: Env, stats: Stats) -> SystemWriter:
-        """What writes to this table go through."""
         return SystemWriter(env, stats, self, self._form)
 
 
