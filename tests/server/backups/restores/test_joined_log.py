@@ -86,7 +86,8 @@ def test_entries_of_two_histories_are_never_mixed(tmp_path, monkeypatch):
     original = World(tmp_path, monkeypatch)
     original.ask(r.table_create("t"))
     original.add_vault()
-    original.do("backups")
+    backup = original.do("backups")
+    assert not isinstance(backup, str), backup
     original.shipped()
     original.stop()
     shutil.copytree(tmp_path / "data", tmp_path / "copy")
@@ -94,6 +95,7 @@ def test_entries_of_two_histories_are_never_mixed(tmp_path, monkeypatch):
     copied.until(lambda: copied.vault()["state"] == "ok")
     copied.ask(r.table("t").insert([{"id": "of the copy"}]))
     copied.shipped()
+    diverged_at = copied.log.applied_index
     copied.stop()
     shutil.rmtree(tmp_path / "data")
     (tmp_path / "copy").rename(tmp_path / "data")
@@ -101,6 +103,7 @@ def test_entries_of_two_histories_are_never_mixed(tmp_path, monkeypatch):
     original.children.hanging.add("ship")  # which would put the vault right
     for at in range(30):
         original.ask(r.table("t").insert({"id": at}))
+    assert original.log.applied_index > diverged_at
     refused = original.do("restores", vault="main", to="latest", table="test.t", **{"as": {"test.t": "test.u"}})
     assert "another one wrote into it" in refused, refused
     original.stop()
