@@ -8,7 +8,7 @@ results are defensible, and only the safety properties are checked: no later wri
 """
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 
 from integration.stateful.operations import ARRAY, FIELDS, TAGS
@@ -36,7 +36,7 @@ class RowUndo:
         elif any(self._is_entangled(write.query) for write in writes):
             self._check_safety(self._from_first_target(self.writes), now)
         else:
-            self._check_exactly(writes, now)
+            self._check_exactly(self._merge_targets(writes), now)
 
     def _require(self, condition, kind, message):
         writes = "".join(f"\n    {'*' if self._is_target(write) else ' '} {write}" for write in self.writes)
@@ -71,6 +71,17 @@ class RowUndo:
         return kept
 
     # -- histories with exactly one right result, apart from arrays
+
+    def _merge_targets(self, writes):
+        """Consecutive targeted writes count as one."""
+        merged = []
+        for is_target, group in groupby(writes, self._is_target):
+            run = list(group)
+            if not is_target:
+                merged += run
+            elif run[0].before != run[-1].after:
+                merged.append(replace(run[0], after=run[-1].after))
+        return merged
 
     def _check_exactly(self, writes, now):
         while writes and self._is_target(writes[-1]):  # nothing was written since these
