@@ -8,6 +8,7 @@ import random
 
 import pytest
 
+from integration.stateful.rules.restart import RestartRules
 from integration.stateful.runner import Report, run_batch
 from rewinddb.server.process.server_process import COMMAND
 
@@ -22,3 +23,11 @@ def test_server_agrees_with_model(batch):
     report = Report()
     run_batch(COMMAND, report, FIRST_SEED + batch)
     assert report.passed
+
+
+def test_server_agrees_with_model_across_restarts(monkeypatch):
+    """Restarts are too rare for the few seeds above to include one."""
+    monkeypatch.setattr(RestartRules, "share", 0.5)
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED)
+    assert report.steps["restart"] or IS_EXPLORING
