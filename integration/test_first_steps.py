@@ -92,7 +92,7 @@ def test_pages_about_backups(shell, tmp_path):
         run(command)
     run('r.table_drop("people_before").run(conn)')
     (tmp_path / "restored").rename(tmp_path / "restored before")
-    for block in blocks("docs/time-travel.md"):
+    for block in [*blocks("docs/time-travel.md"), *blocks("docs/past-queries.md")]:
         run(block)
     for block in blocks("docs/dump-and-restore.md"):
         if not block.startswith("jq "):  # another program, for files that MongoDB exports
