@@ -27,7 +27,7 @@ FOLDERS := backup conf consensus model proxy server storage wal src/rewinddb
 
 .PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
 	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
-	pictures docs clean
+	pictures docs site clean
 .NOTPARALLEL:
 
 demo: .venv/.compiled  ## the example of the README against a server of its own, then stop
@@ -111,8 +111,15 @@ console-check:  ## fails if the committed files of the console differ from a bui
 pictures: .venv/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
 	$(BIN)/python -m integration.console_pictures docs/pictures
 
-docs: .venv/.installed  ## prints docs/compatibility.md from the term registry
+docs: .venv/.tools  ## regenerates the reference pages in docs/ from the code
 	$(BIN)/python -m rewinddb.server.commands.compatibility > docs/compatibility.md
+	WRITE_DOCS=1 $(BIN)/pytest tests/manual -q
+
+site: .venv/.site  ## the manual as a searchable site in build/site/; fails on a broken link
+	rm -rf build/manual && mkdir -p build/manual
+	tar cf - *.md docs conf/*.yaml integration/stateful/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
+		| tar xf - -C build/manual
+	$(BIN)/mkdocs build
 
 clean:
 	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
@@ -136,3 +143,7 @@ clean:
 	@echo "Installing RewindDB and what its tests and checks need in .venv (one or two minutes) ..."
 	@$(INSTALL) '.[dev]'
 	@touch .venv/.installed $@
+
+.venv/.site: pyproject.toml | .venv/bin/python
+	@$(INSTALL) '.[site]'
+	@touch $@

@@ -1,0 +1,80 @@
+# The manual as a site. `make site` first copies the pages to build/manual/ in the layout of the repository,
+# so that the same relative links work there and on a code host.
+site_name: RewindDB
+docs_dir: build/manual
+site_dir: build/site
+use_directory_urls: false
+strict: true
+theme:
+  name: readthedocs
+  highlightjs: false # it would be loaded from a CDN
+extra_css: [docs/site.css]
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+not_in_nav: |
+  DESIGN.md
+  docs/decisions/0*
+nav:
+  - Overview: README.md
+  - Start:
+      - Installation: docs/install.md
+      - Quick start: docs/guide.md
+  - Concepts:
+      - Architecture: docs/architecture.md
+      - Guarantees: docs/guarantees.md
+      - Clocks: docs/clocks.md
+      - Glossary: docs/glossary.md
+  - Backup and recovery:
+      - Continuous backup: docs/backup.md
+      - Vaults: docs/vaults.md
+      - Retention: docs/retention.md
+      - Verification: docs/verification.md
+      - Point-in-time recovery: docs/time-travel.md
+      - Undo a query: docs/undo.md
+      - Query history: docs/who-wrote.md
+      - Audit log: docs/audit-log.md
+      - Restore into another server: docs/restore-into.md
+      - Time-travel queries: docs/past-queries.md
+      - Branches: docs/branches.md
+      - Disaster recovery: docs/disaster-recovery.md
+  - Operate:
+      - Deployment: docs/deployment.md
+      - Upgrading: docs/upgrading.md
+      - Running a server: docs/operations.md
+      - Replication and failover: docs/cluster.md
+      - Users and authentication: docs/users.md
+      - Security: SECURITY.md
+      - Monitoring: docs/monitoring.md
+      - Alerts: docs/alerts.md
+      - Sizing: docs/sizing.md
+      - Web console: docs/console.md
+      - Reverse proxy: docs/reverse-proxy.md
+      - Troubleshooting: docs/troubleshooting.md
+  - Migrate from RethinkDB:
+      - Choose a method: docs/migration.md
+      - Dump, restore and import: docs/dump-and-restore.md
+      - Live replication: docs/from-rethinkdb.md
+      - Proxy mode: docs/in-front-of-rethinkdb.md
+      - Cutover and rollback: docs/cut-over.md
+  - Reference:
+      - Commands: docs/commands.md
+      - JSON output: docs/json-output.md
+      - Settings: docs/settings.md
+      - System tables: docs/system-tables.md
+      - Issue types: docs/issues.md
+      - Metrics: docs/metrics.md
+      - Python API: docs/python-api.md
+      - Changefeeds: docs/changefeeds.md
+      - Limits: docs/limits.md
+      - ReQL compatibility: docs/compatibility.md
+      - Differences from RethinkDB: docs/differences.md
+      - Storage formats: docs/formats.md
+      - Performance: docs/performance.md
+      - Changelog: CHANGELOG.md
+  - Internals:
+      - Contributing: CONTRIBUTING.md
+      - Backup internals: docs/images.md
+      - Design notes and decisions: docs/decisions/README.md

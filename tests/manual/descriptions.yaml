@@ -1,0 +1,98 @@
+# The descriptions in the generated reference pages, for things that have none in the source.
+# reference.py takes the names from the code, and fails if one is missing here or left over.
+
+system_tables:
+  _debug_scratch: Scratch space for tests, as in RethinkDB
+  activity: "[Write activity](past-queries.md#write-activity) over time. Read with `get`"
+  alert_targets: "[Alert targets](alerts.md#from-a-driver)"
+  backup_log: The newest 2,000 backup and restore events
+  backup_schedules: "[Schedules](backup.md#schedules)"
+  backup_tasks: "[Maintenance jobs](backup.md#maintenance-tasks)"
+  backups: "[Backup jobs](backup.md#from-a-driver)"
+  branches: "This server's [branches](branches.md#from-a-driver)"
+  cluster_config: Cluster options, as in RethinkDB
+  connections: "This server's [client connections](users.md#connections). Users see their own"
+  current_issues: "[Issues](issues.md) that need attention"
+  cut_overs: "[Cutover and rollback jobs](cut-over.md#from-a-driver)"
+  db_config: Databases
+  differences: "[Differences](past-queries.md#compare-two-points-in-time) between two times. Read with `get`"
+  history: "[Versions of a document](past-queries.md#document-history). Read with `get`"
+  invitations: "[Join tokens](cluster.md#manage-members)"
+  jobs: Running queries and index builds. Users see their own
+  logs: Recent lines of the server log
+  members: "[Cluster members](cluster.md#manage-members)"
+  permissions: Grants
+  processes: "Each server's main process and [readers](operations.md#more-cores)"
+  recovery_targets: "[Resolves a recovery target](past-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
+  restorable: "The [earliest restorable time](time-travel.md#without-a-vault)"
+  restores: "[Restore jobs](time-travel.md#from-a-driver)"
+  server_config: Server names and tags
+  server_status: Addresses and process details of each server
+  sources: "[Live replication](from-rethinkdb.md) and its status"
+  stats: "Query rates, table sizes and [stalls](monitoring.md#stalls)"
+  table_config: Table definitions
+  table_status: Table availability
+  undo_conflicts: "The complete [conflict list](undo.md#from-a-driver) of an undo. Read with `get`"
+  undos: "[Undo jobs](undo.md#from-a-driver)"
+  user_credentials: Password keys, for dumping and restoring users
+  users: "[Users](users.md)"
+  vault_contents: The inventory of a vault. Read with `get`
+  vaults: "[Vaults](vaults.md#fields-of-rethinkdbvaults)"
+  views: Open read snapshots. Insert a row to create one, pass its ID in the run option `view`, and delete it afterwards
+  writes: "The [query history](who-wrote.md#from-a-driver). Read with `get`"
+
+issues:
+  alerts_undelivered: "An [alert target](alerts.md#delivery) has accepted nothing for five minutes"
+  backup_failed: The last backup failed
+  backup_gap: The archive lag of a vault exceeds `backup.alarm_gap_ms`. The vault may be paused
+  backup_log_grows: "The log [retained for a vault](vaults.md#when-a-vault-is-unavailable) has reached a quarter of its limit"
+  backup_log_limit: The retained log exceeded its limit and was released. Take a backup
+  backup_lost: A vault has lost its base backups, or part of the log after them
+  backup_too_old: The newest full backup is older than `backup.alarm_age_ms`. A warning while there is none yet
+  backup_vault_broken: The archived log has a gap. Take a backup
+  backup_vault_exposed: Other accounts can read a vault. The description has the command that fixes it
+  backup_vault_not_shared: A member could not write to the vault if it became leader
+  backup_vault_of_other_cluster: "This cluster has no vault, and another cluster's vault was refused within the last hour.
+    [Your data may be there](disaster-recovery.md#all-disks-are-lost)"
+  backup_vault_secret: A vault's `options` or `url` contain a secret. Replace the credential and move it to `options_file`
+  backup_vault_unavailable: "The log cannot be archived to a vault. See [Troubleshooting](troubleshooting.md#vaults-and-backups)"
+  backup_{task}_failed: "`backup_verify_failed` or `backup_drill_failed`: the last [verification or drill](verification.md) failed"
+  branch_failed: A branch's process does not start. See `branches/NAME/server.log` in the data directory
+  branch_is_a_copy: A branch shares less than half of its files, and has at least 64 MB of its own
+  branch_port_taken: Another program uses a branch's port
+  branches_full: Branches have reached `branches.max_bytes` and refuse writes
+  certificate_expires: A certificate expires within two weeks. Critical once it has expired
+  certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
+  clock_leap: "The system clock jumped away from [log time](clocks.md)"
+  cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
+  disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
+  disk_nearly_full: A server's disk is nearly full
+  log_write_error: A server cannot write its server log
+  member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
+  past_short: "The [recovery window](time-travel.md#without-a-vault) is short, for everything or for one table"
+  peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"
+  source_behind: "[Reverse replication](cut-over.md#reverse-replication) is blocked, so a rollback would lose changes"
+  source_table: "A table has a [replication error](from-rethinkdb.md#replication-status)"
+  source_tables: More tables have replication errors than are listed individually
+  source_unavailable: Live replication from the source is failing
+  source_unfenced: Tables at the source briefly accepted direct writes after a cutover. Those writes are not in RewindDB
+  source_users: The source's users and permissions are not being replicated
+  table_availability: A member that holds the table is unreachable. Critical if there is no leader
+
+python:
+  db.backup: "Backs up the database. `fields`: [those of `backups`](backup.md#from-a-driver)"
+  db.backups: Lists the successful backups that contain the database, newest first
+  db.restore: "Restores the database to its newest backup, or to the target `to`.
+    `fields`: [those of `restores`](time-travel.md#from-a-driver)"
+  r.backup: Backs up everything
+  r.backups: Lists the successful full backups, newest first
+  r.branch_create: "Creates a branch, and runs the queries in `prepare` before clients can connect.
+    `fields`: [those of `branches`](branches.md#from-a-driver)"
+  r.branch_drop: Drops a branch and returns its last row
+  r.branch_reset: Recreates a branch with the same port and passwords
+  r.branches: Lists the branches of the connected server
+  r.restore: Restores everything to the target `to`
+  r.undo: "Reverts queries by ID, or by user, address and time. `fields`: [those of `undos`](undo.md#from-a-driver)"
+  table.backup: Backs up the table
+  table.backups: Lists the successful backups that contain the table, newest first
+  table.restore: Restores an existing table. Restore a dropped table through its database

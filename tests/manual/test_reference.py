@@ -1,0 +1,83 @@
+"""Checks that the generated reference pages are current, and that the manual's indexes are complete.
+
+With WRITE_DOCS=1, as in `make docs`, the generated pages are rewritten first.
+"""
+
+import os
+import re
+
+import pytest
+
+from rewinddb.server.system_tables import SystemTables
+from tests.manual import reference
+from tests.manual.reference import ROOT
+from tests.whole_server import whole_server
+
+DOCS = ROOT / "docs"
+PAGES = {
+    "commands.md": reference.commands,
+    "issues.md": reference.issues,
+    "metrics.md": reference.metrics,
+    "python-api.md": reference.python_api,
+    "settings.md": reference.settings,
+}
+
+
+def check_page(name, text):
+    if os.environ.get("WRITE_DOCS"):
+        (DOCS / name).write_text(text, encoding="utf-8")
+    assert (DOCS / name).read_text(encoding="utf-8") == text, f"docs/{name} is stale: run `make docs`"
+
+
+@pytest.fixture
+def system_tables(tmp_path, monkeypatch):
+    """All system tables that a server registers, including unlisted ones."""
+    tables = []
+    add = SystemTables.add
+
+    def record(self, *added):
+        tables.extend(added)
+        add(self, *added)
+
+    monkeypatch.setattr(SystemTables, "add", record)
+    with whole_server(tmp_path / "data"):
+        yield tables
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_generated_page_is_current(name):
+    check_page(name, PAGES[name]())
+
+
+def test_system_tables_page_is_current(system_tables):
+    check_page("system-tables.md", reference.system_tables(system_tables))
+
+
+@pytest.mark.parametrize(
+    ("name", "entry"),
+    [
+        ("commands.md", r"command (rewinddb(?! member add$).*)"),  # `member add` is a hidden alias
+        ("metrics.md", r"metric (rewinddb_\w+):.*"),
+        ("python-api.md", r"python ((?:r|db|table)\.\w+)"),
+        ("settings.md", r"setting (?!sources\.)([\w.]+)"),  # the fields of `sources` are shown as an example
+        ("system-tables.md", r"table (\w+)"),
+    ],
+)
+def test_page_covers_the_recorded_public_surface(name, entry):
+    """Guards against a generator that overlooks a declaration."""
+    recorded = re.findall(rf"^{entry}$", (ROOT / "integration/public_surface.txt").read_text(), re.MULTILINE)
+    text = (DOCS / name).read_text(encoding="utf-8")
+    assert recorded
+    assert [one for one in recorded if not re.search(rf"(`|## ){re.escape(one)}\b", text)] == []
+
+
+def test_tests_named_in_the_guarantees_exist():
+    named = re.findall(r"`([\w/]+\.py)::(\w+)`", (DOCS / "guarantees.md").read_text(encoding="utf-8"))
+    assert named
+    assert [(file, test) for file, test in named if f"def {test}(" not in (ROOT / file).read_text()] == []
+
+
+@pytest.mark.parametrize("index", ["README.md", "mkdocs.yml"])
+def test_every_page_is_in_the_table_of_contents(index):
+    text = (ROOT / index).read_text(encoding="utf-8")
+    assert [path.name for path in sorted(DOCS.glob("*.md")) if f"docs/{path.name}" not in text] == []
