@@ -1,4 +1,4 @@
-"""Copies of the data: RethinkDB's archives, images, the shipped log, restores."""
+"""Backup and recovery: base backups, log archiving, point-in-time restores and RethinkDB's dump format."""
 
 from rewinddb.backup.former_names import install
 

@@ -1,8 +1,8 @@
-"""The process that does the heavy work of backups, so that the server never waits for it.
+"""Entry point of the child processes that run backup jobs, so that the server never blocks on them.
 
-One rule: it speaks JSON lines only. The job is the first line of standard input, never an argument, since anybody can
-list those. Progress and the result go to standard output. The process ends when standard input does, so a server that
-died leaves none behind.
+The protocol is JSON lines. The job is the first line of standard input, never an argument, because command lines are
+public. Progress and the result go to standard output. The process exits when standard input closes, so it does not
+outlive the server.
 
     in    {"job": "capture", ...}
     out   {"event": "progress", "what": ..., "rows": ..., "bytes": ...}
@@ -26,8 +26,8 @@ from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.model.errors import RewindError
 
 NICENESS: Final = 10
-ASKED_NICENESS: Final = 4  # somebody waits for the past
-SHIPPING_NICENESS: Final = 1  # little work, but others wait for it
+ASKED_NICENESS: Final = 4  # for interactive jobs that a user waits for
+SHIPPING_NICENESS: Final = 1  # for light, latency-sensitive jobs
 
 JOBS: Final = {
     "ship": "rewinddb.backup.vaults.ship_job",
@@ -51,7 +51,7 @@ JOBS: Final = {
     "find_writes": "rewinddb.backup.past.written",
     "follow": "rewinddb.backup.following.follow_job",
     "write_back": "rewinddb.backup.cut_over.write_back",
-    "open_table": "rewinddb.server.backups.moments.moment_jobs",  # which knows how indexes are built
+    "open_table": "rewinddb.server.backups.moments.moment_jobs",  # in server/, since it builds indexes
     "rebuild_moment": "rewinddb.server.backups.moments.moment_jobs",
     "prepare_branch": "rewinddb.server.branches.preparing.job",
 }
@@ -61,7 +61,7 @@ NICENESS_OF: Final = {
     "ship": SHIPPING_NICENESS,
     "follow": SHIPPING_NICENESS,
     "write_back": SHIPPING_NICENESS,
-    "read_changes": SHIPPING_NICENESS,  # wrong rows stand until they are taken back
+    "read_changes": SHIPPING_NICENESS,  # bad rows stay visible until they are undone
     "bring_back": ASKED_NICENESS,
     "find_versions": ASKED_NICENESS,
     "compare_moments": ASKED_NICENESS,
@@ -78,9 +78,9 @@ Job = Callable[[Mapping[str, Any], ServerPipe], dict[str, Any]]
 
 
 def main() -> int:
-    """Does the job on standard input; the exit code is 0 if it was done."""
+    """Runs the job on standard input and returns the exit code, 0 on success."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # sent to the whole process group or unit; the server ends its children
+        signal.signal(number, signal.SIG_IGN)  # sent to the whole process group or unit; the server stops its children
     line = ServerPipe()
     kind = str(line.job.get("job"))
     _lower_priority(NICENESS_OF.get(kind, NICENESS))
@@ -92,7 +92,7 @@ def main() -> int:
     except RewindError as error:
         line.send_event("failed", **error.as_plain())
         return 1
-    except Exception as error:  # whatever damaged data may cause
+    except Exception as error:  # damaged data can cause any exception
         traceback.print_exc()
         line.send_event(
             "failed", **{**RewindError(f"{type(error).__name__}: {error}").as_plain(), "is_of_source": True}
@@ -103,9 +103,9 @@ def main() -> int:
 
 
 def _lower_priority(niceness: int) -> None:
-    """Processor and disk go to the server first."""
+    """Lowers this process's CPU and I/O priority below the server's."""
     os.nice(niceness)
-    if niceness == NICENESS and hasattr(os, "SCHED_BATCH"):  # so that waking up takes no query's turn
+    if niceness == NICENESS and hasattr(os, "SCHED_BATCH"):  # so that a wakeup does not preempt a query
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     ionice = shutil.which("ionice")
     if ionice:
@@ -115,4 +115,4 @@ def _lower_priority(niceness: int) -> None:
 if __name__ == "__main__":
     code = main()
     sys.stdout.flush()
-    os._exit(code)  # the thread that listens would hold up an orderly end
+    os._exit(code)  # the stdin reader thread would block a normal exit

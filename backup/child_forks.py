@@ -1,6 +1,6 @@
 """The process from which the server forks the children of short jobs: `fork_server` applied to `child`.
 
-Its only argument is the number of the control socket.
+Its only argument is the file descriptor of the control socket.
 """
 
 from __future__ import annotations

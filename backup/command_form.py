@@ -1,7 +1,7 @@
-"""The form of the commands of `rewinddb`: how a help page is laid out, and what a mistyped command is told.
+"""Click classes for the `rewinddb` command line: help page layout and suggestions for mistyped commands.
 
-One rule: no sentence of a help page is cut. Flags that many commands share stand in sections of their own, below
-those of the command.
+Help texts are never truncated. Options that many commands share are listed in their own sections, after the command's
+own.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ VAULT: Final = "Vault"
 SERVER: Final = "Server to connect to"
 GENERAL: Final = "General"
 SECTIONS: Final = (OWN, VAULT, SERVER, GENERAL)
-_WIDEST_NAME: Final = 28  # a longer one has a line of its own
+_WIDEST_NAME: Final = 28  # a longer option name gets a line of its own
 _NUMBER: Final = re.compile(r"\b(INTEGER|FLOAT)( RANGE)?\b")
 
 
 class Flag(click.Option):
-    """A flag that stands in a section of its help page with others of its kind."""
+    """An option that belongs to a section of the help page."""
 
     def __init__(self, *names: Any, section: str = OWN, **more: Any) -> None:
         super().__init__(*names, **more)
@@ -34,10 +34,10 @@ class Flag(click.Option):
 
 
 class FileName(click.Path):
-    """The name of a file or folder. An empty one is refused: it comes from a variable that is not set."""
+    """A path argument. An empty one is rejected, since it usually comes from an unset shell variable."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The name as `click.Path` gives it, with `~` expanded."""
+        """Converts like `click.Path`, with `~` expanded."""
         if value == "":
             self.fail("The name is empty.", param, ctx)
         try:
@@ -53,25 +53,23 @@ class FileName(click.Path):
 
 
 class Verb(click.Command):
-    """A command with its flags in sections."""
+    """A command whose help page groups the options into sections."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Writes the flags."""
         write_flags(self, ctx, formatter)
 
 
 class VerbGroup(click.Group):
-    """A command of several commands, each with its whole first sentence."""
+    """A command group whose help page shows the full first sentence of each subcommand."""
 
     command_class = Verb
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Writes the flags, below them the commands."""
+        """Writes the options, then the subcommands."""
         write_flags(self, ctx, formatter)
         self.format_commands(ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Writes the commands."""
         commands = {name: self.get_command(ctx, name) for name in self.list_commands(ctx)}
         rows = [(name, command.get_short_help_str(1000)) for name, command in commands.items() if command is not None]
         with formatter.section("Commands"):
@@ -80,7 +78,7 @@ class VerbGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """The command that the first argument names; a usage error with the nearest name if there is none."""
+        """Resolves a subcommand, or fails with a usage error that suggests the closest name."""
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
             ctx.fail(f"No such command '{name}'. {did_you_mean(name, self.list_commands(ctx))}".rstrip())
@@ -88,7 +86,7 @@ class VerbGroup(click.Group):
 
 
 def write_flags(command: click.Command, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-    """Writes the flags of a command, section by section, with their texts in one column."""
+    """Writes a command's options section by section, with their help texts in one column."""
     sections: dict[str, list[tuple[str, str]]] = {section: [] for section in SECTIONS}
     for flag in command.get_params(ctx):
         record = flag.get_help_record(ctx) if isinstance(flag, click.Option) else None
@@ -107,9 +105,9 @@ def write_flags(command: click.Command, ctx: click.Context, formatter: click.Hel
 
 
 def as_typed(message: str) -> str:
-    """An error of the server, in which the fields of its rows are called as the flags of this command that fill them.
+    """Rewrites field names in a server error as the options of the current command that set them.
 
-    Words that the user typed stay as they are: a table may be called `replace`.
+    Words that the user typed are left alone: a table may be called `replace`.
     """
     context = click.get_current_context(silent=True)
     if context is None:

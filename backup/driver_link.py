@@ -1,8 +1,9 @@
-"""Queries through the official driver, with rows passing through as text.
+"""Client connections through the official driver, with reconnects and with rows passed as raw JSON text.
 
-The driver lets a query bring its own JSON encoder and decoder. The decoder here keeps the rows of a response as the
-bytes that the server sent; the encoder puts texts of rows into a query as they are. One rule: only texts that were
-checked to be one JSON object each (`backup/archives/row_text`) are put into a query.
+The driver accepts a custom JSON encoder and decoder per query. The decoder here keeps the rows of a response as the
+bytes that the server sent, and the encoder splices row texts into a query unchanged.
+
+Invariant: only texts verified to be one JSON object each (`backup/archives/row_text`) are spliced into a query.
 """
 
 from __future__ import annotations
@@ -30,25 +31,25 @@ from rethinkdb.ql2_pb2 import VersionDummy
 from rewinddb.model.errors import ToolFailed
 
 r = RethinkDB()
-logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # else it prints what is an exception as well
+logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
 RAW_FORMATS = {"time_format": "raw", "binary_format": "raw"}
 TRIES = 5
 RECONNECT_S = 30.0
 _PAUSE_S = 0.2
 MARK = f"put-in-{secrets.token_hex(16)}"
 _PARTIAL, _SEQUENCE = 3, 2
-QUICK_S = 2.5  # for a connection and the login, unless the server is found to be busy
+QUICK_S = 2.5  # timeout for connecting and logging in; BUSY_S applies if the server is only busy
 BUSY_S = 20.0
 GREETING_S = 1.0
 GREETING = VersionDummy.Version.V1_0.to_bytes(4, "little")
-# What the driver raises when it is not greeted by a server.
+# What the driver raises when the peer does not speak the driver protocol.
 NO_ANSWERS = (json.JSONDecodeError, UnicodeDecodeError, AttributeError, KeyError)
 LOST = (ReqlDriverError, ReqlTimeoutError)
 
 
 @dataclass(frozen=True)
 class Target:
-    """How to reach a server. tls_cert: file with the certificates to trust, for TLS."""
+    """Connection parameters of a server. `tls_cert` is a file of trusted certificates and enables TLS."""
 
     host: str = "localhost"
     port: int = 28015
@@ -57,14 +58,14 @@ class Target:
     tls_cert: str | None = None
 
     def connect(self) -> Any:
-        """A connection of the official driver. Raises ToolFailed."""
+        """Opens a connection with the official driver. Raises ToolFailed."""
         tls = {"ca_certs": self.tls_cert} if self.tls_cert else None
         if not self.user.isascii():
             raise ToolFailed(
                 f"The Python driver cannot log in as {self.user!r}: it takes user names in ASCII only.",
                 "Use another user.",
             )
-        # The driver sends Latin-1, but a password is its UTF-8: these are the characters whose Latin-1 that is.
+        # The driver encodes passwords as Latin-1 but the server expects UTF-8, so pass the UTF-8 bytes as Latin-1.
         password = None if self.password is None else self.password.encode("utf-8").decode("latin-1")
         connect = partial(r.connect, host=self.host, port=self.port, user=self.user, password=password, ssl=tls)
         try:
@@ -96,7 +97,7 @@ class Target:
             raise failed(f"Unable to connect to server: {error.message.rstrip('.')}.", hint) from error
 
     def _is_driver_port(self) -> bool:
-        """Whether a server greets a driver there; a busy one does, before it looks at the password."""
+        """Whether the port answers the driver handshake. A busy server does, before it checks the password."""
         try:
             with socket.create_connection((self.host, self.port), GREETING_S) as plain:
                 context = ssl.create_default_context(cafile=self.tls_cert) if self.tls_cert else None
@@ -109,14 +110,17 @@ class Target:
 
 
 class NoConnection(ToolFailed):
-    """The server does not answer; it may do so a moment later."""
+    """The server is unreachable. A retry may succeed."""
 
 
 class Session:
-    """One connection for one thread, opened again when it is lost. `options` go with every query.
+    """A connection for one thread that reconnects when it is lost.
 
-    A server that went away while it was in use has RECONNECT_S to come back, as one that is restarted does.
-    was_there: whether it is in use already, by another session.
+    A server that goes away while in use has RECONNECT_S to return, which allows for a restart.
+
+    Args:
+        options: run options for every query.
+        was_there: another session has already reached the server, so the first connection is retried too.
     """
 
     def __init__(self, target: Target, options: dict[str, Any] | None = None, *, was_there: bool = False) -> None:
@@ -143,10 +147,10 @@ class Session:
             time.sleep(_PAUSE_S)
 
     def run(self, what: str, query: Any, **options: Any) -> Any:
-        """The answer of a query that may be asked twice; a sequence comes as a list. Raises ToolFailed, saying `what`
-        was done, unless that is empty, as where the server's reason says it all.
+        """Runs an idempotent query and returns its result, with a stream as a list.
 
-        A lost connection is opened again and the query repeated, TRIES times in all.
+        After a lost connection the query is retried, for TRIES attempts in all. Raises ToolFailed, with `what` as
+        context unless it is empty.
         """
         for turn in range(TRIES):
             try:
@@ -167,9 +171,9 @@ class Session:
 
 
 def keep_alive(connection: Any) -> None:
-    """Has the system look after a connection that is silent for long: a dead one ends with an error in half a minute.
+    """Enables TCP keepalive, so that a dead connection fails within about 30 seconds.
 
-    The driver has no way to say so, and on a connection that only listens nothing else would tell.
+    The driver has no option for this, and a connection that only receives would never notice.
     """
     wire = wire_of(connection)
     for option, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 4)):
@@ -178,8 +182,8 @@ def keep_alive(connection: Any) -> None:
 
 
 def break_off(connection: Any) -> None:
-    """Ends a connection that another thread listens on: that thread gets an error."""
-    with suppress(OSError, AttributeError):  # it has ended already
+    """Shuts down a connection that another thread is reading, which then gets an error."""
+    with suppress(OSError, AttributeError):  # already closed
         wire_of(connection).shutdown(socket.SHUT_RDWR)
 
 
@@ -199,7 +203,7 @@ class _RawRows:
     _decoder = msgspec.json.Decoder(_Envelope)
 
     def __init__(self, options: Any = None) -> None:
-        """`options` are the query's; the driver hands them to every decoder."""
+        """The driver passes the query's options to every decoder."""
 
     def decode(self, text: str) -> dict[str, Any]:
         response = self._decoder.decode(text)
@@ -212,9 +216,9 @@ class _RawRows:
 def read_rows(
     connection: Any, query: Any, options: dict[str, Any], rest: Callable[[Any, Any], None] | None = None
 ) -> Generator[list[bytes], None, None]:
-    """The rows of a stream as JSON texts, in the batches they come in. Raises the driver's errors.
+    """Yields the rows of a stream as JSON texts, in the server's batches. Raises the driver's errors.
 
-    rest(connection, cursor): called before more is waited for.
+    `rest(connection, cursor)` is called before waiting for each batch.
     """
     cursor = query.run(connection, json_decoder=_RawRows, **RAW_FORMATS, **options)
     if isinstance(cursor, list):
@@ -237,15 +241,15 @@ def read_rows(
 def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Sequence[bytes], **options: Any) -> Any:
     """Runs `make_query(mark)` with `mark` replaced by an array of the rows. Raises the driver's errors.
 
-    Each row goes as a literal, `[1, row]`, which RethinkDB takes as it is, arrays inside included: the driver
-    would wrap every array of every row in a term.
+    Each row is sent as a literal, `[1, row]`, which RethinkDB accepts unchanged, nested arrays included. The driver
+    would wrap each of those in a term.
     """
     literals = "[2,[" + ",".join(f"[1,{row.decode('utf-8')}]" for row in rows) + "]]"
     return make_query(MARK).run(connection, **in_place_of_mark(literals), **options)
 
 
 def in_place_of_mark(term: str) -> dict[str, Any]:
-    """The run option that puts a term's JSON text into a query where it has MARK."""
+    """Returns the run option that replaces MARK in a query with the JSON text `term`."""
 
     class Splice(ReQLEncoder):  # type: ignore[misc]
         def encode(self, message: Any) -> str:
@@ -256,7 +260,7 @@ def in_place_of_mark(term: str) -> dict[str, Any]:
 
 
 def server_version(session: Session) -> tuple[str, tuple[int, ...]]:
-    """The server's version as it says it and as numbers. Raises ToolFailed if it is no RethinkDB."""
+    """Returns the server's version as text and as numbers. Raises ToolFailed if it is not recognized."""
     query = r.db("rethinkdb").table("server_status")[0]["process"]["version"]
     text = session.run("get server version", query)
     found = re.match(r"(rethinkdb|rebirthdb|rewinddb) (\d+)\.(\d+)\.(\d+)", str(text))

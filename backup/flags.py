@@ -1,7 +1,4 @@
-"""The flags that all of RethinkDB's tools have.
-
-One rule: a flag's value is checked here, so that no command starts with a wrong one.
-"""
+"""Command-line options shared by the RethinkDB-compatible tools, validated before a command starts."""
 
 from __future__ import annotations
 
@@ -30,13 +27,13 @@ json_flag = click.option(
 
 
 def target_flags(command: Command) -> Command:
-    """How to reach the server, as all of RethinkDB's tools take it, and how output looks."""
+    """Adds the connection and output options of RethinkDB's tools."""
     hidden = click.option("--debug", is_flag=True, hidden=True)
     return quiet_flag(json_flag(hidden(server_flags("--driver-port")(command))))
 
 
 def server_flags(port_flag: str) -> Callable[[Command], Command]:
-    """How to reach the server. port_flag: the name of the flag for its driver port."""
+    """Returns a decorator that adds the connection options. `port_flag` names the option for the driver port."""
     server = partial(click.option, cls=Flag, section=SERVER)
     file = FileName(exists=True, dir_okay=False)
     flags = [
@@ -77,7 +74,7 @@ def server_flags(port_flag: str) -> Callable[[Command], Command]:
 
 
 def loading_flags(command: Command) -> Command:
-    """How rows are written, as restore and import take it."""
+    """Adds the write options of `restore` and `import`."""
     number = click.IntRange(1)
     flags = [
         click.option("--clients", type=number, default=8, help="Connections that write. [8]"),
@@ -98,7 +95,7 @@ def loading_flags(command: Command) -> Command:
 
 
 def target_of(flags: dict[str, Any]) -> Any:
-    """The server that the flags name; takes them out of `flags`."""
+    """Removes the connection options from `flags` and returns them as a `Target`."""
     from rewinddb.backup.driver_link import Target
 
     host, port = flags.pop("host_name"), flags.pop("driver_port")
@@ -120,7 +117,7 @@ def target_of(flags: dict[str, Any]) -> Any:
 
 
 def loading_of(flags: dict[str, Any]) -> dict[str, Any]:
-    """What the flags of `loading_flags` mean; takes them out of `flags`."""
+    """Removes the options of `loading_flags` from `flags` and returns them as fields of `LoadingOptions`."""
     create = {key: flags.pop(key) for key in ("shards", "replicas")}
     loading: dict[str, Any] = {
         "clients": flags.pop("clients"),
@@ -162,7 +159,7 @@ outdated_flag = click.option("--read-outdated", is_flag=True, help="Read in mode
 
 
 def archive_flags(command: Command) -> Command:
-    """Which tables to write into which archive, and how that is compressed."""
+    """Adds the options that select the tables, the archive file and its compression."""
     flags = [
         click.option(
             "-f",
@@ -192,7 +189,7 @@ def table_of(text: str) -> TableName:
 
 
 def names_of(text: str | None) -> tuple[str, ...] | None:
-    """The names between commas, as they are typed; one with a comma in it stands in quotes, as in CSV."""
+    """Splits a comma-separated list without trimming. A name that contains a comma is quoted as in CSV."""
     if not text or '"' not in text:
         return tuple(text.split(",")) if text else None
     try:

@@ -29,7 +29,7 @@ DESCRIPTORS: Final = 4  # per request
 
 
 class ForkServer:
-    """preload(selector): imports what a request needs. run(): runs in the child and returns its exit code."""
+    """The fork server. `preload(selector)` imports a request's modules; `run()` returns the child's exit code."""
 
     def __init__(self, control: socket.socket, preload: Callable[[int], None], run: Callable[[], int]) -> None:
         self._control = control

@@ -1,7 +1,7 @@
-"""Modules of this package under the names that they had in released versions, for programs that import them.
+"""Keeps the module paths of released versions importable.
 
-`rewinddb.backup.access` is the same module as `rewinddb.backup.vaults.access`. Nothing of this project uses the old
-names.
+For example, `rewinddb.backup.access` is the same module as `rewinddb.backup.vaults.access`. The project itself does not
+use the old paths.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ RENAMED: Final = {"restore": "past.restore_plan"}
 
 
 class FormerNames(MetaPathFinder, Loader):
-    """Asked where no module has the name."""
+    """An import hook that is consulted only after the normal import has failed."""
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Where a module of the package went; None for all others."""
+        """Returns a spec for a module of this package that has moved, or None."""
         package, _, name = fullname.rpartition(".")
         if package != PACKAGE:
             return None
@@ -35,16 +35,16 @@ class FormerNames(MetaPathFinder, Loader):
         return None if found is None else ModuleSpec(fullname, self, origin=f"{PACKAGE}.{found}")
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """The module under its present name."""
+        """Imports the module under its current name."""
         module = import_module(str(spec.origin))
         self._present = module.__spec__
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """It has run already; it keeps its present name."""
+        """Restores the module's own spec. The module has already been executed."""
         module.__spec__ = self._present
 
 
 def install() -> None:
-    """Lets programs import modules by their former names."""
+    """Installs the import hook."""
     sys.meta_path.append(FormerNames())

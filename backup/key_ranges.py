@@ -1,7 +1,7 @@
-"""Key ranges of tables that several processes read at the same time: who reads which, and how a long one is split.
+"""A work queue of key ranges for processes that read tables in parallel.
 
-One rule: every row is in exactly one range, however often ranges are split. A process that has read enough of a range
-gives back the rest.
+A process reads part of a range and returns the rest, which is split if others are idle. Invariant: every row is in
+exactly one range.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.model.key_cuts import cut
 
 
 class KeyRange(NamedTuple):
-    """Keys [low, high) of a table. number: no other range has it."""
+    """The keys [low, high) of a table. `number` is unique among all ranges."""
 
     number: int
     table_id: int
@@ -25,10 +25,10 @@ class KeyRange(NamedTuple):
 
 
 class KeyRanges:
-    """What is still to be read. All methods may be called by any thread."""
+    """The ranges that remain to be read. Thread-safe."""
 
     def __init__(self, ranges: Iterable[tuple[int, bytes, bytes]], readers: int) -> None:
-        """ranges: (table id, low, high), those that take longest first. readers: how many take ranges."""
+        """`ranges` holds (table ID, low, high), largest first. `readers` is the number of consumers."""
         self._ready = threading.Condition()
         self._numbers = count()
         self._readers = readers
@@ -40,7 +40,7 @@ class KeyRanges:
                 break
 
     def next_range(self) -> KeyRange | None:
-        """The next range. It may wait until another process gives back a rest. None if there will be no more."""
+        """Takes a range, waiting if another reader may still return one. Returns None when all work is done."""
         with self._ready:
             while not self._waiting and self._taken and not self._is_over:
                 self._ready.wait()
@@ -50,7 +50,7 @@ class KeyRanges:
             return self._waiting.popleft()
 
     def give_back(self, key_range: KeyRange, rest: bytes | None) -> None:
-        """A range was read, except for the keys from `rest` on; None: all of it."""
+        """Reports a range as read up to the key `rest`, or completely if that is None."""
         with self._ready:
             self._taken -= 1
             if rest is not None:
@@ -62,13 +62,13 @@ class KeyRanges:
             self._ready.notify_all()
 
     def end(self) -> None:
-        """Ends the reading, and with it processes that wait for work."""
+        """Aborts, and wakes all waiting readers."""
         with self._ready:
             self._is_over = True
             self._ready.notify_all()
 
     def _cut(self, key_range: KeyRange) -> bool:
-        """Puts a range back in two halves, if there is a key between them. Gives whether there was."""
+        """Requeues a range, split in two if possible. Returns whether it was split."""
         halves = cut(key_range.low, key_range.high, 2)
         if not halves:
             self._waiting.appendleft(key_range)

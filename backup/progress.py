@@ -1,6 +1,6 @@
-"""The progress bar of a command, with rate and remaining time. It is shown on terminals only.
+"""A command's progress bar, with rate and remaining time.
 
-One rule: it writes to standard error, so that standard output has only the summary or the archive.
+It is shown only on a terminal, and on standard error, so that standard output has only the summary or the archive.
 """
 
 from __future__ import annotations
@@ -20,10 +20,7 @@ _REFRESH_S = 0.2
 
 
 class Bar:
-    """Counts rows and parts done, from any thread. `parts` is what the bar's length is measured in.
-
-    show: False for --quiet; without a terminal nothing is shown either.
-    """
+    """A thread-safe progress bar that counts rows and `parts`, the unit of its length. `show` is False for --quiet."""
 
     def __init__(self, title: str, total_parts: int | None, show: bool = True) -> None:
         self.rows = 0
@@ -35,7 +32,7 @@ class Bar:
         self._began = self._shown = time.monotonic()
         self._progress: Progress | None = None
         self._task: TaskID | None = None
-        if show and sys.stderr.isatty():  # only then, since loading it takes as long as a short command
+        if show and sys.stderr.isatty():  # imported lazily: loading rich takes as long as a short command
             from rich.console import Console
             from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
@@ -62,7 +59,7 @@ class Bar:
             self._progress.stop()
 
     def add(self, rows: int = 0, parts: int = 0) -> None:
-        """Counts; shows now and then."""
+        """Adds to the counters and redraws at most every _REFRESH_S."""
         with self._lock:
             self.rows += rows
             self.parts += parts
@@ -70,14 +67,14 @@ class Bar:
                 self._show()
 
     def measure_by_rows(self, total: int) -> None:
-        """From now on the bar's length is rows done of so many."""
+        """Measures progress in rows, out of `total`, from now on."""
         with self._lock:
             self._by_rows = True
             if self._progress is not None and self._task is not None:
                 self._progress.update(self._task, total=max(total, 1))
 
     def retitle(self, title: str, total_parts: int | None) -> None:
-        """Starts over with another piece of work."""
+        """Restarts the bar for another phase."""
         with self._lock:
             self.parts = 0
             self._by_rows = False
@@ -93,5 +90,5 @@ class Bar:
 
 
 def plural(count: int, one: str, more: str) -> str:
-    """`1 row`, `2 rows`."""
+    """Formats a count with its noun: `1 row`, `2 rows`."""
     return f"{count} {one if count == 1 else more}"

@@ -1,6 +1,6 @@
-"""Versions of rows, by which two copies of a table are compared: a key and a digest of the row.
+"""Compares two copies of a table by row digests. A row's "version" is its key and its digest.
 
-One rule: every server can compute the digest, so that only rows that differ go over the network.
+Any server can compute the digest, so only rows that differ are sent over the network.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ Version = tuple[bytes, bytes]
 """The key of a row, and its digest."""
 
 Versions = Sequence[Version]
-"""In the order of their keys."""
+"""Versions in key order."""
 
 
 Digest = bytes | None
-"""Of a row; None: there is none."""
+"""A row's digest, or None if the row does not exist."""
 
 
 def differing(there: Mapping[bytes, Digest], here: Mapping[bytes, Digest]) -> Iterator[tuple[bytes, Digest, Digest]]:
-    """The keys whose rows differ, with both digests. A row that is on one side only differs, too."""
+    """Yields each key whose rows differ or exist on one side only, with both digests."""
     for key, digest in there.items():
         other = here.get(key)
         if digest != other:
@@ -41,6 +41,6 @@ def row_digest(row: bytes) -> bytes:
 
 
 def told_version(told: Sequence[Any]) -> Version:
-    """What a server answers to `version_queries.asked_versions` for one row."""
+    """Parses one row of the result of `version_queries.asked_versions`."""
     key, digest = told
     return primary_key_bytes(d.canonical(key)), digest.encode()

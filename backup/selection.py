@@ -1,6 +1,6 @@
-"""Which tables a command works on, and under which names: `-e`, `-i`, `-r` and `--as`.
+"""Parses the options that select and rename tables: `-e`, `-i`, `-r` and `--as`.
 
-Pure. One rule: names are checked here, so that no other code has to handle dots, slashes or system tables.
+Names are validated here, so that no other code has to handle dots, slashes or system tables.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SYSTEM_DATABASE = "rethinkdb"
 
 
 class TableName(NamedTuple):
-    """A table, or with table None a whole database."""
+    """A table, or a whole database if `table` is None."""
 
     database: str
     table: str | None = None
@@ -28,7 +28,7 @@ class TableName(NamedTuple):
 
 
 def parse_name(text: str) -> TableName:
-    """`DB` or `DB.TABLE`; BadSetting if it is neither, or names the system database."""
+    """Parses `DB` or `DB.TABLE`. Raises BadSetting if it is malformed or names the system database."""
     database, dot, table = text.partition(".")
     if not NAME.fullmatch(database) or (dot and not NAME.fullmatch(table)):
         raise BadSetting(f"Invalid db or db.table name: {text}")
@@ -39,7 +39,7 @@ def parse_name(text: str) -> TableName:
 
 @dataclass(frozen=True)
 class Selection:
-    """The tables asked for; all of them if `wanted` is empty."""
+    """The selected databases and tables; everything if `wanted` is empty."""
 
     wanted: tuple[TableName, ...] = ()
 
@@ -55,7 +55,7 @@ class Selection:
         return not self.wanted or any(name in self.wanted for name in ((database, table), (database, None)))
 
     def choose(self, present: Sequence[TableName], databases: Iterable[str]) -> list[TableName]:
-        """The present tables that are asked for, sorted. ToolFailed if a wanted one is not there."""
+        """Returns the selected tables among `present`, sorted. Raises ToolFailed if a selected name is missing."""
         known = set(databases)
         for name in self.wanted:
             if name.database not in known:
@@ -67,14 +67,14 @@ class Selection:
 
 @dataclass(frozen=True)
 class Renames:
-    """`--as FROM=TO`: a database under another name, or one table under another name or in another database."""
+    """The renames of `--as FROM=TO`, for databases and for tables. A table may move to another database."""
 
     databases: dict[str, str]
     tables: dict[TableName, TableName]
 
     @classmethod
     def parse(cls, texts: Iterable[str]) -> Renames:
-        """From `old=new` and `db.old=db.new`. BadSetting if malformed or if a name is renamed twice."""
+        """Parses `old=new` and `db.old=db.new`. Raises BadSetting if malformed or if a name is renamed twice."""
         databases: dict[str, str] = {}
         tables: dict[TableName, TableName] = {}
         for text in texts:
@@ -101,9 +101,9 @@ class Renames:
         return TableName(self.database(name.database), name.table)
 
     def check_meant(self, names: Collection[TableName]) -> None:
-        """BadSetting if something is renamed that is not among the tables.
+        """Raises BadSetting if a rename matches none of the tables.
 
-        After a slip in FROM a table would come back under its own name, maybe in the place of the one that is there.
+        After a typo in FROM, a table would be restored under its own name and might overwrite the live one.
         """
         databases = {name.database for name in names}
         unknown = [TableName(old) for old in self.databases if old not in databases]
@@ -112,7 +112,7 @@ class Renames:
             raise BadSetting(f"{unknown[0]} is given another name, but it is not among the tables to be restored.")
 
     def check_distinct(self, names: Iterable[TableName]) -> None:
-        """BadSetting if two of the tables would come under the same name."""
+        """Raises BadSetting if two tables would get the same name."""
         taken: dict[TableName, TableName] = {}
         for name in names:
             new = self.table(name)

@@ -1,4 +1,4 @@
-"""A child process's two lines to the server, as `backup/child` describes them."""
+"""JSON-lines IPC with the server over stdin and stdout. `backup/child` describes the protocol."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 TELL_EVERY_S: Final = 0.25
-ABANDONED: Final = 3  # exit code when standard input ended
+ABANDONED: Final = 3  # exit code when standard input closes
 
 
 class ServerPipe:
-    """The process's two lines to the server."""
+    """A child process's connection to the server: its job, later commands ("orders") and outgoing events."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -26,21 +26,21 @@ class ServerPipe:
         threading.Thread(target=self._listen, name="orders", daemon=True).start()
 
     def send_event(self, event: str, **fields: Any) -> None:
-        """Sends one event at once."""
+        """Sends one event immediately."""
         text = json.dumps({"event": event, **fields}, separators=(",", ":"))
         with self._lock:
             sys.stdout.write(text + "\n")
             sys.stdout.flush()
 
     def progress(self, what: str, rows: int, size: int) -> None:
-        """Tells how far the job is, not more often than a few times per second."""
+        """Reports progress, at most once per TELL_EVERY_S."""
         now_s = time.monotonic()
         if now_s - self._reported_s >= TELL_EVERY_S:
             self._reported_s = now_s
             self.send_event("progress", what=what, rows=rows, bytes=size)
 
     def step(self, what: str, done: int, total: int) -> None:
-        """As `progress`, for work of several steps of which each knows how far it is. what: "rows", "log", ..."""
+        """Like `progress`, as a percentage of the phase `what` ("rows", "log", ...)."""
         now_s = time.monotonic()
         if now_s - self._reported_s >= TELL_EVERY_S:
             self._reported_s = now_s
@@ -48,7 +48,7 @@ class ServerPipe:
             self.send_event("progress", what=what, phase=what, rows=0, bytes=0, percent=percent)
 
     def newest_order(self, timeout_s: float) -> dict[str, Any] | None:
-        """The newest line that came since the last call; waits for one if there is none."""
+        """Returns the newest command and discards older ones. Waits for one, and returns None on timeout."""
         newest = None
         with contextlib.suppress(Empty):
             newest = self._orders.get(timeout=timeout_s)
@@ -57,7 +57,7 @@ class ServerPipe:
         return newest
 
     def next_order(self, timeout_s: float) -> dict[str, Any] | None:
-        """The next line in the order they came; None if there is none in time."""
+        """Returns the next command in order, or None on timeout."""
         with contextlib.suppress(Empty):
             return self._orders.get(timeout=timeout_s)
         return None

@@ -1,8 +1,8 @@
-"""When a schedule is due: cron expressions in a time zone. One rule: no clock here; the caller gives the time.
+"""Computes when a cron expression in a time zone is next due. The caller supplies the current time.
 
-`cronsim` lists the local times of an expression. Here they become moments, as in Debian's cron. A time of day that a
-change of clocks skips runs right after the change; one that is repeated runs the first time only. An expression with
-a star for minutes or hours means intervals, so it goes on through a repeated hour.
+`cronsim` lists the local times, and daylight saving changes are handled here as in Debian's cron. A skipped time runs
+right after the change, and a repeated one only the first time. An expression with a star for minutes or hours describes
+an interval, so it keeps running through a repeated hour.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING, Final
 
 from rewinddb.model.errors import BadSetting
 
-if TYPE_CHECKING:  # what takes long to import is imported when a schedule is looked at
+if TYPE_CHECKING:  # slow imports are deferred until a schedule is evaluated
     from zoneinfo import ZoneInfo
 
-MAX_REPEAT: Final = timedelta(hours=3)  # clocks were never set back by more at once since 1995
+MAX_REPEAT: Final = timedelta(hours=3)  # no time zone has set its clocks back by more since 1995
 
 
 def check_timetable(cron: str, zone: str) -> None:
-    """Raises BadSetting unless there will be a time at which it is due."""
+    """Raises BadSetting if the schedule is invalid or never due."""
     next_due_ms(cron, zone, 0)
 
 
 def next_due_ms(cron: str, zone: str, after_ms: int) -> int:
-    """The first time after `after_ms` (milliseconds) at which it is due. Raises BadSetting."""
+    """Returns the first due time after `after_ms`, in Unix milliseconds. Raises BadSetting."""
     from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
     from cronsim import CronSimError
@@ -44,14 +44,14 @@ def next_due_ms(cron: str, zone: str, after_ms: int) -> int:
 
 
 def _next_due(cron: str, tz: ZoneInfo, after: datetime) -> datetime:
-    """In UTC, as `after` is: times of one zone do not compare across a change of clocks."""
+    """Takes and returns UTC, because local times cannot be compared across a clock change."""
     from cronsim import CronSim
 
     wall = after.astimezone(tz).replace(tzinfo=None, fold=0)
     is_set_back_soon = _offset(after + MAX_REPEAT, tz) < _offset(after, tz)
     times = CronSim(cron, wall - MAX_REPEAT if is_set_back_soon else wall)
     minutes, hours = cron.split()[-5:-3]
-    again: datetime | None = None  # the first time that comes a second time
+    again: datetime | None = None  # the earliest second occurrence of a repeated time
     while True:
         first, *second = _moments(next(times), tz, minutes.startswith("*"), hours.startswith("*")) or [after]
         if again is None:
@@ -61,17 +61,17 @@ def _next_due(cron: str, tz: ZoneInfo, after: datetime) -> datetime:
 
 
 def _moments(wall: datetime, tz: ZoneInfo, every_minute: bool, every_hour: bool) -> list[datetime]:
-    """When a time on the wall is due, in UTC: once, and maybe a second time; never if nobody misses it."""
+    """Returns the UTC times at which a local time is due: none, one or two."""
     first, second = (wall.replace(tzinfo=tz, fold=fold).astimezone(UTC) for fold in (0, 1))
     if first == second:
         return [first]
-    if first < second:  # the clock shows it twice
+    if first < second:  # a repeated local time
         return [first, second] if every_minute or every_hour else [first]
-    return [] if every_hour else [_change(second, first, tz)]  # it does not show it at all
+    return [] if every_hour else [_change(second, first, tz)]  # a skipped local time
 
 
 def _change(before: datetime, after: datetime, tz: ZoneInfo) -> datetime:
-    """When between two moments the clock was changed, to the second."""
+    """Finds the clock change between two times by bisection, to the second."""
     offset = _offset(before, tz)
     while after - before > timedelta(seconds=1):
         middle = before + (after - before) // 2

@@ -1,6 +1,7 @@
-"""The jobs that a child process runs once: each takes the job's fields and returns its result, both plain JSON.
+"""One-shot vault jobs for child processes: base backup, listing, retention, holds, verification and copying.
 
-One rule: a job that returns has read back what it wrote; anything else raises.
+Each takes the job's fields and returns its result, both as plain JSON. A job returns only after it has read back what
+it wrote.
 """
 
 from __future__ import annotations
@@ -34,20 +35,20 @@ from rewinddb.backup.vaults.vault_contents import check_keys
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.storage.image import Image
 
-STEPS: Final = frozenset({"log", "files", "objects"})  # steps with progress of their own, beside the rows of tables
+STEPS: Final = frozenset({"log", "files", "objects"})  # progress phases other than "rows"
 
 
 def steps_of(line: ServerPipe) -> Progress:
-    """Reports progress to the server: (what, done, of how many)."""
+    """Returns a callback that reports (what, done, total) to the server."""
     return lambda what, done, total: line.step(what if what in STEPS else "rows", done, total)
 
 
 def capture(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Opens the vault, waits for the order, and takes the image.
+    """Opens the vault, waits for a checkpoint, and takes a base backup of it.
 
-    Fields: vault, cluster_id, is_known, label (its vault.json as another server sees it, or null), data_dir, sign (the
-    newest that the leader gave there). Tells `entered` with the label; then a line has to come with `checkpoint` (a
-    folder), `order` (the fields of capture.Order) and `hold`.
+    Fields: vault, cluster_id, is_known, label (vault.json as the leader sees it, or null), data_dir, sign (the leader's
+    newest lease token). After sending `entered` with the label, it expects a command with `checkpoint` (a directory),
+    `order` (the fields of `CaptureRequest`) and `hold`.
     """
     vault = open_vault(access_from(job["vault"]))
     enter(vault, job["cluster_id"], bool(job["is_known"]), int(time.time() * 1000))
@@ -62,7 +63,7 @@ def capture(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 def _take(vault: Vault, line: ServerPipe) -> dict[str, Any]:
     while (wanted := line.newest_order(timeout_s=60)) is None:
-        pass  # when the server ends, so does this process
+        pass  # this process exits if the server does
     order = CaptureRequest(**{**wanted["order"], "selection": tuple(wanted["order"]["selection"])})
     with Image(Path(wanted["checkpoint"])) as image:
         captured = take_image(image, vault, order, line.progress)
@@ -70,16 +71,16 @@ def _take(vault: Vault, line: ServerPipe) -> dict[str, Any]:
         try:
             holds.hold(vault, order.image)
         except RewindError:
-            with suppress(RewindError):  # an image that is reported as failed must not be listed
+            with suppress(RewindError):  # a backup that is reported as failed must not be listed
                 delete_image(vault, order.image)
             raise
     return {**as_plain(captured.manifest), "manifest_sha256": captured.sha256}
 
 
 def _writable(job: Mapping[str, Any], place: Mapping[str, Any]) -> Vault:
-    """The vault of a job that changes it. Raises OthersWrite where that is another server's turn, and UnknownKey.
+    """Opens a vault for writing. Raises OthersWrite if another server holds the lease, or UnknownKey.
 
-    Who works on a vault without a server (`--vault URL`) has no `data_dir`, and is trusted.
+    A command that runs without a server (`--vault URL`) has no `data_dir` and skips the lease check.
     """
     vault = vault_of(place)
     _check_turn(vault, job)
@@ -93,7 +94,7 @@ def _check_turn(vault: Vault, job: Mapping[str, Any]) -> None:
 
 
 def _check_label(vault: Vault, label: Mapping[str, Any] | None, expected: Mapping[str, Any]) -> None:
-    """Raises UnfitArchive unless the vault.json found here is the one that the server that leads finds."""
+    """Raises UnfitArchive unless this server sees the same vault.json as the leader."""
     if label != expected:
         raise UnfitArchive(
             f"{vault.url} is another place here than on the server that leads.",
@@ -102,7 +103,7 @@ def _check_label(vault: Vault, label: Mapping[str, Any] | None, expected: Mappin
 
 
 def see(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Whether this server could write to the vault, too. Fields: vault, label (as for `capture`). Writes nothing."""
+    """Checks, without writing, that this server can write to the vault. Fields: vault, label (see `capture`)."""
     vault = open_vault(access_from(job["vault"]))
     _check_label(vault, vault.label(), job["label"])
     folder = folder_of(vault.url)
@@ -112,12 +113,12 @@ def see(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def look(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """What the vault holds: images, restorable ranges, size of the log, what is damaged."""
+    """Lists the vault: base backups, restorable ranges, log size and damage."""
     return inventory(vault_of(job))
 
 
 def expire(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Deletes what the `retention` does not keep; with `dry_run` it only lists it."""
+    """Applies the policy `retention`. With `dry_run`, only lists what would be deleted."""
     vault = _writable(job, job)
     dry_run, running_since_ms = bool(job["dry_run"]), job.get("running_since_ms")
     policy = policy_from(job["retention"])
@@ -132,7 +133,7 @@ def expire(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def delete(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Deletes `images` by request, unless the `retention` or a hold covers them; with `dry_run` it only says so."""
+    """Deletes the backups in `images` unless `retention` or a hold covers them. Honors `dry_run`."""
     policy, dry_run = policy_from(job["retention"]), bool(job["dry_run"])
     vault = _writable(job, job)
     images = _meant(vault, job)
@@ -141,14 +142,14 @@ def delete(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def _meant(vault: Vault, job: Mapping[str, Any]) -> list[str]:
-    """The `images`; with `is_one_of_several` vaults those that this one has."""
+    """Returns the job's `images`. If it spans several vaults, only those that this one has."""
     if not job.get("is_one_of_several"):
         return list(job["images"])
     return [image for image in job["images"] if holds.is_there(vault, image)]
 
 
 def hold(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Holds `images`."""
+    """Puts a hold on the backups in `images`."""
     vault = _writable(job, job)
     images = _meant(vault, job)
     for image in images:
@@ -157,7 +158,7 @@ def hold(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def release(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Ends the holds of `images`."""
+    """Releases the holds on the backups in `images`."""
     vault = _writable(job, job)
     images = _meant(vault, job)
     for image in images:
@@ -166,26 +167,26 @@ def release(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def verify(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Looks at the vault as deep as `depth` says, in the folder `scratch` if need be."""
+    """Verifies the vault to the given `depth`, using the directory `scratch` if necessary."""
     part = None if job["part"] is None else (int(job["part"][0]), int(job["part"][1]))
     vault = vault_of(job)
     return look_deep(vault, job["depth"], steps_of(line), Path(job["scratch"]), part).as_plain()
 
 
 def drill(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Restores the newest moment into the folder `scratch`, compares it, and deletes it."""
+    """Runs a restore drill: restores the latest state into `scratch`, checks it and deletes it."""
     return restore_drill(vault_of(job), Path(job["scratch"]), steps_of(line))
 
 
 def synthesise(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Makes a new image out of the newest one and the log."""
+    """Creates a synthetic base backup from the newest one and the archived log."""
     vault = _writable(job, job)
     with staying(vault):
         return as_plain(make_image(vault, Path(job["scratch"]), image_name, job["version"], steps_of(line)))
 
 
 def sync(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Copies to the vault `to` (fields as of the vault that is copied) what it lacks."""
+    """Copies missing objects to the vault `to`, which has the same fields as the source."""
     target = _writable(job, job["to"])
     copied = copy_vault(vault_of(job), target, steps_of(line))
     plain = {"images": copied.images, "objects": copied.objects, "bytes": copied.bytes}

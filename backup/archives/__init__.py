@@ -1,11 +1,13 @@
-"""RethinkDB's archives, with its tools' flags and words: `dump`, `restore`, `export`, `import`, `index-rebuild`.
+"""RethinkDB-compatible tools: `dump`, `restore`, `export`, `import` and `index-rebuild`.
 
-    commands     flags in, one call, summary out        index_rebuild  indexes of older versions
-    dump         exports     out of a server            undump         imports     into one
-    source       reads a server                         schema         accounts    written back to it
-    layout       codec       content, compression       tar_output     tar_input   the file
-    row_text     csv_rows    rows as texts              loading        rows over several connections
-    older_servers            what RethinkDB 2.3 lacks
+    commands                               the command line
+    dump, exports, source                  reading from a server
+    restore_archive, imports, loading      writing rows to a server
+    schema, accounts, undoing              creating tables, indexes and users; cleanup after a failure
+    layout, codec, tar_input, tar_output   the archive format
+    row_text, csv_rows, text_input         parsing JSON and CSV files
+    index_rebuild                          rebuilding outdated indexes
+    older_servers                          compatibility with RethinkDB 2.3
 
-One rule: rows stay text all the way, and what an archive says is checked before it reaches a server.
+Rows stay JSON text throughout, and an archive's content is validated before it reaches a server.
 """

@@ -1,8 +1,8 @@
-"""Restores the users and permissions of a whole dump.
+"""Restores the users and permissions of a full dump.
 
-Passwords are kept as RewindDB stores them: SCRAM's stored key and server key, which let nobody log in. One rule: a
-user who had a password never gets in without one. Where the credentials are missing, the user gets a random password.
-The server's own `admin` stays, so that whoever restores is not locked out.
+A dump holds passwords as RewindDB stores them, as SCRAM stored and server keys, which cannot be used to log in. A user
+who had a password never ends up without one: if the credentials are missing, the user gets a random password. The
+server's own `admin` is left unchanged, so that the operator is not locked out.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def restore_accounts(
     say: Callable[[str], None],
     warn: Callable[[str], None],
 ) -> int:
-    """Makes missing users, with `force` replaces present ones, then grants; -> how many users were written."""
+    """Creates missing users, or all with `force`, and grants their permissions. Returns the number written."""
     if not manifest.users:
         return 0
     system = r.db(SYSTEM_DATABASE)
@@ -77,7 +77,7 @@ def _write_user(session: Session, name: str, user: dict[str, Any], warn: Callabl
     if password is False:
         return
     if isinstance(credentials, dict):
-        # Servers of earlier versions know one form of a password only, which is enough for most drivers.
+        # Earlier versions store only one encoding of a password, which is enough for most drivers.
         for row in (credentials, {key: value for key, value in credentials.items() if key != "latin1"}):
             try:
                 put = r.db(SYSTEM_DATABASE).table("user_credentials").insert({**row, "id": name}, conflict="replace")
@@ -105,9 +105,9 @@ def _grant(
     say: Callable[[str], None],
     warn: Callable[[str], None],
 ) -> None:
-    """One row of `permissions`: for everything, a database or a table.
+    """Applies one row of `permissions`, at global, database or table scope.
 
-    Servers keep what was granted on a database that has been dropped since; that is none of a restore's failures.
+    Servers keep grants on databases that were dropped, so a missing scope is not a failure.
     """
     user, permissions = row["user"], row.get("permissions")
     database, table = row.get("database"), row.get("table")

@@ -1,7 +1,7 @@
-"""The fields that --fields names, for exports and imports.
+"""Projects rows onto the fields that --fields names, for exports and imports.
 
-People type `id, name`, and some fields begin with a space. One rule: a name counts as it is typed; only a row without
-such a field is asked for the name without the spaces around it.
+Users type `id, name`, but some field names do begin with a space. So a name is matched as typed first, and without
+surrounding spaces only if a row has no such field.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.model.errors import UnfitArchive
 
 
 def document_of(row: bytes) -> dict[str, Any]:
-    """A row as data. Raises UnfitArchive for what is JSON, but no value of any server, such as 1e400."""
+    """Decodes a row. Raises UnfitArchive for valid JSON that no server accepts, such as 1e400."""
     try:
         document: dict[str, Any] = orjson.loads(row)
     except orjson.JSONDecodeError as error:
@@ -24,7 +24,7 @@ def document_of(row: bytes) -> dict[str, Any]:
 
 
 class ChosenFields:
-    """names: as they were typed. Use: `only` or `values` for each row, then `missing`."""
+    """A projection onto `names`. Call `only` or `values` for each row, then check `missing`."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = names
@@ -36,18 +36,18 @@ class ChosenFields:
         return [name for name in self._names if name not in self._seen]
 
     def titles(self, rows: Sequence[bytes]) -> list[str]:
-        """The names as these rows spell them."""
+        """Returns the names as these rows spell them."""
         documents = list(map(document_of, rows))
         return [name if any(name in document for document in documents) else name.strip() for name in self._names]
 
     def only(self, row: bytes) -> bytes:
-        """The row with no other fields, in its own order."""
+        """Returns the row with only the chosen fields, in its own order."""
         document = document_of(row)
         found = {self._found(document, name) for name in self._names}
         return orjson.dumps({field: value for field, value in document.items() if field in found})
 
     def values(self, row: bytes) -> list[tuple[Any] | None]:
-        """The value of each name in a tuple, None where the row has none."""
+        """Returns each chosen field's value as a 1-tuple, or None if the row lacks it."""
         document = document_of(row)
         fields = [self._found(document, name) for name in self._names]
         return [None if field is None else (document[field],) for field in fields]

@@ -1,13 +1,13 @@
-"""Compresses a dump file in independent parts, so that threads can do it and a part can be filled in later.
+"""Compression and decompression of dump files.
 
-A file is `head`, any number of parts, `tail`. One rule: parts do not refer to each other, so they can be made in any
-order. A `stored` part holds its bytes as they are and always has the same length, so a tar header can be written
-before its content is known, and be corrected afterwards.
+A file consists of `head`, any number of parts and `tail`. Parts are compressed independently, so threads can produce
+them in any order. A `stored` part is uncompressed and its length is predictable, so a tar header can be written as a
+placeholder and corrected later.
 
-    gz     one gzip member, as every reader of tar streams expects (Python's does not go on to a second one):
-           raw deflate parts that end on a byte (Z_SYNC_FLUSH), stored blocks; the tail has the CRC of all
-    zst    one zstd frame for each part
-    none   the bytes themselves
+    gz     a single gzip member, because Python's tar stream reader stops after the first:
+           byte-aligned raw deflate parts (Z_SYNC_FLUSH) and stored blocks; the tail has the overall CRC
+    zst    one zstd frame per part
+    none   uncompressed
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ GZ_LEVEL, ZST_LEVEL = 6, 3
 _STORED_BLOCK_MAX = 0xFFFF
 _LZMA_MEMORY_MAX = 256 << 20
 _ZST_WINDOW_MAX = 128 << 20
-_ZST_FED_BYTES = 1 << 10  # which become 32 MiB at most
+_ZST_FED_BYTES = 1 << 10  # expands to at most 32 MiB
 _READ_BYTES = 1 << 18
 
 
 class Codec(Protocol):
-    """One form of compression. `compress` is called by several threads at once."""
+    """A compression format. `compress` must be thread-safe."""
 
     suffix: str
 
@@ -86,7 +86,7 @@ class ZstCodec:
         return zstandard.ZstdCompressor(level=self.level, write_checksum=True).compress(data)
 
     def stored(self, data: bytes) -> bytes:
-        """A frame of raw blocks: magic, one segment with its size in 8 bytes, blocks of at most 128 KiB."""
+        """Builds a frame of raw blocks: magic, a single segment with an 8-byte size, blocks of at most 128 KiB."""
         parts = [b"\x28\xb5\x2f\xfd\xe0", struct.pack("<Q", len(data))]
         starts = range(0, len(data), 1 << 17) or (0,)
         for start in starts:
@@ -123,17 +123,17 @@ def codec_named(name: str, level: int | None = None) -> Codec:
 
 
 def codec_for_file(name: str) -> str:
-    """The name of the codec that a file's name asks for; gz where it says nothing, as RethinkDB's dump."""
+    """Returns the codec that a file name implies. The default is gz, as for RethinkDB's dump."""
     if name.endswith((".zst", ".tzst")):
         return "zst"
     return "none" if name.endswith(".tar") else "gz"
 
 
 def opened(raw: IO[bytes], name: str = "The archive", *, is_archive: bool = True) -> IO[bytes]:
-    """The uncompressed bytes of `raw`, whatever compression it has: gz (of several members), zst, bz2, xz or none.
+    """Returns a stream that decompresses `raw`: gz (even with several members), zst, bz2, xz or uncompressed.
 
-    Memory is bounded whatever the stream demands. Raises UnfitArchive, also while reading, if it is damaged, and if it
-    is something else. name, is_archive: see `refuse_foreign`.
+    Memory is bounded whatever the input demands. Raises UnfitArchive, also during reads, if the input is damaged or of
+    another type. For `name` and `is_archive`, see `refuse_foreign`.
     """
     start = raw.read(START_BYTES)
     rest = cast(IO[bytes], io.BufferedReader(_Rejoined(start, raw), _READ_BYTES))
@@ -160,7 +160,7 @@ def _unpacked(raw: IO[bytes], packing: str) -> IO[bytes]:
 
 
 class Counted:
-    """A file that says how much of it was read, for a bar."""
+    """A file wrapper that reports the bytes read, for a progress bar."""
 
     def __init__(self, raw: IO[bytes], has_read: Callable[[int], None]) -> None:
         self._raw = raw
@@ -173,7 +173,7 @@ class Counted:
 
 
 class _Rejoined(io.RawIOBase):
-    """`start` and then the rest of a stream that cannot be rewound."""
+    """Reads `start`, then the rest of an unseekable stream."""
 
     def __init__(self, start: bytes, raw: IO[bytes]) -> None:
         self._start = start
@@ -190,7 +190,7 @@ class _Rejoined(io.RawIOBase):
 
 
 class _XzReader(io.RawIOBase):
-    """xz with a limit on the memory that the stream may ask for, which `lzma.LZMAFile` does not have."""
+    """An xz reader with a memory limit, which `lzma.LZMAFile` lacks."""
 
     def __init__(self, raw: IO[bytes]) -> None:
         self._raw = raw
@@ -222,7 +222,7 @@ class _XzReader(io.RawIOBase):
 
 
 class _ZstReader(io.RawIOBase):
-    """zst that has to end with a whole frame: zstandard's `stream_reader` takes a cut for the end."""
+    """A zstd reader that detects truncation, which zstandard's `stream_reader` treats as end of file."""
 
     def __init__(self, raw: IO[bytes]) -> None:
         self._raw = raw
@@ -249,7 +249,7 @@ class _ZstReader(io.RawIOBase):
 
 
 class _Checked(io.BufferedIOBase, IO[bytes]):
-    """A decompressing stream whose many kinds of errors are one. name: of the file, for them."""
+    """Converts the errors of a decompressing stream to UnfitArchive, naming the file."""
 
     def __init__(self, stream: IO[bytes], name: str) -> None:
         self._stream = stream
@@ -257,7 +257,7 @@ class _Checked(io.BufferedIOBase, IO[bytes]):
         self._start = b""
 
     def peek(self) -> bytes:
-        """The first bytes, which stay there to be read."""
+        """Returns the first bytes without consuming them."""
         self._start = self.read(START_BYTES)
         return self._start
 
@@ -273,9 +273,8 @@ class _Checked(io.BufferedIOBase, IO[bytes]):
             raise UnfitArchive(f"{self._name} is cut off or damaged: {str(error).rstrip('.')}.", COPY_AGAIN) from error
 
 
-# --- crc32 of a concatenation, from the crc32 of its parts --------------------------------------------
-# Appending `length` zero bytes to a message multiplies its CRC by x^(8·length) in the field of polynomials
-# modulo the CRC's. zlib has this as crc32_combine, which Python does not show.
+# CRC-32 of a concatenation, from the CRC-32 of its parts. Appending `length` zero bytes to a message multiplies its CRC
+# by x^(8·length) modulo the CRC polynomial. zlib has this as crc32_combine, which Python does not expose.
 
 _POLYNOMIAL = 0xEDB88320
 
@@ -296,7 +295,7 @@ while len(_SQUARES) < 32:
 
 
 def crc32_joined(first: int, second: int, second_length: int) -> int:
-    """The CRC-32 of two messages one after the other, from that of each and the length of the second in bytes."""
+    """Returns the CRC-32 of two concatenated messages, given the CRC of each and the second's length in bytes."""
     shift = 1 << 31
     exponent, power = second_length, 3
     while exponent:

@@ -1,8 +1,9 @@
-"""The commands `rewinddb dump`, `restore`, `export`, `import` and `index-rebuild`: flags in, one call, summary out.
+"""The commands `rewinddb dump`, `restore`, `export`, `import` and `index-rebuild`.
 
-The flags are those of RethinkDB's tools, and so are the lines that scripts look for. Exit codes: 0 done; 1 failed,
-the message says why; 2 the rows are there, but something else was not restored, or the flags were wrong. One rule:
-messages go to standard error, summaries to standard output unless the archive goes there.
+The options, and the output lines that scripts look for, match RethinkDB's tools. Messages go to standard error, and
+summaries to standard output unless the archive goes there.
+
+Exit codes: 0 on success; 1 on failure; 2 for a usage error, or if the rows were restored but something else was not.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ _EXIT_CODES = "Exit codes: 0 done, 1 failed, 2 rows are there but something else
 
 
 class _Output:
-    """Where lines go: notices and warnings to standard error, summaries where the user looks for them.
+    """A command's output: notices and warnings go to standard error, the summary normally to standard output.
 
-    With --json there is one JSON document in place of the summary, for failures too.
+    With --json, one JSON document replaces the summary, even on failure.
     """
 
     def __init__(self, flags: dict[str, Any], to_stderr: bool = False) -> None:
@@ -66,7 +67,7 @@ class _Output:
             click.echo(one_line(line), err=self.to_stderr)
 
     def done(self, lines: Sequence[str], **document: Any) -> NoReturn:
-        """Ends the process with the summary."""
+        """Prints the summary and exits."""
         for line in lines:
             self.summary(line)
         self._document({**document, "warnings": self.warnings})
@@ -74,7 +75,7 @@ class _Output:
 
     @contextmanager
     def errors(self) -> Iterator[None]:
-        """Errors as one line and an exit code; with --debug as they are."""
+        """Turns errors into a message and an exit code. With --debug they propagate."""
         try:
             yield
         except BadSetting as error:
@@ -323,7 +324,7 @@ def import_(
 def _check_import(
     directory: Path | None, file: Path | None, wanted: tuple[str, ...], only_for_file: dict[str, Any]
 ) -> None:
-    """BadSetting for flags that do not go together."""
+    """Raises BadSetting for conflicting options."""
     if (directory is None) == (file is None):
         raise BadSetting("Either -f/--file or -d/--directory is required, and only one of them")
     if directory is not None:

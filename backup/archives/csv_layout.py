@@ -19,7 +19,7 @@ TITLE_RECORDS_MAX: Final = 30
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """title_lines: the lines above the header."""
+    """The delimiter and the number of lines above the header."""
 
     delimiter: str
     title_lines: int = 0
@@ -27,8 +27,13 @@ class Layout:
 
 @dataclass(frozen=True, slots=True)
 class _Record:
-    """lines_before: in the sample. follows_gap: there is an empty record above it. is_prose: a space follows each
-    delimiter, as in `price, EUR`."""
+    """A non-empty record of the sample.
+
+    Attributes:
+        lines_before: number of sample lines above it.
+        follows_gap: an empty record precedes it.
+        is_prose: a space follows each delimiter, as in `price, EUR`.
+    """
 
     fields: list[str]
     lines_before: int
@@ -43,7 +48,12 @@ class _Record:
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
-    """share: of the records below the header that fit it. is_certain: a title is evidently not the header."""
+    """A possible layout.
+
+    Attributes:
+        share: fraction of the records below the header that fit it.
+        is_certain: any skipped lines are clearly a title rather than the header.
+    """
 
     layout: Layout
     header: _Record
@@ -63,8 +73,13 @@ def detect_layout(
 ) -> Layout:
     """Returns the layout that fits best, or the default (commas, no title) if none fits.
 
-    Raises UnfitArchive if the given delimiter is evidently wrong, or if the layout is ambiguous. is_complete: the lines
-    are the whole file. columns: how many there are, if the user has named them. first_line: the number of `lines[0]`.
+    Args:
+        is_complete: `lines` is the whole file.
+        columns: the number of columns, if the user has named them.
+        first_line: the line number of `lines[0]`.
+
+    Raises:
+        UnfitArchive: the given delimiter is clearly wrong, or the layout is ambiguous.
     """
     default = delimiter or ","
     marks = [mark for mark in dict.fromkeys(default + DELIMITERS) if any(mark in line for line in lines)]
@@ -124,7 +139,7 @@ def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_R
                 is_prose = line.count(delimiter) == line.count(delimiter + " ")
                 records.append(_Record(fields, lines_before, follows_gap, is_prose))
             lines_before, follows_gap = reader.line_num, is_empty
-    except csv.Error:  # the reader of the rows reports it, with its line
+    except csv.Error:  # `CsvText.records` reports it, with its line number
         return records
     return records if is_complete else records[:-1]
 

@@ -1,7 +1,7 @@
-"""The lines and records of a CSV file, and errors in its quotes.
+"""Splits a CSV file into lines and records, and reports quoting errors.
 
-Lines end as on Windows, Unix or old Macs. One rule: a quote that is never closed would swallow the rows after it
-without an error. So a field may span several lines only if its quotes are exactly as CSV wants them.
+Lines may end in CRLF, LF or CR. An unclosed quote would silently swallow the following rows, so a field may span lines
+only if it is quoted strictly.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ _IN_QUOTES = re.compile(rf"\s*{_QUOTED}\s*")
 
 @cache
 def _loose_record(delimiter: str) -> re.Pattern[str]:
-    """Matches a line unless quotes stand within the quotes of a field; `"id";"name"` is not meant as one field.
+    """Returns a pattern for lines without nested quotes. `"id";"name"` does not count as nested.
 
-    Atomic groups, since Python before 3.11.5 loses its place where what `)*+` repeats fails behind its first letter.
+    It uses atomic groups because Python before 3.11.5 mishandles `)*+` when the repeated group fails after its first
+    character.
     """
     mark = re.escape(delimiter)
     follower = rf"[ ;\t|]{_QUOTED}(?![^ ;\t|{mark}\r\n])"
@@ -40,30 +41,30 @@ def _loose_record(delimiter: str) -> re.Pattern[str]:
 
 
 class CsvText:
-    """The records of UTF-8 text. read: gives at most so many bytes, b"" at the end. name: of the file, for errors."""
+    """Reads CSV records from UTF-8 input. `read(size)` returns b"" at the end; `name` is used in errors."""
 
     def __init__(self, read: Callable[[int], bytes], name: str) -> None:
         self._name = name
         self._lines = self._read_lines(read)
         self._current = ""
-        self._passed = 0  # lines that the reader of records has not seen
+        self._passed = 0  # lines skipped before the CSV reader started
         self._last = 0
         self._skips_spaces = False
 
     @property
     def line(self) -> int:
-        """The number of the last line of the newest record."""
+        """The line number at which the latest record ends."""
         return self._passed + self._last
 
     @property
     def is_in_quotes(self) -> bool:
-        """Whether the newest line is one text in quotes."""
+        """Whether the latest line is a single quoted string."""
         return _IN_QUOTES.fullmatch(self._current) is not None
 
     def take_separator(self) -> str | None:
-        """Passes over a first line such as `sep=;`, which is meant for Excel; -> what it says.
+        """Consumes an Excel `sep=;` first line and returns its delimiter, or None.
 
-        Also over `#TYPE`, with which PowerShell's Export-Csv begins.
+        Also consumes the `#TYPE` line that PowerShell's Export-Csv writes.
         """
         first = next(self._lines, "")
         if first.startswith("#TYPE "):
@@ -94,13 +95,13 @@ class CsvText:
         self._passed += sum(1 for _ in islice(self._lines, count))
 
     def look_for_spaces(self, delimiter: str) -> None:
-        """Takes spaces behind delimiters for part of them if the first line, with the names, has one behind each."""
+        """Treats a space after a delimiter as part of it if the header line has one after every delimiter."""
         first = next(self._lines, "")
         self._lines = chain([first], self._lines) if first else self._lines
         self._skips_spaces = first.count(delimiter) == first.count(delimiter + " ") > 0
 
     def records(self, delimiter: str) -> Iterator[list[str]]:
-        """The fields of each record; [] for an empty line. UnfitArchive where the quotes cannot be meant."""
+        """Yields the fields of each record, [] for an empty line. Raises UnfitArchive for invalid quoting."""
         csv.field_size_limit(LINE_CHARACTERS_MAX)
         reader = csv.reader(self._remembered(), delimiter=delimiter, skipinitialspace=self._skips_spaces, strict=True)
         while True:
@@ -121,7 +122,7 @@ class CsvText:
             yield line
 
     def _loosely(self, delimiter: str, first: int, last: int, reason: str) -> list[str]:
-        """A record whose quotes are not CSV's: `"Big" Joe` is `Big Joe`, as everywhere, if it ends with its line."""
+        """Parses a single-line record with non-standard quotes, reading `"Big" Joe` as `Big Joe` as other tools do."""
         if "unexpected end" in reason or "field larger" in reason:
             raise self._unfit(first, "a quote is opened and never closed")
         if last > first:
@@ -140,9 +141,9 @@ class CsvText:
         return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.')
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
-        """The lines, each with its end."""
+        """Yields the lines with their terminators."""
         decoder = codecs.getincrementaldecoder("utf-8")()
-        begun: list[str] = []  # of a line whose end is still to come
+        begun: list[str] = []  # chunks of an unfinished line
         length = 0
         while True:
             chunk = read(_READ_BYTES)
@@ -157,7 +158,7 @@ class CsvText:
                 continue
             lines = io.StringIO("".join([*begun, text]), newline="").readlines()
             begun = []
-            if chunk and not lines[-1].endswith("\n"):  # a carriage return may be half of a line's end
+            if chunk and not lines[-1].endswith("\n"):  # a trailing CR may be the first half of CRLF
                 begun = [lines.pop()]
             length = sum(map(len, begun))
             yield from lines

@@ -1,7 +1,7 @@
-"""Finds first lines of CSV files that do not name the columns as they are read, and says what helps.
+"""Validates the header line of a CSV file and suggests the options that fix it.
 
-People save files without such a line, with a title above it, or with another separator. One rule: what is refused
-here would give wrong rows that look like success, and each message can be followed as it stands.
+Files often have no header, a title above it, or another delimiter. Importing them would appear to succeed but store
+wrong rows, so they are rejected with a hint that can be followed literally.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from rewinddb.model.errors import UnfitArchive
 
 DELIMITERS: Final = ";\t|,^~\x01\x1f"
 _SHOWN_CHARACTERS: Final = 200
-_SPACED: Final = re.compile(r'\S {2,}\S|^[^"]* "[^"]*"')  # aligned columns, or `"name" "age"` without the first quotes
+_SPACED: Final = re.compile(r'\S {2,}\S|^[^"]* "[^"]*"')  # aligned columns, or `"name" "age"` minus its first quotes
 _IF_SPACES: Final = (
     "If its names are separated by spaces, save it with commas (in R: write.csv(data, file, row.names = FALSE)). "
 )
 _NUMBER: Final = r"[-+]?\d+([.,]\d+)*"
-_VALUES: Final = (  # what a column holds and is seldom called
+_VALUES: Final = (  # patterns that are common in values and rare in column names
     re.compile(r"\d{4}-\d\d?-\d\d?([T ].*)?|\d\d?[./]\d\d?[./]\d{2,4}"),
     re.compile(r"[^@\s]{1,64}@[^@\s]{1,255}\.\w{1,63}"),
     re.compile(r"https?://\S+"),
@@ -32,10 +32,12 @@ _VALUES: Final = (  # what a column holds and is seldom called
 
 
 def check_names(names: list[str], first: list[str] | None, name: str, *, is_sure: bool, is_quoted: bool) -> None:
-    """UnfitArchive for a first line whose names cannot be meant.
+    """Raises UnfitArchive if the first line is not a plausible header.
 
-    first: the fields below it, None if there are none. is_sure: what lies between them was said. is_quoted: the line is
-    one text in quotes.
+    Args:
+        first: the first data record, or None.
+        is_sure: the delimiter was given explicitly.
+        is_quoted: the whole line is a single quoted string.
     """
     if names[0].startswith(("[{", '{"')) or names in (["["], ["{"]):
         raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
@@ -78,12 +80,13 @@ def check_distinct(names: list[str], name: str) -> None:
 
 
 def check_delimiter(names: list[str], first: list[str], name: str, delimiter: str) -> None:
-    """UnfitArchive if the names and the first record show that something else separates their fields.
+    """Raises UnfitArchive if the header and the first record indicate another delimiter.
 
-    If another mark cuts both into the same number of fields, and into as many as the delimiter does, that is the one.
+    That is the case if another character splits both into the same number of fields, and into at least as many as
+    `delimiter` does.
     """
     if len(names) == len(first) == 1 and re.match(rf"1( \S+){{{names[0].count(' ') + 1}}}$", first[0]):
-        raise UnfitArchive(  # R writes the number of the row first, and no name above it
+        raise UnfitArchive(  # R starts each row with its number, in a column without a name
             f"The first lines of {name} are {names[0][:_SHOWN_CHARACTERS]!r} and {first[0][:_SHOWN_CHARACTERS]!r}. "
             f"{_IF_SPACES}If they are one column, name it with --custom-header."
         )
@@ -100,7 +103,7 @@ def check_delimiter(names: list[str], first: list[str], name: str, delimiter: st
 
 
 def without_name(fields: list[str], columns: list[str], line: int, name: str) -> UnfitArchive:
-    """The error for a record with a value in a column that has no name."""
+    """Returns the error for a record with a value in an unnamed column."""
     if _could_be_names(fields):
         return UnfitArchive(f"'{name}' line {line} holds the names: {listed(fields)}.", _title(line))
     at = next(at for at, column in enumerate(columns) if not column and fields[at])
@@ -111,7 +114,7 @@ def without_name(fields: list[str], columns: list[str], line: int, name: str) ->
 
 
 def inconsistent(fields: list[str], columns: list[str], line: int, name: str, is_first: bool) -> UnfitArchive:
-    """The error for a record with more or fewer fields than there are names. is_first: it is the first one."""
+    """Returns the error for a record with the wrong number of fields. `is_first` marks the first data record."""
     hint = "Look for a quote or a separator that is missing or too much."
     if len(columns) == 1 or (is_first and len(fields) > len(columns) and _could_be_names(fields)):
         hint = _title(line)
@@ -126,22 +129,22 @@ def inconsistent(fields: list[str], columns: list[str], line: int, name: str, is
 
 
 def listed(fields: list[str]) -> str:
-    """Fields for a message, cut where there are many."""
+    """Formats fields for a message, truncated if long."""
     text = str(fields)
     return text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "..."
 
 
 def shown(delimiter: str | None) -> str:
-    """A delimiter as it is typed after --delimiter."""
+    """Formats a delimiter as it is typed after --delimiter."""
     if delimiter is None or delimiter.isprintable():
         return f"'{delimiter}'"
     return "'\\t'" if delimiter == "\t" else f"$'\\x{ord(delimiter):02x}'"
 
 
 def is_row(names: Sequence[str], first: Sequence[str]) -> bool:
-    """Whether the line with the names is a row like the one below it.
+    """Whether the supposed header looks like the data row below it.
 
-    Years are usual names above numbers, but not for the first column.
+    Numbers count only in the first column, because years are common names for the others.
     """
     if re.fullmatch(_NUMBER, names[0]) and re.fullmatch(_NUMBER, first[0]):
         return True
@@ -166,7 +169,7 @@ def _title(line: int) -> str:
 
 
 def _custom_header(columns: list[str]) -> str:
-    """The flag that names the columns, with what is still to be filled in."""
+    """Returns a --custom-header option with placeholders for missing and duplicate names."""
     seen: set[str] = set()
     names = []
     for at, column in enumerate(columns, 1):

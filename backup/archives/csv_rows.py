@@ -1,6 +1,6 @@
-"""Rows from CSV: every field is a string, empty fields are left out, as in `rethinkdb import`.
+"""Converts CSV to rows. As in `rethinkdb import`, every field is a string and empty fields are omitted.
 
-One rule: a first line that cannot be meant as it is read is refused, since its wrong rows would look like success.
+An implausible header is rejected, because the import would appear to succeed but store wrong rows.
 """
 
 from __future__ import annotations
@@ -37,12 +37,17 @@ def csv_rows(
     is_exported: bool = False,
     note: Callable[[str], None] = lambda text: None,
 ) -> Iterator[list[bytes]]:
-    """The rows of a file as JSON texts, in batches. UnfitArchive where it is malformed.
+    """Yields a file's rows as JSON texts, in batches. Raises UnfitArchive if it is malformed.
 
-    read: gives at most so many bytes of UTF-8, b"" at the end. name: for errors. delimiter: None to detect it. header:
-    names of the columns instead of those in the first line. has_header: whether there is such a line. skip_lines: how
-    many lines stand above it; None to detect a title. is_exported: `export` wrote the file, so its first line holds
-    the names, whatever they look like. note: receives what was detected.
+    Args:
+        read: returns up to that many bytes of UTF-8, and b"" at the end.
+        name: the file's name, for errors.
+        delimiter: None to detect it.
+        header: column names that override those in the file.
+        has_header: whether the file has a header line.
+        skip_lines: number of lines above the header; None to detect a title.
+        is_exported: `export` wrote the file, so its first line is the header whatever it looks like.
+        note: receives messages about what was detected.
     """
     text = CsvText(read, name)
     text.skip(skip_lines or 0)
@@ -72,7 +77,7 @@ def csv_rows(
         text.look_for_spaces(used)
     records = text.records(used)
     columns = list(header) if header is not None else None
-    names: list[str] = []  # in the file
+    names: list[str] = []  # the header in the file
     if has_header:
         first = _first_filled(records)
         names = [name.strip() for name in first or []]
@@ -98,19 +103,19 @@ def csv_rows(
 
 
 def _underlines(fields: list[str], names: list[str]) -> bool:
-    """Whether a record is the line of dashes that sqlcmd of SQL Server puts below the names."""
+    """Whether a record is the line of dashes that SQL Server's sqlcmd prints below the header."""
     if len(fields) != len(names) or max(map(len, fields)) == 1:  # a dash may be a value
         return False
     return all(field == "-" * max(len(name), len(field), 1) for field, name in zip(fields, names, strict=True))
 
 
 def _are(names: list[str], fields: list[str]) -> bool:
-    """Whether a record is the first line of a file that was put behind another one."""
+    """Whether a record repeats the header, as in concatenated files."""
     return [field.strip(_AROUND_NAMES) for field in fields] == names
 
 
 def _batches(records: Iterator[list[str]], columns: list[str], text: CsvText, name: str) -> Iterator[list[bytes]]:
-    # The first column has no name where pandas and R number the rows; another one is below a title.
+    # pandas and R leave the first column, the row number, unnamed. Any other unnamed column suggests a title line.
     unnamed = [at for at, column in enumerate(columns) if not column]
     if unnamed == [0] and len(columns) > 1:
         unnamed = []
@@ -124,7 +129,7 @@ def _batches(records: Iterator[list[str]], columns: list[str], text: CsvText, na
                 continue
             if len(fields) < len(columns) or any(fields[len(columns) :]):
                 raise inconsistent(fields, columns, text.line, name, is_first=is_first)
-            del fields[len(columns) :]  # separators behind the last column
+            del fields[len(columns) :]  # trailing delimiters
         if unnamed and any(fields[at] for at in unnamed):
             raise without_name(fields, columns, text.line, name)
         is_first = False

@@ -1,8 +1,7 @@
-"""`rewinddb dump`: all tables, or some, into one archive that RethinkDB's restore takes.
+"""`rewinddb dump`: writes tables into an archive that RethinkDB's restore also accepts.
 
-Tables stream from the server through the compression into the file or a pipe, without temporary files. The archive
-gets its name only when it is complete and synced. One rule: success is reported only after the counts were compared
-with the server's.
+Tables are streamed through compression into a file or pipe, without staging. The archive gets its final name only when
+it is complete and synced, and after the row counts have been compared with the server's.
 """
 
 from __future__ import annotations
@@ -38,7 +37,13 @@ from rewinddb.os_calls import sync_file, sync_path
 
 @dataclass(frozen=True)
 class DumpOptions:
-    """file: None for standard output. top: the archive's top folder. level: None for the codec's own."""
+    """Options of a dump.
+
+    Attributes:
+        file: None for standard output.
+        top: the archive's top-level directory.
+        level: compression level; None for the codec's default.
+    """
 
     target: Target
     file: Path | None
@@ -55,18 +60,18 @@ class DumpOptions:
 
 @dataclass
 class DumpSummary:
-    """What was done, for the lines at the end."""
+    """The totals of a dump or export."""
 
     rows: int = 0
     tables: int = 0
     indexes: int = 0
     hooks: int = 0
-    is_one_point: bool = False  # `--json` tells it
+    is_one_point: bool = False  # whether all tables are from one snapshot; shown by `--json`
     bytes: int = 0
     seconds: float = 0.0
 
     def line(self) -> str:
-        """RethinkDB's line, which scripts look for."""
+        """Returns the summary line in RethinkDB's format, which scripts look for."""
         return (
             f"{plural(self.rows, 'row', 'rows')} exported from {plural(self.tables, 'table', 'tables')}, "
             f"with {plural(self.indexes, 'secondary index', 'secondary indexes')}, "
@@ -75,13 +80,13 @@ class DumpSummary:
 
 
 def default_top() -> str:
-    """`rethinkdb_dump_<date>`; without colons where file names cannot have them."""
+    """Returns `rethinkdb_dump_<date>`, without colons on systems that forbid them in file names."""
     clock = "%H-%M-%S" if sys.platform in ("win32", "cygwin") else "%H:%M:%S"
     return datetime.now().strftime(f"rethinkdb_dump_%Y-%m-%dT{clock}")
 
 
 def dump(options: DumpOptions, say: Callable[[str], None]) -> DumpSummary:
-    """Makes the archive. say: for notices to the user. Raises RewindError; then there is no archive."""
+    """Writes the archive; `say` receives notices. On RewindError, no archive is left."""
     began = time.monotonic()
     with (
         open_source(options.target, options.selection, say, options.outdated) as source,
@@ -99,7 +104,7 @@ def _write(options: DumpOptions, source: Source, raw: IO[bytes]) -> DumpSummary:
         int(time.time()),
         threads=options.threads,
         temp_dir=options.temp_dir,
-        can_rewind=options.file is not None,  # what standard output is opened for is not ours to know
+        can_rewind=options.file is not None,  # standard output may be a pipe or in append mode
     )
     streams = RowStreams(source, options.clients)
     total = sum(table.rows_estimate for table in source.tables)
@@ -142,7 +147,7 @@ def _info(table: SourceTable) -> bytes:
 
 
 def write_rows(output: TarOutput, path: str, batches: Iterable[list[bytes]], bar: Bar) -> TableSum:
-    """One table's .json; -> what it came to."""
+    """Writes one table's .json member and returns its row count, size and hash."""
     digest = hashlib.sha256()
     member = output.begin(path)
     rows = size = 0
@@ -163,12 +168,12 @@ def write_rows(output: TarOutput, path: str, batches: Iterable[list[bytes]], bar
 
 
 def one_line(row: bytes) -> bytes:
-    """The row without line breaks; in JSON they can only be white space between tokens."""
+    """Replaces a row's line breaks, which in JSON can only be white space between tokens."""
     return row.replace(b"\n", b" ").replace(b"\r", b" ") if b"\n" in row or b"\r" in row else row
 
 
 def _check_counts(source: Source, sums: dict[str, TableSum]) -> None:
-    """With a view the counts must be the server's; without one the tables must at least be the same."""
+    """Checks that no table was replaced and, with a view, that the row counts match the server's."""
     check_still_there(source)
     if source.view is None:
         return
@@ -186,15 +191,15 @@ def now_text() -> str:
 
 
 def give_name(complete: Path, name: Path) -> None:
-    """Renames a file or folder, so that the name outlives a power cut. Raises OSError."""
+    """Renames a file or directory durably. Raises OSError."""
     complete.replace(name)
-    with suppress(PermissionError):  # a folder that may only be written to cannot be opened
+    with suppress(PermissionError):  # a write-only directory cannot be opened
         sync_path(name.parent)
 
 
 @contextmanager
 def destination(file: Path | None) -> Iterator[IO[bytes]]:
-    """Where the archive goes. A file has the ending .part until it is complete, and only its owner may read it."""
+    """Opens the archive's output. A file has the suffix .part until it is complete, and only its owner may read it."""
     if file is None:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
@@ -208,7 +213,7 @@ def destination(file: Path | None) -> Iterator[IO[bytes]]:
             sync_file(raw.fileno())
         give_name(part, file)
     except OSError as error:
-        with suppress(OSError):  # where no file can be made, none can be removed
+        with suppress(OSError):  # fails too if the file could not be created
             part.unlink()
         raise ToolFailed(f"Cannot write {file}: {error.strerror or error}.") from error
     except BaseException:

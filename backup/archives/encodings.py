@@ -80,7 +80,7 @@ class Detection:
     is_clear: bool
 
     def hint(self) -> str:
-        """Returns a sentence that shows one word in each candidate."""
+        """Returns a hint that shows one word as each candidate decodes it."""
         shown = self.candidates[:_SHOWN]
         if not shown:
             return "Name what it is in with --encoding, such as utf-16."
@@ -105,7 +105,7 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Detectio
     best = max(shares.values(), default=0.0)
     candidates = [one for one in by_words.values() if shares[one.words] >= _PLAUSIBLE * best]
     _rank(candidates, b" ".join(words))
-    if b"\r" in sample and b"\n" not in sample:  # only programs for the Mac end lines so
+    if b"\r" in sample and b"\n" not in sample:  # only classic Mac programs end lines with CR
         candidates.sort(key=lambda one: "mac-roman" not in one.encodings)
     if not candidates or shares[candidates[0].words] < max(best, _PLAUSIBLE):
         return Detection(candidates, is_clear=False)

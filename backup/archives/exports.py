@@ -1,7 +1,7 @@
-"""`rewinddb export`: tables into a folder of files, `<folder>/<db>/<table>.json|csv|ndjson` and `.info`.
+"""`rewinddb export`: writes tables as files, `<folder>/<db>/<table>.json|csv|ndjson` and `.info`.
 
-The folder is made beside its place under another name and gets its own only when it is complete. One rule: what is
-written can be read again by `rewinddb import` and, csv and json, by `rethinkdb import`.
+The directory is written under a temporary name and renamed when it is complete. `rewinddb import` reads all formats,
+and `rethinkdb import` reads csv and json.
 """
 
 from __future__ import annotations
@@ -36,9 +36,13 @@ _FORMULAS = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
 
 @dataclass(frozen=True)
 class ExportOptions:
-    """folder: must not exist. form: json, csv or ndjson. fields: only these, in this order for csv.
+    """Options of an export.
 
-    for_spreadsheet: csv whose texts are texts in a spreadsheet, too, not formulas.
+    Attributes:
+        folder: must not exist.
+        form: json, csv or ndjson.
+        fields: export only these; for csv, in this order.
+        for_spreadsheet: escape csv values that a spreadsheet would evaluate as formulas.
     """
 
     target: Target
@@ -58,10 +62,10 @@ def default_folder() -> Path:
 
 
 def export(options: ExportOptions, say: Callable[[str], None]) -> DumpSummary:
-    """Makes the folder; say: for notices. Raises RewindError; then there is no folder."""
+    """Writes the directory; `say` receives notices. On RewindError, no directory is left."""
     began = time.monotonic()
     with open_source(options.target, options.selection, say, options.outdated) as source:
-        is_one_point = source.view is not None  # the view ends with the source
+        is_one_point = source.view is not None  # read now: closing the source clears the view
         try:
             options.folder.parent.mkdir(parents=True, exist_ok=True)
             partial = Path(tempfile.mkdtemp(prefix=f"{options.folder.name}_partial_", dir=options.folder.parent))
@@ -107,7 +111,7 @@ def _write_table(
     bar: Bar,
     say: Callable[[str], None],
 ) -> int:
-    """One table's two files; -> its rows."""
+    """Writes a table's data and .info files and returns its row count."""
     database = folder / table.name.database
     database.mkdir(exist_ok=True)
     info = info_bytes(table.info, table.indexes, table.hook, table.settings)
@@ -140,10 +144,10 @@ def file_texts(
     *,
     for_spreadsheet: bool = False,
 ) -> Iterator[bytes]:
-    """The content of a table's file, piece by piece, from the JSON texts of its rows."""
+    """Yields the content of a table's file in chunks, from the JSON texts of its rows."""
     if form == "csv":
         if for_spreadsheet:
-            yield BOM_UTF8  # without which Excel takes the file for Windows-1252
+            yield BOM_UTF8  # otherwise Excel reads the file as Windows-1252
         yield from _csv_texts(batches, fields or ChosenFields(()), delimiter, _as_text if for_spreadsheet else str)
         return
     separator, begin, end = (b"\n", b"", b"\n") if form == "ndjson" else (b",\n", b"[\n", b"\n]\n")
@@ -162,7 +166,7 @@ def file_texts(
 def _csv_texts(
     batches: Iterator[list[bytes]], fields: ChosenFields, delimiter: str, text: Callable[[str], str]
 ) -> Iterator[bytes]:
-    """Strings as `text` gives them, everything else as JSON, missing fields empty."""
+    """Yields CSV. Strings pass through `text`, other values become JSON, and missing fields are empty."""
     buffer = io.StringIO(newline="")
     writer = csv.writer(buffer, delimiter=delimiter)
     first = next((batch for batch in batches if batch), [])
@@ -181,5 +185,5 @@ def _cell(value: Any, text: Callable[[str], str]) -> str:
 
 
 def _as_text(value: str) -> str:
-    """What a spreadsheet would take for a formula gets a ' in front."""
+    """Prefixes an apostrophe to a value that a spreadsheet would evaluate as a formula."""
     return f"'{value}" if value.lstrip()[:1] in _FORMULAS else value

@@ -1,7 +1,7 @@
-"""Recognizes files by their first bytes where a command cannot read them.
+"""Recognizes compressed and unsupported files by their first bytes.
 
-Users compress files twice, save workbooks under the name of a text, and download error pages. One rule: whoever reads
-users' files asks here first, so the message names the kind of file and what helps, not a wrong byte.
+Users compress files twice, save workbooks as .csv and download error pages. Every reader of user files checks here
+first, so that the error names the file type and a remedy.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from typing import Final
 
 from rewinddb.model.errors import UnfitArchive
 
-START_BYTES: Final = 512  # as many as `refuse_foreign` wants to see
+START_BYTES: Final = 512  # bytes that `refuse_foreign` needs
 _AS_TEXT: Final = "Save or export it as CSV or JSON first."
-# first bytes, what it is, what helps restore, what helps import
+# (magic bytes, description, hint for restore, hint for import)
 _FOREIGN: Final = (
     (
         b"PK\x03\x04",
@@ -41,15 +41,16 @@ _PACKED: Final = (
 
 
 def packing_of(start: bytes) -> str | None:
-    """gz, zst, bz2 or xz; None for a file that is not packed in a way that is read here."""
+    """Returns "gz", "zst", "bz2" or "xz", or None if the file has no supported compression."""
     name = next((name for mark, name in _PACKED if start.startswith(mark)), None)
     return None if name == "bz2" and not start[3:4].isdigit() else name
 
 
 def refuse_foreign(start: bytes, name: str, is_archive: bool) -> None:
-    """UnfitArchive if what begins with `start` is neither an archive nor a text. name: of the file, for the message.
+    """Raises UnfitArchive if `start` identifies an unsupported file type.
 
-    is_archive: whether an archive of tables is wanted; else a text with rows.
+    `name` is used in the message. `is_archive` says whether a dump archive is expected, rather than a text file of
+    rows.
     """
     for mark, what, for_restore, for_import in _FOREIGN:
         if start.startswith(mark):

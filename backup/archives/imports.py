@@ -1,7 +1,6 @@
-"""`rewinddb import`: a folder of files as export makes it, or one file into one table.
+"""`rewinddb import`: loads a directory that `export` wrote, or one file into one table.
 
-One rule: a file's name decides how it is read. A file that is not understood is named in a warning, never skipped in
-silence.
+A file's name determines its format. Unrecognized files cause a warning and are never skipped silently.
 """
 
 from __future__ import annotations
@@ -35,15 +34,19 @@ from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import TableName
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 
-_OF_MONGODB = ("$oid", "$date", "$numberLong")  # in what mongoexport writes
+_OF_MONGODB = ("$oid", "$date", "$numberLong")  # keys that mongoexport writes
 
 
 @dataclass(frozen=True, kw_only=True)
 class ImportOptions(LoadingOptions):
-    """Either `folder`, or `file` and `table`. form: json, ndjson, csv or tsv, for `file`; None: by its name.
+    """Options of an import: either `folder`, or `file` and `table`.
 
-    encoding: as `encoding_named` gives it; delimiter, skip_lines: of csv. None for any of these three: detect it.
-    header: names of csv columns; has_header: whether the first line holds them.
+    Attributes:
+        form: json, ndjson, csv or tsv; None to infer it from the name of `file`.
+        encoding: as `encoding_named` returns it; None to detect it.
+        delimiter, skip_lines: for csv; None to detect them.
+        header: names of the csv columns.
+        has_header: whether the csv has a header line.
     """
 
     folder: Path | None = None
@@ -59,13 +62,13 @@ class ImportOptions(LoadingOptions):
 
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], say: Callable[[str], None]) -> RestoreSummary:
-    """Fills the server; warn: what was left out; say: notes. Raises RewindError."""
+    """Runs the import. `warn` receives what was skipped, `say` notices. Raises RewindError."""
     began = time.monotonic()
     session = Session(options.target)
     try:
         _, version = server_version(session)
         files = _files(options, warn)
-        note = cache(lambda text: say(f"NOTE: {text}"))  # once, though the start of a file is read twice
+        note = cache(lambda text: say(f"NOTE: {text}"))  # deduplicated: the start of a file is read twice
         plans = [_planned(options, file, note) for file in files]
         if options.with_indexes:
             for plan in plans:
@@ -91,7 +94,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], say: Calla
 
 
 def _files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFile]:
-    """What is to be loaded. Raises ToolFailed if that is nothing, or less than was asked for."""
+    """Returns the files to load. Raises ToolFailed if there are none or a selected table is missing."""
     if options.file is not None:
         assert options.table is not None
         file = one_file(options.file, options.table, options.form)
@@ -125,13 +128,13 @@ def _files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFil
 
 
 def _planned(options: ImportOptions, file: TableFile, note: Callable[[str], None]) -> Planned:
-    """What a file is to become. UnfitArchive if its first rows show that it would be something else than is meant."""
+    """Plans a file's import from its first rows. Raises UnfitArchive if they show a mistake in the options."""
     info = file.info or TableInfo()
     rows = []
     if file.path.is_file():  # a pipe can be read only once
         batches = (batch for batch in _rows(options, file, _chosen(options), lambda size: None, note) if batch)
         rows = next(batches, [])
-        if len(rows) == 1:  # the only one, or the first line
+        if len(rows) == 1:  # the only row, or just the first line
             rows = rows + next(batches, [])
     key = _key_of(options, file)
     documents = list(map(document_of, rows))
@@ -147,7 +150,7 @@ def _key_of(options: ImportOptions, file: TableFile) -> str:
 
 
 def _likely_key(documents: list[dict[str, Any]], key: str) -> str | None:
-    """The field that is the key under another name, if no document has the key: such as `ID` or `_id` for `id`."""
+    """If no document has `key`, returns a field that looks like it, such as `ID` or `_id` for `id`."""
     if any(key in document for document in documents):
         return None
     fields = {field for document in documents for field, value in document.items() if not isinstance(value, dict)}
@@ -155,7 +158,7 @@ def _likely_key(documents: list[dict[str, Any]], key: str) -> str | None:
 
 
 def _notes(documents: list[dict[str, Any]], key: str) -> Iterator[str]:
-    """What the first rows of a file hold that may not be meant."""
+    """Yields notices about likely mistakes in the first rows of a file."""
     likely = _likely_key(documents, key)
     if likely is not None:
         yield (
@@ -236,9 +239,9 @@ def _rows(
                     note=note,
                 )
             else:
-                is_empty_table = file.form == "ndjson" and file.info is not None  # which `export` writes as nothing
+                is_empty_table = file.form == "ndjson" and file.info is not None  # `export` writes an empty file
                 batches = json_rows(text.read, name, options.row_bytes_max, may_be_empty=is_empty_table)
-                if file.info is None:  # what `export` wrote are rows, whatever they look like
+                if file.info is None:  # files from `export` hold rows, whatever they look like
                     batches = _unwrapped(batches, _key_of(options, file), name, note)
             for batch in batches:
                 yield batch if fields is None else list(map(fields.only, batch))

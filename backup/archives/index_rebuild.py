@@ -1,7 +1,7 @@
-"""`rewinddb index-rebuild`: makes indexes anew that a newer version of the server calls outdated.
+"""`rewinddb index-rebuild`: rebuilds the indexes that the server reports as outdated.
 
-A copy of the index is built under another name and then replaces the old one, so queries always have an index. One
-rule: a copy that an earlier run left behind is removed first.
+Each index is built under a temporary name and then replaces the old one, so queries always have an index. Temporary
+indexes left by an earlier run are dropped first.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _WAIT_S = 0.1
 
 @dataclass(frozen=True)
 class RebuildOptions:
-    """concurrent: how many indexes are built at once. force: also those that are not outdated."""
+    """`concurrent` indexes are built at a time. `force` includes those that are not outdated."""
 
     target: Target
     selection: Selection
@@ -50,7 +50,7 @@ class _Rebuild:
 
 
 def rebuild(options: RebuildOptions, say: Callable[[str], None]) -> int:
-    """Rebuilds; -> how many. Raises RewindError."""
+    """Rebuilds the indexes and returns their number. Raises RewindError."""
     session = Session(options.target)
     try:
         waiting = deque(_to_rebuild(session, options))
@@ -74,7 +74,7 @@ def rebuild(options: RebuildOptions, say: Callable[[str], None]) -> int:
 
 
 def _to_rebuild(session: Session, options: RebuildOptions) -> list[_Rebuild]:
-    """The indexes in question, after copies of an earlier run were dropped."""
+    """Drops leftover temporary indexes and returns the indexes to rebuild."""
     configs = session.run("all tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
     present = [TableName(config["db"], config["name"]) for config in configs]
     databases = session.run("list dbs", r.db_list())

@@ -1,13 +1,13 @@
-"""What is in a dump file, and where: RethinkDB's layout, with three kinds of members that its tools pass over.
+r"""The layout of a dump archive: RethinkDB's, with three additions that its tools ignore.
 
-    <top>/contents.rewinddb      first; which tables follow, taken when, at one point in time or not
-    <top>/<db>/<table>.info      all of them before any rows: primary key, indexes, hook, and under the key
-                                 "rewinddb" the table's settings
-    <top>/<db>/<table>.json      the rows, "[\\n" row ",\\n" row … "\\n]\\n", one on a line
-    <top>/manifest.rewinddb      last; rows, bytes and SHA-256 of every .json; users and permissions
+    <top>/contents.rewinddb      first: the tables, the time of the dump, and whether it is one snapshot
+    <top>/<db>/<table>.info      before any rows: primary key, indexes, write hook, and the table's settings
+                                 under the key "rewinddb"
+    <top>/<db>/<table>.json      the rows, one per line: "[\n" row ",\n" row … "\n]\n"
+    <top>/manifest.rewinddb      last: row count, size and SHA-256 of every .json; users and permissions
 
-`rethinkdb restore` looks at names that end in .json, .csv and .info and at nothing else, and reads from an .info
-the keys it knows. One rule: archives of strangers are read too, so whatever is read is checked for its type first.
+`rethinkdb restore` reads only names that end in .json, .csv and .info, and only the .info keys that it knows. Archives
+may be untrusted, so the type of every value is checked.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ DATA_SUFFIXES = (".json", ".csv", ".ndjson")
 
 @dataclass(frozen=True)
 class ArchivePath:
-    """Where a member belongs. kind: "contents", "manifest", "info" or a suffix of data."""
+    """The meaning of an archive member's path. `kind` is "contents", "manifest", "info" or a data file suffix."""
 
     kind: str
     top: str
@@ -43,7 +43,7 @@ class ArchivePath:
 
 
 def place_of(path: str) -> ArchivePath | None:
-    """The place of a member; None if it is none of ours and is passed over. UnfitArchive for tricks with paths."""
+    """Parses a member's path. Returns None for a member to ignore. Raises UnfitArchive for an unsafe path."""
     suffix = re.search(r"\.[A-Za-z]+$", path)
     parts = path.split("/")
     while len(parts) > 1 and parts[0] == ".":  # tar czf FILE ./FOLDER
@@ -71,7 +71,7 @@ def place_of(path: str) -> ArchivePath | None:
 
 
 def is_of_macos(parts: Sequence[str]) -> bool:
-    """Whether a file is one of those that macOS puts beside each other one, for what its disk cannot hold."""
+    """Whether a file is macOS metadata, such as `._name` or `.DS_Store`."""
     return parts[-1].startswith("._") or parts[-1] == ".DS_Store" or "__MACOSX" in parts
 
 
@@ -80,13 +80,13 @@ def is_of_macos(parts: Sequence[str]) -> bool:
 
 @dataclass(frozen=True)
 class IndexInfo:
-    """A secondary index. function: binary pseudo-type, or None where the archive has only the name."""
+    """A secondary index. `function` is a binary pseudo-type, or None if the archive has only the name."""
 
     name: str
     function: dict[str, Any] | None = None
 
     def problem(self) -> str | None:
-        """Why the function cannot be restored here, None if it can. UnfitArchive if it is damaged."""
+        """Returns why the function cannot be restored, or None if it can. Raises UnfitArchive if it is damaged."""
         if self.function is None:
             return "the archive holds its name, but not its function"
         try:
@@ -100,7 +100,7 @@ class IndexInfo:
 
 @dataclass(frozen=True)
 class TableInfo:
-    """What an .info says. primary_key is None if it does not. hook: binary pseudo-type of the write hook."""
+    """The content of an .info file. `primary_key` is None if absent; `hook` is a binary pseudo-type."""
 
     primary_key: str | None = None
     indexes: tuple[IndexInfo, ...] = ()
@@ -108,7 +108,7 @@ class TableInfo:
     settings: dict[str, Any] = field(default_factory=dict)
 
     def check(self, table: TableName) -> None:
-        """UnfitArchive if an index's or the hook's function is damaged, so that it never reaches a server."""
+        """Raises UnfitArchive if an index or hook function is damaged, so that it never reaches a server."""
         for index in self.indexes:
             try:
                 index.problem()
@@ -122,7 +122,7 @@ class TableInfo:
 
 
 def parse_info(data: bytes, table: TableName) -> TableInfo:
-    """Any version's .info: without hook, without the indexes' functions, with the indexes' names only. UnfitArchive."""
+    """Parses an .info file of any version; older ones lack the hook or the index functions. Raises UnfitArchive."""
     raw = _json_object(data, f"{table}.info")
     primary_key = raw.get("primary_key")
     if primary_key is not None and not isinstance(primary_key, str):
@@ -149,7 +149,7 @@ def parse_info(data: bytes, table: TableName) -> TableInfo:
 def info_bytes(
     info: dict[str, Any], indexes: list[dict[str, Any]], hook: dict[str, Any] | None, settings: dict[str, Any]
 ) -> bytes:
-    """The .info of a table from its `info()`, `index_status()`, `get_write_hook()` and settings."""
+    """Encodes a table's .info from its `info()`, `index_status()`, `get_write_hook()` and settings."""
     whole = {**info, "indexes": indexes, "write_hook": hook, "rewinddb": {"settings": settings}}
     return orjson.dumps(whole) + b"\n"
 
@@ -179,9 +179,12 @@ def _binary(value: Any, where: str) -> dict[str, Any]:
 
 @dataclass
 class Contents:
-    """The first member. rows: estimates, for progress only. view: whether all tables are of one point in time.
+    """The first member of an archive.
 
-    log_index: which point that is, in the server's log; 0 if it did not say.
+    Attributes:
+        view: whether all tables are from one snapshot.
+        rows: estimated row counts, for progress only.
+        log_index: the snapshot's log index; 0 if unknown.
     """
 
     created: str
@@ -194,7 +197,7 @@ class Contents:
 
 @dataclass
 class TableSum:
-    """What a table's .json must come to."""
+    """The row count, size and hash of a table's .json."""
 
     rows: int
     bytes: int
@@ -203,7 +206,7 @@ class TableSum:
 
 @dataclass
 class Manifest:
-    """The last member. tables: by `db.table`. users and permissions: None if the dump was not of everything."""
+    """The last member. `tables` is keyed by `db.table`. `users` and `permissions` are None in a partial dump."""
 
     tables: dict[str, TableSum]
     users: list[dict[str, Any]] | None = None
@@ -217,7 +220,7 @@ def encode(part: Contents | Manifest) -> bytes:
 
 
 def parse_contents(data: bytes) -> Contents:
-    """Raises UnfitArchive, also for a format of a later version."""
+    """Raises UnfitArchive if the data is malformed or has a newer format."""
     raw = _json_object(data, CONTENTS)
     _check_format(raw)
     rows = _typed(raw, "rows", dict, CONTENTS)
@@ -233,7 +236,7 @@ def parse_contents(data: bytes) -> Contents:
 
 
 def parse_manifest(data: bytes) -> Manifest:
-    """Raises UnfitArchive, also for a format of a later version."""
+    """Raises UnfitArchive if the data is malformed or has a newer format."""
     raw = _json_object(data, MANIFEST)
     _check_format(raw)
     tables = {}

@@ -1,7 +1,7 @@
-"""Puts rows into tables over several connections at once: the writing half of restore and import.
+"""Inserts rows over several connections in parallel, for `restore` and `import`.
 
-One thread hands over batches; a bounded queue holds it back. One rule: a row counts as written only when the
-server said so, and what is tried again after a lost connection can neither double a row nor hide another one.
+One thread submits batches to a bounded queue. A row counts as written only when the server has acknowledged it. A retry
+after a lost connection neither duplicates a row nor hides a key conflict.
 """
 
 from __future__ import annotations
@@ -32,10 +32,12 @@ class DuplicateKey(ToolFailed):
 
 @dataclass(frozen=True, kw_only=True)
 class LoadingOptions:
-    """What `restore` and `import` have in common. create: settings of new tables, such as `shards`.
+    """Options shared by `restore` and `import`.
 
-    force: rows replace those with the same key, which are an error otherwise. keep_partial: a load that fails keeps its
-    rows.
+    Attributes:
+        force: replace rows with the same key instead of failing.
+        keep_partial: keep the rows of a load that fails.
+        create: options for new tables, such as `shards`.
     """
 
     target: Target
@@ -53,9 +55,11 @@ class LoadingOptions:
 
 @dataclass
 class LoadedTable:
-    """A table that is being filled. has_hook: whether rows must be kept from a write hook.
+    """A table that is being loaded.
 
-    makes_keys: whether there were rows without a primary key, which would come twice if they were loaded again.
+    Attributes:
+        has_hook: writes must bypass a write hook.
+        makes_keys: some rows had no primary key, and would be duplicated by a second load.
     """
 
     name: TableName
@@ -70,10 +74,10 @@ class LoadedTable:
 
 
 class Loader:
-    """Writers over several connections. Use: `put` batches, then `finish`; on an error `stop`."""
+    """A pool of writer threads. Call `put` for each batch, then `finish`, or `stop` after an error."""
 
     def __init__(self, options: LoadingOptions, bar: Bar, job: str | None = None) -> None:
-        """job: with a random number, it labels the queries, so that `writes` shows them apart from all others."""
+        """`job` and a random suffix label the queries, so that `writes` can show them separately."""
         clients = options.clients
         self._label = {} if job is None else {LABEL: f"{job} {secrets.token_hex(3)}"}
         self._options = options
@@ -85,7 +89,7 @@ class Loader:
             thread.start()
 
     def put(self, table: LoadedTable, rows: list[bytes]) -> None:
-        """Hands rows over, in batches of bounded length. Raises what a writer raised."""
+        """Queues rows in batches of bounded size. Re-raises a writer's error."""
         table.rows_read += len(rows)
         batch: list[bytes] = []
         size = 0
@@ -99,7 +103,7 @@ class Loader:
             self._hand_over((table, batch))
 
     def finish(self) -> None:
-        """Returns when every row is written. Raises what a writer raised."""
+        """Waits until every row is written. Re-raises a writer's error."""
         for _ in self._threads:
             self._hand_over(None)
         for thread in self._threads:
@@ -107,7 +111,7 @@ class Loader:
         self._raise_error()
 
     def stop(self, keep: bool = False) -> None:
-        """Ends the writers after an error. keep: what was handed over is written first, as far as it can be."""
+        """Stops the writers after an error. With `keep`, first tries to write the queued rows."""
         if keep:
             with suppress(RewindError, ReqlError):
                 self.finish()
@@ -141,7 +145,7 @@ class Loader:
                 self._write(session, *item)
         except (RewindError, ReqlError) as error:
             self._error = self._error or error
-        except Exception as error:  # the one who hands over rows must hear of anything that ends a writer
+        except Exception as error:  # the producer must learn of anything that stops a writer
             self._error = self._error or error
         finally:
             session.close()
@@ -183,14 +187,14 @@ class Loader:
         except ReqlCompileError as error:
             if not label or LABEL not in error.message:
                 raise
-            self._label = {}  # RethinkDB and earlier versions do not know the option, and have written nothing
+            self._label = {}  # RethinkDB and earlier versions reject the option before writing anything
             return self._insert(session, table, rows, conflict)
 
     def _conflict_when_repeated(self, table: LoadedTable, rows: list[bytes]) -> Any:
-        """Some of the rows may be there already from the first try: those are fine, other ones are not."""
+        """Returns the conflict option for a retry, which tolerates rows that the first attempt wrote."""
         try:
             have_keys = all(table.primary_key in orjson.loads(row) for row in rows)
-        except orjson.JSONDecodeError as error:  # which may be why the server did not take them
+        except orjson.JSONDecodeError as error:  # possibly the cause of the failure
             raise ToolFailed(f"A row for {table.name} has a value that no server takes: {error}.") from error
         if not have_keys:
             raise ToolFailed(

@@ -1,7 +1,7 @@
-"""Indexes and write hooks for servers of any version.
+"""Creates and compares indexes across server versions.
 
-A RethinkDB has write hooks since 2.4, and takes the stored form of an index's function from servers up to its own
-version. RewindDB's is that of 2.4. One rule: older servers are given the function as a term, like a query of a driver.
+RethinkDB has write hooks since 2.4, and accepts serialized index functions only from its own or earlier versions.
+RewindDB uses the 2.4 format, so older servers get the function as a ReQL term instead.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def has_write_hooks(version: Version) -> bool:
 def create_index(
     session: Session, what: str, table: Any, name: str, function: dict[str, Any], version: Version
 ) -> None:
-    """Makes an index on a server of this version. function: as `index_status` gives it. Raises ToolFailed."""
+    """Creates an index from a `function` as `index_status` returns it. Raises ToolFailed."""
     if version >= _SINCE:
         session.run(what, table.index_create(name, r.expr(function)))
         return
@@ -37,12 +37,12 @@ def create_index(
 
 
 def is_same_index(one: dict[str, Any], other: dict[str, Any]) -> bool:
-    """Whether two functions, as `index_status` gives them, are the same in the forms of different versions."""
+    """Whether two serialized index functions are equivalent, even if different versions wrote them."""
     if one == other:
         return True
     try:
         return _meaning(one) == _meaning(other)
-    except UnfitArchive:  # of a version that is not known here
+    except UnfitArchive:  # unknown serialization version
         return False
 
 

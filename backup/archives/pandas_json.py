@@ -1,7 +1,7 @@
-"""Recognizes JSON files in which pandas wrote a whole table as one object.
+"""Rejects JSON files in which pandas wrote a whole table as one object.
 
-`DataFrame.to_json` does so unless it is told otherwise, and such an object looks like one row. One rule: only what
-pandas writes is refused, with the call that writes rows.
+`DataFrame.to_json` does so by default, and the result looks like a single row. Only pandas' own layouts are rejected,
+with a hint that shows the call that writes rows.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _CALL = 'Write rows: df.to_json(file, orient="records").'
 
 
 def refuse_pandas_table(rows: list[bytes], name: str) -> None:
-    """UnfitArchive if the only row of a file is a table of pandas. rows: the first ones. name: for the error."""
+    """Raises UnfitArchive if `rows`, the first rows of the file `name`, are a single pandas table."""
     if len(rows) != 1:
         return
     document = document_of(rows[0])
@@ -32,5 +32,5 @@ def refuse_pandas_table(rows: list[bytes], name: str) -> None:
 
 
 def _are_numbers(labels: Collection[str]) -> bool:
-    """Whether these are the labels that pandas gives to rows: 0, 1, 2 and so on."""
+    """Whether these are pandas' default row labels: 0, 1, 2 and so on."""
     return list(labels) == [str(at) for at in range(len(labels))]

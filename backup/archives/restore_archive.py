@@ -1,9 +1,10 @@
-"""`rewinddb restore FILE`: an archive of ours or of `rethinkdb dump` back into a server.
+"""`rewinddb restore FILE`: loads an archive of `rewinddb dump` or `rethinkdb dump` into a server.
 
-The archive is read as a stream, and nothing is unpacked to disk. In RethinkDB's archives the descriptions of the
-tables may come after the rows. Then a file is read twice, the first time for the descriptions only; from a pipe, such
-rows wait compressed in memory, beyond SPOOL_BYTES in an unnamed file. One rule: everything that can be checked is
-checked before the server is changed, and the rest before success is reported.
+The archive is streamed, not unpacked to disk. In RethinkDB's archives a table's .info may follow its rows. A file is
+then read twice, first for the .info members only. From a pipe, such rows are buffered compressed in memory, and beyond
+SPOOL_BYTES in an unnamed file.
+
+Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ _READ_BYTES = 1 << 20
 
 @dataclass(frozen=True, kw_only=True)
 class RestoreOptions(LoadingOptions):
-    """file: None for standard input."""
+    """Options of a restore. `file` is None for standard input."""
 
     file: Path | None
     renames: Renames
@@ -65,7 +66,7 @@ class RestoreOptions(LoadingOptions):
 
 @dataclass
 class RestoreSummary:
-    """What was done, for the lines at the end. is_verified: the archive had sums, and they were right."""
+    """The totals of a restore or import. `is_verified` means that the archive had checksums and they matched."""
 
     rows: int = 0
     tables: int = 0
@@ -76,7 +77,7 @@ class RestoreSummary:
     seconds: float = 0.0
 
     def line(self) -> str:
-        """RethinkDB's line, which scripts look for."""
+        """Returns the summary line in RethinkDB's format, which scripts look for."""
         return (
             f"{plural(self.rows, 'row', 'rows')} imported to {plural(self.tables, 'table', 'tables')} "
             f"in {self.seconds:.2f} secs"
@@ -84,7 +85,7 @@ class RestoreSummary:
 
 
 def restore(options: RestoreOptions, say: Callable[[str], None], warn: Callable[[str], None]) -> RestoreSummary:
-    """Fills the server. say: notices; warn: what could not be restored beside the rows. Raises RewindError."""
+    """Runs the restore. `say` receives notices, `warn` what failed apart from rows. Raises RewindError."""
     began = time.monotonic()
     session = Session(options.target)
     try:
@@ -109,7 +110,7 @@ def restore(options: RestoreOptions, say: Callable[[str], None], warn: Callable[
 
 
 class _Restore:
-    """One run: from reading the archive to the last comparison."""
+    """The state of one restore."""
 
     def __init__(
         self,
@@ -138,7 +139,7 @@ class _Restore:
         self._loader = Loader(options, bar, "restore")
 
     def read(self) -> None:
-        """All members of the archive; rows go to the writers as they are met."""
+        """Reads all members of the archive, passing rows to the writers as they arrive."""
         try:
             if self._options.file is not None and not self._begins_with_contents():
                 self._read_infos()
@@ -160,7 +161,7 @@ class _Restore:
             raise
 
     def finish(self) -> RestoreSummary:
-        """Compares, then makes what belongs to full tables."""
+        """Verifies the rows, then restores indexes, write hooks and users."""
         self._compare()
         plans = list(self._plans.values())
         check_counts(self._session, list(self._tables.values()))
@@ -195,7 +196,7 @@ class _Restore:
             raise ToolFailed(f"Cannot read {self._options.file}: {error.strerror or error}.") from error
 
     def _members(self, bar: bool = True) -> Iterator[tuple[ArchivePath, TarMember]]:
-        """The members that mean something, and belong to selected tables. UnfitArchive for a second top folder."""
+        """Yields the known members of the selected tables. Raises UnfitArchive for a second top-level directory."""
         seen: set[tuple[str, TableName | None]] = set()
         top = other = None
         with self._stream(self._bar if bar else None) as stream:
@@ -224,11 +225,11 @@ class _Restore:
             )
 
     def _begins_with_contents(self) -> bool:
-        first = next(self._members(bar=False), None)  # None where the selection holds none of its tables
+        first = next(self._members(bar=False), None)  # None if the selection matches none of its tables
         return first is not None and first[0].kind == "contents"
 
     def _read_infos(self) -> None:
-        """The first reading of a file whose descriptions may come after the rows they describe."""
+        """The first pass over a file whose .info members may follow their rows."""
         for path, member in self._members(bar=False):
             if path.kind == "info" and path.table is not None:
                 self._infos[path.table] = parse_info(member.read_all(INFO_BYTES_MAX), path.table)
@@ -244,7 +245,7 @@ class _Restore:
     def _read_info(self, path: ArchivePath, member: TarMember) -> None:
         assert path.table is not None
         if path.table in self._infos:
-            return  # known from the first reading
+            return  # already read in the first pass
         self._infos[path.table] = parse_info(member.read_all(INFO_BYTES_MAX), path.table)
 
     def _read_data(self, path: ArchivePath, member: TarMember) -> None:
@@ -266,7 +267,7 @@ class _Restore:
             spool.close()
 
     def _load(self, path: ArchivePath, read: Callable[[int], bytes]) -> None:
-        """One table's file, to the writers."""
+        """Passes one table's rows to the writers."""
         name = path.table
         assert name is not None
         table = self._tables[name]
@@ -291,10 +292,10 @@ class _Restore:
             self._loader.put(table, batch)
         self._sums[name] = TableSum(table.rows_read, size, digest.hexdigest())
 
-    # --- what is done with it -----------------------------------------------------------------------
+    # --- creating and checking tables
 
     def _plan(self) -> None:
-        """Makes the tables that are described but not made yet, all checks first."""
+        """Validates and creates the tables whose .info has been read and that have not been prepared yet."""
         new = [
             Planned(name, self._options.renames.table(name), info)
             for name, info in sorted(self._infos.items())
@@ -314,7 +315,7 @@ class _Restore:
         )
 
     def _check_selection(self) -> None:
-        """ToolFailed or BadSetting if something was asked for that the archive does not have."""
+        """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""
         for wanted in self._options.selection.wanted:
             if not any(wanted in (name, TableName(name.database)) for name in self._infos):
                 known = {str(name if wanted.table else name.database) for name in self._infos}
@@ -322,7 +323,7 @@ class _Restore:
         self._options.renames.check_meant(self._infos)
 
     def _compare(self) -> None:
-        """UnfitArchive if the archive did not hold what it says it holds."""
+        """Raises UnfitArchive if the archive is incomplete or does not match its manifest."""
         for name in self._plans.keys() - self._sums.keys():
             raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is not whole.")
         if self._contents is not None and self._manifest is None:
@@ -338,7 +339,7 @@ class _Restore:
 
 
 def _spooled(member: TarMember, temp_dir: str | None) -> IO[bytes]:
-    """The member's data, compressed, in memory or an unnamed file."""
+    """Buffers a member's data, compressed, in memory or an unnamed file."""
     spool: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_BYTES, dir=temp_dir)  # noqa: SIM115 (closed when it is read)
     compress = zstandard.ZstdCompressor(level=1).compressobj()
     while chunk := member.read(_READ_BYTES):

@@ -1,10 +1,10 @@
-"""Cuts the text of a table's file into the texts of its rows, without decoding them.
+"""Splits a JSON file into the texts of its rows, without decoding them.
 
-The file is a JSON array of objects, or objects one after the other, in any layout. In files of ours and of
-RethinkDB's each row has a line of its own, which is the fast path: all whole lines of a chunk go through the JSON
-parser at once. Other layouts go through a scanner for braces. One rule: what comes out is exactly one JSON object
-each, checked by the parser, because it is put into queries as it is. A row is bounded in length and in nesting; the
-file is not bounded.
+The file is an array of objects or a sequence of objects, in any layout. RewindDB and RethinkDB write one row per line,
+which is the fast path: all complete lines of a chunk go through the JSON parser at once. Other layouts use a brace
+scanner. A row is limited in size and nesting depth; the file is not.
+
+Invariant: each result is exactly one JSON object, verified by the parser, because it is spliced into queries.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
 ROW_BYTES_MAX = 128 << 20
-NESTING_MAX = 900  # levels of a row; where a parser itself gives up depends on the Python
+NESTING_MAX = 900  # nesting limit of a row; the parser's own limit depends on the Python version
 _LINE_BYTES_MAX = 4 << 20
 _SHOWN_BYTES = 40
 _READ_BYTES = 1 << 20
 _SPACE = b" \t\r\n"
 _PLACE = re.compile(r"\(byte (\d+)\)")  # in the parser's messages
-_NO_VALUES = (b"NaN", b"Infinity", b"None", b"undefined", b"NULL", b"nan", b"NA")  # of other languages
-# Escapes in a string: a whole pair of surrogates, one half of a pair alone, any other.
+_NO_VALUES = (b"NaN", b"Infinity", b"None", b"undefined", b"NULL", b"nan", b"NA")  # other languages' missing values
+# String escapes: a surrogate pair, a lone surrogate, or any other.
 _ESCAPES = re.compile(rb"\\u[dD][89abAB]..\\u[dD][c-fC-F]..|(\\u[dD][89a-fA-F][0-9a-fA-F]{2})|\\.")
 _WORD = re.compile(rb"[^\s,:\]}]{1,30}")
-# A whole string, or one character that opens or closes something or starts a string. The quantifiers give nothing back:
-# for that, a string would take 120 times its length in memory.
+# A complete string, a bracket, or the quote that starts an incomplete string. The quantifiers are possessive: with
+# backtracking, a string would take 120 times its length in memory.
 _TOKENS = re.compile(rb'"(?:[^"\\]++|\\.)*+"|["{}\[\]]', re.DOTALL)
 _TOO_DEEP = "has a row that is nested too deep"
 _RAWS = msgspec.json.Decoder(list[msgspec.Raw])
 
 
 class _After(Enum):
-    """What stood last before the text to come; in an array it decides whether a comma may come next."""
+    """The last token read, which decides whether a comma may follow in an array."""
 
     START = 0
     ROW = 1
@@ -47,9 +47,12 @@ class _After(Enum):
 def json_rows(
     read: Callable[[int], bytes], name: str, row_bytes_max: int = ROW_BYTES_MAX, *, may_be_empty: bool = False
 ) -> Iterator[list[bytes]]:
-    """The rows of a file, in batches. read: gives at most so many bytes, b"" at the end. name: for errors.
+    """Yields a file's rows in batches.
 
-    may_be_empty: a file without anything in it is one without rows.
+    Args:
+        read: returns up to that many bytes, and b"" at the end.
+        name: the file's name, for errors.
+        may_be_empty: accept an empty file as one without rows.
     """
     cutter = RowCutter(name, row_bytes_max, may_be_empty=may_be_empty)
     while chunk := read(_READ_BYTES):
@@ -58,23 +61,23 @@ def json_rows(
 
 
 class RowCutter:
-    """`feed` the file in chunks of bytes, take the rows; `finish` at its end. name: of the file, for errors."""
+    """An incremental row splitter. Call `feed` with each chunk, then `finish`. `name` is used in errors."""
 
     def __init__(self, name: str, row_bytes_max: int = ROW_BYTES_MAX, *, may_be_empty: bool = False) -> None:
         self._name = name
         self._row_bytes_max = row_bytes_max
         self._may_be_empty = may_be_empty
         self._pending = b""
-        self._waiting: list[bytes] = []  # behind that: chunks that cannot end its row
-        self._line_ends = 0  # in all that was fed
+        self._waiting: list[bytes] = []  # chunks after `_pending` that have not been scanned yet
+        self._line_ends = 0  # newlines in all input so far
         self._is_array: bool | None = None
         self._ended = False
         self._after = _After.START
         self._by_lines = True
-        self._worth_looking = 0  # bytes
+        self._worth_looking = 0  # buffered bytes at which to scan again
 
     def feed(self, chunk: bytes) -> list[bytes]:
-        """The rows that are known to be complete with this chunk."""
+        """Consumes a chunk and returns the rows found to be complete."""
         line_ends = chunk.count(b"\n")
         self._line_ends += line_ends
         self._waiting.append(chunk)
@@ -88,11 +91,11 @@ class RowCutter:
         if self._ended:
             return self._expect_nothing(text)
         rows = self._cut(text) if text else []
-        if len(self._pending) > self._row_bytes_max:  # a line without its end may hold many rows
+        if len(self._pending) > self._row_bytes_max:  # an unterminated line may hold many rows
             rows += self._scan(self._all_pending())
         if len(self._pending) > self._row_bytes_max:
             raise self._unfit(f"has a row of more than {self._row_bytes_max} bytes", self._pending)
-        # A row of many chunks is not looked at once for each.
+        # Avoid rescanning a large row for every chunk.
         self._worth_looking = 2 * len(self._pending) if len(self._pending) >= _LINE_BYTES_MAX else 0
         return rows
 
@@ -102,7 +105,7 @@ class RowCutter:
         return text
 
     def finish(self) -> list[bytes]:
-        """The last rows. Raises UnfitArchive if the file ends in the middle."""
+        """Returns the remaining rows. Raises UnfitArchive if the file is truncated."""
         rest = self._all_pending()
         if self._is_array is None:
             if self._may_be_empty:
@@ -117,7 +120,7 @@ class RowCutter:
         return rows
 
     def _begin(self, text: bytes) -> bytes:
-        """What follows the bracket that opens the array, or the first object; b"" if neither is there yet."""
+        """Detects the top-level form and returns the text from the first row on, or b"" if it is still blank."""
         stripped = text.lstrip(_SPACE)
         if not stripped:
             return b""
@@ -134,11 +137,11 @@ class RowCutter:
                 self._pending = text[end:]
                 return rows
         rows = self._scan(text)
-        self._by_lines = self._by_lines and not (end or rows or self._ended)  # else it is the begin of a long line
+        self._by_lines = self._by_lines and not (end or rows or self._ended)  # else it starts a long line
         return rows
 
     def _lines(self, text: bytes) -> list[bytes] | None:
-        """The rows of whole lines, each with its comma at its end; None if the layout is another one."""
+        """The fast path: parses complete lines with one row each. Returns None for any other layout."""
         body = text.strip(_SPACE)
         if not self._is_array:
             return self._raws(body.replace(b"\n", b","))
@@ -158,7 +161,7 @@ class RowCutter:
         return rows
 
     def _raws(self, body: bytes) -> list[bytes] | None:
-        """The elements of a list without its brackets, None if they are not all objects within the limits."""
+        """Splits comma-separated JSON values. Returns None unless all are objects within the limits."""
         try:
             raws = _RAWS.decode(b"[" + body + b"]")
         except UNDECODABLE:
@@ -168,7 +171,7 @@ class RowCutter:
         return rows if all(row[:1] == b"{" and len(row) <= limit and not _is_too_deep(row) for row in rows) else None
 
     def _scan(self, text: bytes) -> list[bytes]:
-        """The rows of any layout, found by their braces; the rest stays pending."""
+        """The general path: finds rows by their braces, and leaves the rest pending."""
         rows: list[bytes] = []
         place = 0
         for start, end in self._objects(text):
@@ -187,7 +190,7 @@ class RowCutter:
         return rows
 
     def _objects(self, text: bytes) -> Iterator[tuple[int, int]]:
-        """(start, end) of each whole object at the top."""
+        """Yields (start, end) of each complete top-level object."""
         depth = start = 0
         for token in _TOKENS.finditer(text):
             kind = token[0]
@@ -206,12 +209,12 @@ class RowCutter:
                 if depth == 0:
                     yield start, token.end()
             elif len(kind) == 1:
-                return  # a string that goes on in the next chunk
+                return  # a string that continues in the next chunk
             elif depth == 0:
                 raise self._unfit("holds a string where a row should be", text, token.start())
 
     def _check_gap(self, text: bytes, start: int, end: int) -> None:
-        """Behind a row of an array may stand one comma, also behind the last one; between objects only white space."""
+        """Allows one comma after each row of an array, including the last, and otherwise only white space."""
         gap = text[start:end]
         allowed = 1 if self._is_array and self._after is _After.ROW else 0
         if gap.count(b",") > allowed:
@@ -253,7 +256,7 @@ class RowCutter:
         return []
 
     def _unfit(self, what: str, text: bytes | None = None, at: int = 0) -> UnfitArchive:
-        """text: the end of all that was fed, at: the place in it that is wrong."""
+        """Builds an error for the offset `at` in `text`, which must be a suffix of the input so far."""
         if text is None:
             return UnfitArchive(f"The file {self._name} {what}.")
         line = self._line_ends - text.count(b"\n", at) + 1
@@ -261,13 +264,13 @@ class RowCutter:
 
 
 def _shown(text: bytes) -> str:
-    """The beginning of a text, as far as its line goes."""
+    """Returns the start of a text's first line, for messages."""
     line = text.splitlines()[0]
     return repr(line[:_SHOWN_BYTES].decode("utf-8", "ignore") + ("..." if len(line) > _SHOWN_BYTES else ""))
 
 
 def _is_too_deep(row: bytes) -> bool:
-    """Whether values of a row of JSON lie in more than `NESTING_MAX` levels; most are too short for that."""
+    """Whether a row is nested deeper than NESTING_MAX. Most rows are too short to need a scan."""
     if len(row) <= 2 * NESTING_MAX or row.count(b"{") + row.count(b"[") <= NESTING_MAX:
         return False
     depth = 0

@@ -1,8 +1,7 @@
-"""Makes databases, tables, indexes and write hooks on a server as an archive describes them.
+"""Creates the databases, tables, indexes and write hooks that an archive describes.
 
-Databases and tables come before the rows. Indexes come after them, because building them once over all rows is
-cheaper; so do hooks, because they must not change restored rows. One rule: everything that would stop a restore is
-checked before the first object is made.
+Indexes are created after the rows, because building them once is cheaper. So are hooks, which must not alter restored
+rows. Anything that would stop a restore is checked before the first object is created.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _WAIT_FIRST_S, _WAIT_MAX_S = 0.01, 0.5
 
 @dataclass(frozen=True)
 class Planned:
-    """A table to be filled: where its rows come from and go to. has_keys: whether each row has its primary key."""
+    """A table to load, with its source and target names. `has_keys` says whether every row has a primary key."""
 
     source: TableName
     target: TableName
@@ -44,10 +43,10 @@ def prepare(
     force: bool,
     create: dict[str, Any],
 ) -> dict[TableName, LoadedTable]:
-    """Makes what is missing and notes it in `made`; -> by source name, the tables ready to be filled.
+    """Creates missing databases and tables, records them in `made`, and returns the tables by source name.
 
-    Raises ToolFailed before anything is made if a table is there already and `force` is not given, or if it has
-    another primary key. version: the server's. create: shards, replicas.
+    Raises ToolFailed before creating anything if a table exists and `force` is not set, or if it has another primary
+    key. `version` is the server's; `create` holds table options such as shards and replicas.
     """
     configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key"))
     existing = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
@@ -116,7 +115,7 @@ def _prepare_table(
 def restore_indexes(
     session: Session, plans: Sequence[Planned], version: Version, warn: Callable[[str], None], bar: Bar | None = None
 ) -> int:
-    """Makes the indexes and waits until they are built; -> how many. What a server refuses is warned of."""
+    """Creates the indexes, waits for them and returns their number. A rejected index causes a warning."""
     made: dict[TableName, list[str]] = {}
     for plan in plans:
         table = r.db(plan.target.database).table(plan.target.table)
@@ -143,7 +142,7 @@ def restore_indexes(
 
 
 def _wait_for_indexes(session: Session, made: dict[TableName, list[str]], bar: Bar | None) -> None:
-    """Polls rather than waits in the server, so that there is something to show."""
+    """Waits by polling, so that progress can be shown."""
     total = sum(map(len, made.values()))
     if bar is not None and total:
         bar.retitle("indexes", 100 * total)
@@ -166,7 +165,7 @@ def _wait_for_indexes(session: Session, made: dict[TableName, list[str]], bar: B
 def restore_hooks(
     session: Session, plans: Sequence[Planned], version: Version, warn: Callable[[str], None]
 ) -> list[TableName]:
-    """Sets the write hooks, whether a table has indexes or not; -> the tables that have theirs."""
+    """Sets the write hooks and returns the tables for which that succeeded."""
     done = []
     for plan in plans:
         if plan.info.hook is None:
@@ -184,7 +183,7 @@ def restore_hooks(
 
 
 def check_counts(session: Session, tables: Sequence[LoadedTable]) -> None:
-    """Makes the rows durable. ToolFailed unless each table made for this has exactly the rows that were written."""
+    """Syncs the tables. Raises ToolFailed unless each new table has exactly the rows that were written."""
     for table in tables:
         base = r.db(table.name.database).table(table.name.table)
         session.run(f"sync {table.name}", base.sync())

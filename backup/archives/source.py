@@ -1,9 +1,8 @@
-"""What a dump or an export reads from a server: tables, their descriptions, their rows, users.
+"""Reads tables, their metadata, rows and users from a server, for dumps and exports.
 
-All tables are read at one point in time if the server has views: a row inserted into its system table `views` is a
-fixed state of everything, the run option `view` with the row's id reads from it, and deleting the row releases it.
-RethinkDB has no such table; there each table is read when its turn comes. One rule: if anything is missing at the
-end, compared with the beginning, that is an error.
+If the server has views, all tables are read from one snapshot: inserting a row into the system table `views` takes a
+snapshot, the run option `view` reads from it, and deleting the row releases it. RethinkDB has no such table, so its
+tables are read at different times, and one that disappears meanwhile is an error.
 """
 
 from __future__ import annotations
@@ -28,7 +27,10 @@ _QUEUED_BATCHES = 16
 
 @dataclass
 class SourceTable:
-    """A table to be read. info, indexes, hook: as the server gives them; settings: durability and the like."""
+    """A table to read.
+
+    `info`, `indexes` and `hook` are the server's results; `settings` holds durability and the like.
+    """
 
     name: TableName
     id: str
@@ -45,10 +47,7 @@ class SourceTable:
 
 @dataclass
 class Source:
-    """The server and the state of it that is read. view: id of the fixed view, None if there is none.
-
-    log_index: the view's place in the server's log, 0 if it is not known.
-    """
+    """The server being read. `view` is the snapshot's ID or None, `log_index` its log index or 0 if unknown."""
 
     target: Target
     version: str
@@ -63,7 +62,7 @@ class Source:
         if self.view is not None:
             view, self.view = self.view, None
             last = Session(self.target, {name: mode for name, mode in self.options.items() if name == "read_mode"})
-            with suppress(ToolFailed):  # the server lets it go by itself when nobody has read from it for a while
+            with suppress(ToolFailed):  # the server releases an idle view by itself
                 last.run("let the view go", r.db(SYSTEM_DATABASE).table("views").get(view).delete())
             last.close()
         self.session.close()
@@ -73,9 +72,9 @@ class Source:
 def open_source(
     target: Target, selection: Selection, say: Callable[[str], None], outdated: bool = False
 ) -> Iterator[Source]:
-    """The selected tables of a server, in a view if it has views. say: for notices to the user.
+    """Opens the selected tables of a server, in a view if it has views. `say` receives notices.
 
-    outdated: reads what that server has, whoever leads. So a server that lost the others can be read, too.
+    `outdated` reads that server's local data, which also works without a quorum.
     """
     with closing(Session(target)) as session:
         version_text, version = server_version(session)
@@ -94,7 +93,7 @@ def open_source(
 
 
 def _take_view(target: Target, options: dict[str, str]) -> tuple[str | None, int]:
-    """(id, log index) of a new view, (None, 0) where there are no views."""
+    """Creates a view and returns (ID, log index), or (None, 0) if the server has no views."""
     views = r.db(SYSTEM_DATABASE).table("views")
     connection = target.connect()
     try:
@@ -115,7 +114,7 @@ def _take_view(target: Target, options: dict[str, str]) -> tuple[str | None, int
 
 
 def _choose_tables(source: Source, selection: Selection, version: tuple[int, ...]) -> None:
-    """Fills in `source.tables` with all that is known about the selected tables but their rows."""
+    """Fills `source.tables` with the metadata of the selected tables."""
     session = source.session
     configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config"))
     databases = session.run("list dbs", r.db_list())
@@ -133,7 +132,7 @@ def _choose_tables(source: Source, selection: Selection, version: tuple[int, ...
 
 
 def check_still_there(source: Source) -> None:
-    """ToolFailed if a table is gone or another one bears its name. With a view this cannot happen."""
+    """Raises ToolFailed if a table was dropped or replaced, which cannot happen within a view."""
     if source.view is not None:
         return
     configs = source.session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "id"))
@@ -146,9 +145,9 @@ def check_still_there(source: Source) -> None:
 
 
 class RowStreams:
-    """Reads the tables of a source with some connections ahead of the caller, in order.
+    """Prefetches the tables of a source in order, over several connections.
 
-    Memory is bounded by the batches queued for each table that is being read.
+    Memory is bounded by the number of batches queued per table.
     """
 
     def __init__(self, source: Source, clients: int) -> None:
@@ -165,7 +164,7 @@ class RowStreams:
             thread.start()
 
     def rows(self, index: int) -> Iterator[list[bytes]]:
-        """The rows of the table with that index, in batches. Raises what its reader raised."""
+        """Yields the batches of the table at `index`. Re-raises its reader's error."""
         stream = self._streams[index]
         while True:
             item = stream.get()
@@ -176,7 +175,7 @@ class RowStreams:
             yield item
 
     def stop(self) -> None:
-        """Lets the threads end; what they were reading is lost."""
+        """Stops the threads and discards unread rows."""
         self._stopped.set()
         for thread in self._threads:
             thread.join(timeout=5)
@@ -203,7 +202,7 @@ class RowStreams:
         except ReqlError as error:
             name = self._source.tables[index].name
             self._put(stream, ToolFailed(f"Reading {name} failed: {error.message}"))
-        except Exception as error:  # whatever it is, it belongs to the thread that takes the rows
+        except Exception as error:  # re-raised in the consumer's thread
             self._put(stream, error)
 
     def _put(self, stream: queue.Queue[Any], item: Any) -> bool:
@@ -217,10 +216,10 @@ class RowStreams:
 
 
 def table_rows(session: Session, source: Source, table: SourceTable) -> Iterator[list[bytes]]:
-    """All rows of a table in the order of its primary key, in batches.
+    """Yields all rows of a table in primary key order, in batches.
 
-    A lost connection is taken up again behind the last row if there is a view, which cannot have changed; without
-    a view the second half would be of a later time than the first, so then it is an error.
+    With a view, reading resumes after the last row if the connection is lost. Without one that is an error, because the
+    two parts would be from different times.
     """
     base = r.db(table.name.database).table(table.name.table)
     last: bytes | None = None
@@ -244,7 +243,7 @@ def table_rows(session: Session, source: Source, table: SourceTable) -> Iterator
 
 
 def read_accounts(source: Source) -> tuple[list[dict[str, Any]] | None, list[dict[str, Any]] | None]:
-    """Users with their credentials where the server gives them out, and permissions; (None, None) if not allowed.
+    """Returns the users, with credentials if available, and permissions. Returns (None, None) if access is denied.
 
     RewindDB's system table `user_credentials` holds {"id": name, "iterations", "salt", "stored_key", "server_key"}.
     RethinkDB only says whether a user has a password.

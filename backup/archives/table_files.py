@@ -1,6 +1,6 @@
-"""Finds the files of a user that hold a table's rows, and their formats, by their names.
+"""Finds the files to import and infers their formats from their suffixes.
 
-One rule: the end of the name decides, in upper or lower case: `orders.csv.gz` is compressed CSV.
+Suffixes are case-insensitive; `orders.csv.gz` is compressed CSV.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _PACKED = (".gz", ".zst", ".bz2", ".xz")
 
 @dataclass(frozen=True)
 class TableFile:
-    """A file with rows. form: json, ndjson, csv or tsv. info: what the .info beside it says, None without one."""
+    """A file of rows. `form` is json, ndjson, csv or tsv; `info` is the .info file next to it, if any."""
 
     path: Path
     form: str
@@ -36,14 +36,14 @@ class TableFile:
 
 
 def one_file(path: Path, table: TableName, form: str | None) -> TableFile:
-    """The file that is meant for `table`. form: None is by its name. Raises ToolFailed, UnfitArchive."""
+    """Describes a single file to import. A `form` of None is inferred. Raises ToolFailed or UnfitArchive."""
     stem, by_name = _stem_and_form(path)
     if form is None and by_name is None:
         if ".tar" in path.suffixes or path.suffix.lower() in (".tgz", ".tzst"):
             raise ToolFailed(f"{path.name} is an archive.", f"Load it with `rewinddb restore {path.name}`.")
         if path.is_file():
             with path.open("rb") as raw:
-                opened(raw, path.name, is_archive=False)  # which says so if it is a workbook, a zip archive or the like
+                opened(raw, path.name, is_archive=False)  # names a workbook, zip archive and the like
         raise ToolFailed(
             f"Unrecognized file format: {path.suffix.lstrip('.') or path.name}.", "Say what it is with --format."
         )
@@ -51,9 +51,9 @@ def one_file(path: Path, table: TableName, form: str | None) -> TableFile:
 
 
 def files_of_folder(folder: Path, selection: Selection) -> tuple[list[TableFile], list[Path]]:
-    """(selected files, what is none) of a folder as export makes it, `<folder>/<db>/<table>.<form>`.
+    """Returns the selected and the unrecognized files of an export directory, `<folder>/<db>/<table>.<form>`.
 
-    Raises UnfitArchive if a table has two files or a name that no table has.
+    Raises UnfitArchive if a table has two files or an invalid name.
     """
     files: dict[TableName, TableFile] = {}
     others = []
@@ -77,7 +77,7 @@ def files_of_folder(folder: Path, selection: Selection) -> tuple[list[TableFile]
 
 
 def _stem_and_form(path: Path) -> tuple[str, str | None]:
-    """`orders` and `csv` of orders.csv and ORDERS.CSV.GZ."""
+    """Splits a name such as orders.csv or orders.CSV.GZ into `orders` and `csv`."""
     name = path.name
     if path.suffix.lower() in _PACKED:
         name = path.stem

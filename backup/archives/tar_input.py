@@ -1,8 +1,8 @@
-"""Reads a tar as a stream, without trusting it.
+"""A streaming tar reader for untrusted input.
 
-Python's `tarfile` takes the size of a name or a pax header from the archive and reads that much into memory. Here
-every header is bounded. One rule: only plain files are read, others are skipped, and what is malformed is an
-UnfitArchive. Understood: ustar, GNU (long names, sizes beyond 8 GiB) and pax.
+Python's `tarfile` reads names and pax headers of any declared size into memory; here every header is bounded. Only
+regular files are read, and malformed input raises UnfitArchive. It supports ustar, GNU (long names, sizes beyond 8 GiB)
+and pax.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _TRAILER_MAX = 64 << 20
 
 
 class TarMember:
-    """A plain file of the tar. Its data can be read until the next member is asked for."""
+    """A regular file in the archive. Its data can be read until the next member is requested."""
 
     def __init__(self, tar: TarInput, name: str, size: int) -> None:
         self.name = name
@@ -33,13 +33,13 @@ class TarMember:
         self._left = size
 
     def read(self, size: int) -> bytes:
-        """At most `size` bytes of the data, b"" at its end."""
+        """Reads at most `size` bytes; b"" at the end."""
         data = self._tar._exactly(min(size, self._left), "The data of " + self.name)
         self._left -= len(data)
         return data
 
     def read_all(self, size_max: int) -> bytes:
-        """The data, if it is not larger than `size_max`."""
+        """Reads all data. Raises UnfitArchive if it exceeds `size_max`."""
         if self.size > size_max:
             raise UnfitArchive(f"{self.name} has {self.size} bytes; the limit is {size_max}.")
         return self.read(self.size)
@@ -49,7 +49,7 @@ class TarMember:
 
 
 class TarInput:
-    """Iterates over the plain files of the tar in `stream`, which holds uncompressed bytes."""
+    """Iterates over the regular files of an uncompressed tar stream."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         self._stream = stream
@@ -96,7 +96,7 @@ class TarInput:
         return header
 
     def _read_extension(self, kind: bytes, size: int, overrides: dict[str, str]) -> None:
-        """A GNU long name or a pax header, which speak of the next member; others are passed over."""
+        """Reads a GNU long name or pax header, which applies to the next member. Skips other extensions."""
         if kind == b"L":
             if size > _LONG_NAME_MAX:
                 raise UnfitArchive(f"A name of {size} bytes; the limit is {_LONG_NAME_MAX}.")
@@ -125,7 +125,7 @@ class TarInput:
             size -= len(self._exactly(min(size, 1 << 20), "A member"))
 
     def _drain(self) -> None:
-        """To the end of the stream, so that the compression's own checksum is compared."""
+        """Reads to the end of the stream, so that the decompressor verifies its checksum."""
         left = _TRAILER_MAX
         while data := self._stream.read(1 << 18):
             left -= len(data)
@@ -134,7 +134,7 @@ class TarInput:
 
 
 def _number(field: bytes, what: str) -> int:
-    """Octal digits, or GNU's base 256 (first byte 0x80)."""
+    """Parses octal digits, or GNU's base 256 (first byte 0x80)."""
     if field[0] == 0x80:
         return int.from_bytes(field[1:], "big")
     digits = field.split(b"\0", 1)[0].strip()
@@ -169,7 +169,7 @@ def _text(data: bytes) -> str:
 
 
 def _pax(data: bytes) -> dict[str, str]:
-    """The records `<length> <key>=<value>\\n` of a pax header that matter here."""
+    r"""Returns `path` and `size` from the records `<length> <key>=<value>\n` of a pax header."""
     found = {}
     start, size = 0, len(data.rstrip(b"\0"))
     while start < size:

@@ -1,8 +1,8 @@
-"""Writes a compressed tar whose members' sizes are known only once they are written.
+"""Writes a compressed tar archive whose member sizes are not known in advance.
 
-A tar member's size stands before its data. One rule: data is compressed once. If the output can be rewound, it is
-kept nowhere, and the header, a stored part, is corrected in place. Otherwise the compressed data waits in memory,
-beyond SPOOL_BYTES in an unnamed file that vanishes with the process. See docs/decisions/020-dump-without-staging.md.
+A member's header, which has its size, precedes its data, and data is compressed only once. If the output is seekable,
+the header is stored uncompressed and corrected in place. Otherwise the compressed data is buffered in memory, and
+beyond SPOOL_BYTES in an unnamed file. See docs/decisions/020-dump-without-staging.md.
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ _COPY_BYTES = 1 << 20
 
 
 class TarOutput:
-    """A tar being written to `raw`. Members are added one after the other, by one thread.
+    """A tar archive being written to `raw`. One thread adds the members, one at a time.
 
-    time_s: the members' time of change. threads: how many compress. temp_dir: where an unnamed file may be made.
-    can_rewind: whether `raw` is a file that may be written at any place.
+    Args:
+        time_s: modification time of the members.
+        threads: number of compression threads.
+        temp_dir: directory for the unnamed file.
+        can_rewind: whether `raw` is seekable.
     """
 
     def __init__(
@@ -57,20 +60,20 @@ class TarOutput:
 
     @property
     def compressed_length(self) -> int:
-        """Bytes given out so far."""
+        """Bytes written so far."""
         return self._compressed_length
 
     def add(self, name: str, data: bytes) -> None:
-        """A member whose content is at hand."""
+        """Adds a member with known content."""
         self._put(self._header(name, len(data)) + data + _padding(len(data)))
 
     def begin(self, name: str) -> Member:
-        """A member that is written piece by piece; it must be closed before the next one begins."""
+        """Starts a streamed member, which must be closed before the next one."""
         self._flush()
         return Member(self, name)
 
     def close(self) -> None:
-        """Ends the tar and the compression; `raw` stays open."""
+        """Finishes the archive. `raw` stays open."""
         end = 2 * _TAR_BLOCK
         end += -(self._length + len(self._buffer) + end) % _TAR_RECORD
         self._put(bytes(end))
@@ -79,11 +82,11 @@ class TarOutput:
         self._pool.shutdown()
 
     def abort(self) -> None:
-        """Stops the threads; what was written is worthless."""
+        """Stops the threads. The output is then unusable."""
         self._pool.shutdown(cancel_futures=True)
 
     def _header(self, name: str, size: int) -> bytes:
-        """GNU form: sizes beyond 8 GiB and names beyond 100 bytes do not change its length for a given name."""
+        """Builds a GNU header, whose length does not depend on `size`, even beyond 8 GiB."""
         info = tarfile.TarInfo(name)
         info.size = size
         info.mtime = self._time_s
@@ -139,7 +142,7 @@ class Member:
         self._output._put(data)
 
     def close(self) -> None:
-        """Fills in the header and joins this member's checksum to what came before it."""
+        """Writes the final header and combines this member's CRC with that of the preceding data."""
         output = self._output
         output._put(_padding(self._size))
         output._flush()

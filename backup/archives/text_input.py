@@ -1,8 +1,8 @@
-"""Decodes users' files for import and restore.
+"""Decodes users' files to UTF-8 for import and restore.
 
-A byte-order mark determines the encoding. Without one it is what the user names, or UTF-8. An import continues in
-another encoding if the first bytes that are not ASCII clearly identify one (`encodings`). Any other bytes that do not
-fit are refused with their line.
+A byte order mark determines the encoding. Without one it is what the user names, or UTF-8. An import continues in
+another encoding if the first non-ASCII bytes clearly identify one (`encodings`). Any other invalid bytes are an error
+that names their line.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from rewinddb.backup.archives.encodings import ENCODINGS, SAMPLE_BYTES, Candidat
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.model.text_files import MARK_BYTES_MAX, marked_encoding
 
-# In these every file of bytes makes sense, UTF-8 too: it would be read without an error, and wrongly.
+# These decode almost any bytes, so UTF-8 input would be garbled without an error.
 _WESTERN = {"cp1252", "iso8859-1", "iso8859-15", "cp850", "mac-roman"}
-_UTF_16 = re.compile(rb"[^\0]\0[^\0]\0|\0[^\0]\0[^\0]")  # two characters of ASCII
+_UTF_16 = re.compile(rb"[^\0]\0[^\0]\0|\0[^\0]\0[^\0]")  # two ASCII characters
 _CONTEXT_BYTES = 100
 _EXAMPLE_CHARACTERS = 40
 _NO_TEXTS = {"idna", "punycode", "undefined", "unicode_escape", "raw_unicode_escape"}
 
 
 def encoding_named(name: str) -> str:
-    """Python's name for an encoding that a user names. Raises BadSetting."""
+    """Returns Python's canonical name of a text encoding. Raises BadSetting."""
     try:
         info = codecs.lookup(name.strip())
     except (LookupError, ValueError):
@@ -35,10 +35,13 @@ def encoding_named(name: str) -> str:
 
 
 class TextInput:
-    """The text that `read` gives, as UTF-8 without a mark. Use: `read`, which gives b"" at the end.
+    """Decodes the bytes from `read` into UTF-8 without a BOM.
 
-    name: of the file, for errors. encoding: as `encoding_named` gives it; a mark in the file is believed first.
-    can_say: whether the user can name an encoding. note: receives a detected encoding; without it none is detected.
+    Args:
+        name: the file's name, for errors.
+        encoding: as `encoding_named` returns it. A BOM takes precedence.
+        can_say: whether the user can pass --encoding, so that hints apply.
+        note: receives a message about a detected encoding. Without it, none is detected.
     """
 
     def __init__(
@@ -54,7 +57,7 @@ class TextInput:
         self._name = name
         self._encoding = None if encoding in ("utf-8", "utf-8-sig") else encoding
         self._can_say = can_say
-        self._note = note if encoding is None else None  # None, too, once the text is known to be UTF-8
+        self._note = note if encoding is None else None  # also None once the text is known to be UTF-8
         self._equivalent: list[str] = []  # detected encodings that agree on all text so far
         self._decoder: codecs.IncrementalDecoder | None = None
         self._began = False
@@ -64,19 +67,19 @@ class TextInput:
         self._lines = 0
 
     def read(self, size: int) -> bytes:
-        """About `size` bytes of whole characters."""
+        """Returns about `size` bytes of whole characters; b"" at the end."""
         while True:
             chunk = self._read(size) if self._began else self._begin(size)
             text = self._checked(chunk) if self._decoder is None else self._recoded(self._decoder, chunk)
             self._lines += text.count(b"\n")
-            while self._is_at_start and text.startswith(codecs.BOM_UTF8):  # a program put its mark before another one's
+            while self._is_at_start and text.startswith(codecs.BOM_UTF8):  # some programs add a second BOM
                 text = text.removeprefix(codecs.BOM_UTF8)
             self._is_at_start = self._is_at_start and not text
             if text or not chunk:
                 return text
 
     def _begin(self, size: int) -> bytes:
-        """The first bytes behind the mark; settles what the text is in."""
+        """Determines the encoding and returns the first bytes after the BOM."""
         self._began = True
         start = b""
         while len(start) < MARK_BYTES_MAX and (more := self._read(max(size, MARK_BYTES_MAX))):
@@ -168,13 +171,13 @@ class TextInput:
             raise self._unfit(line, f"is not {self._encoding or 'what its mark says'} ({error})", hint) from error
 
     def _refuse_utf8(self, chunk: bytes) -> None:
-        """Looks at the first characters that are not ASCII: if they make UTF-8, nothing else is meant."""
+        """Raises UnfitArchive if the first non-ASCII characters are valid UTF-8, which rules out the given encoding."""
         self._is_doubtful = False
         try:
             text, _ = codecs.utf_8_decode(chunk, "strict", False)
         except UnicodeDecodeError:
             return
-        if text.isascii():  # the chunk ends within the first one
+        if text.isascii():  # the chunk ends within the first non-ASCII character
             self._is_doubtful = True
             return
         line = self._lines + 1 + next(at for at, row in enumerate(text.split("\n")) if not row.isascii())
@@ -192,5 +195,5 @@ def _is_mostly_utf8(sample: bytes) -> bool:
 
 
 def _line_ends(text: bytes) -> int:
-    """Lines end as on Unix and Windows, or as on old Macs."""
+    """Counts LF line endings, or CR if there are none."""
     return text.count(b"\n") or text.count(b"\r")

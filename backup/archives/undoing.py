@@ -1,7 +1,7 @@
-"""Removes what a load has made on a server, if the load fails.
+"""Drops the databases and tables that a failed restore or import created.
 
-Half a table looks like a whole one, and its name blocks the next try. One rule: only what this load made is dropped,
-found by the ids that the server gave for it. What cannot be dropped is named.
+A partly loaded table looks complete, and its name blocks the next attempt. Only objects that this load created are
+dropped, identified by the IDs that the server returned. Anything that remains is reported.
 """
 
 from __future__ import annotations
@@ -19,7 +19,12 @@ from rewinddb.model.errors import ToolFailed
 
 @dataclass
 class Made:
-    """databases, tables: that this load made, with their ids. filled: tables that get rows, also those of others."""
+    """What a load has changed.
+
+    Attributes:
+        databases, tables: those that it created, with their IDs.
+        filled: all tables that receive rows, including existing ones.
+    """
 
     databases: dict[str, str] = field(default_factory=dict)
     tables: dict[TableName, str] = field(default_factory=dict)
@@ -27,16 +32,16 @@ class Made:
     is_whole: bool = False
 
     def note_databases(self, answer: Any) -> None:
-        """Takes the ids out of the server's answer to `db_create`."""
+        """Records the IDs in a result of `db_create`."""
         for change in _changes(answer):
             self.databases[change["name"]] = change["id"]
 
     def note_table(self, name: TableName, answer: Any) -> None:
-        """The same for `table_create`. Where the answer was lost, the table has no id here and is never dropped."""
+        """Records the ID in a result of `table_create`. If that was lost, the table has no ID and is never dropped."""
         self.tables[name] = next((change["id"] for change in _changes(answer)), "")
 
     def drop(self, target: Target) -> None:
-        """Drops all that was made and is still itself; what is dropped is not kept here. Raises ToolFailed."""
+        """Drops the created objects that still have their IDs, and forgets the dropped tables. Raises ToolFailed."""
         session = Session(target)
         try:
             for name, id in list(self.tables.items()):
@@ -54,13 +59,13 @@ class Made:
             session.close()
 
     def way_on(self, what: str) -> str:
-        """What --force can do, unless that would double rows."""
+        """Returns a hint about --force, or "" if that would duplicate rows."""
         return "" if any(table.makes_keys for table in self.filled) else f" Or run it again with --force, which {what}."
 
 
 @contextmanager
 def undone_on_failure(target: Target, made: Made, keep: bool, warn: Callable[[str], None]) -> Iterator[None]:
-    """Takes back what was made if what is done here fails. keep: leave it, the user wants what could be read."""
+    """Drops the created objects if the block fails, unless `keep` is set."""
     try:
         yield
     except BaseException:

@@ -15,20 +15,20 @@ from typing import Any, Final
 
 from rewinddb.model.errors import UnfitArchive
 
-_DEPTH_MAX: Final = 4  # of objects with a single field around the rows
+_DEPTH_MAX: Final = 4  # maximum nesting of wrapper objects around the rows
 # Firebase's push IDs, UUIDs, and long generated IDs with a digit or both cases
 _GENERATED_ID: Final = re.compile(r"-[\w-]{19}|(?=.*(\d|[a-z][A-Z]{2}))[A-Za-z0-9-]{20,40}|\d+", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
 class _Collection:
-    """A list of rows, or an object whose keys are the IDs of rows. path: the fields that lead to it."""
+    """A list of rows, or an object that maps IDs to rows. `path` holds the fields that lead to it."""
 
     path: tuple[str, ...]
     rows: list[Any] | dict[str, Any]
 
     def command(self, key: str, name: str) -> str:
-        """Returns the command that writes the rows, one on each line."""
+        """Returns a jq command that extracts the rows, one per line."""
         steps = "".join(
             f".{step}" if step.isascii() and step.isidentifier() else f".[{json.dumps(step)}]" for step in self.path
         )
@@ -46,9 +46,9 @@ class _Collection:
 def unwrap_rows(
     document: dict[str, Any], key: str, name: str, note: Callable[[str], None]
 ) -> list[dict[str, Any]] | None:
-    """Returns the rows in the only object of a file, or None if the object is itself the row. Raises UnfitArchive.
+    """Returns the rows in the only object of the file `name`, or None if the object is itself the row.
 
-    key: the table's primary key. name: of the file.
+    `key` is the table's primary key. Raises UnfitArchive.
     """
     if key in document:
         return None
@@ -89,7 +89,7 @@ def _evident_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -
         return []
     lists = [_Collection((*path, field), value) for field, value in document.items() if _is_list_of_rows(value)]
     if len(lists) == 1 and any(value == len(lists[0].rows) and value is not True for value in document.values()):
-        return lists  # beside their count
+        return lists  # another field holds the row count
     nested = [_evident_collections(value, (*path, field)) for field, value in document.items() if type(value) is dict]
     if len(lists) + sum(map(bool, nested)) < len(document):
         return []

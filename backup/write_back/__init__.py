@@ -1,9 +1,9 @@
-"""Writes a moment of the past into another server, through the driver protocol.
+"""Restores tables at a recovery target into another server, through the driver protocol.
 
-    changes      what differs between the moment and the tables there, range by range; pure
-    driver_side  the rows of a server, now or at a moment
-    tables       the tables of a moment, and what would be done to those there
-    writing      does it
+    changes         compares the past tables with the target's, range by range; no I/O
+    driver_side     reads a server's rows, now or at a recovery target
+    moment_tables   lists the tables at a recovery target
+    writing         plans and applies the changes
 
-One rule: only rows that differ are written, so an interrupted run can be repeated, and goes on.
+Only rows that differ are written, so repeating an interrupted run resumes it.
 """

@@ -1,6 +1,6 @@
 """Compares two tables range by range, by the digests of their rows.
 
-One rule: a range ends where both sides were read to, so that no row is taken for missing that was not read yet.
+Invariant: a range ends at a key up to which both sides were read, so an unread row is never taken for missing.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ class Side(Protocol):
     """One of the two tables."""
 
     def versions(self, after: bytes | None, upto: bytes | None, most: int) -> Versions:
-        """The first rows after one key and up to another, both maybe open."""
+        """Returns the versions of the first `most` rows with keys in (after, upto]. None means unbounded."""
 
     def versions_of(self, keys: Sequence[bytes]) -> Versions:
-        """Those of these rows that are there."""
+        """Returns the versions of those rows that exist."""
 
 
 class Past(Side, Protocol):
-    """The table whose rows are wanted."""
+    """The source table, at the recovery target."""
 
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
-        """The JSON texts of these rows, in any order."""
+        """Returns the JSON texts of these rows, in any order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What makes the rows in a range those of the past: keys."""
+    """The keys to insert, replace and delete so that a range matches the source."""
 
     after: bytes | None
     upto: bytes | None
@@ -49,7 +49,7 @@ class Change:
 def changes(
     past: Side, there: Side, after: bytes | None = None, upto: bytes | None = None, rows: int = RANGE_ROWS
 ) -> Iterator[Change]:
-    """All ranges after one key and up to another, one after the other."""
+    """Yields the changes for consecutive ranges that cover (after, upto]."""
     while True:
         then, now = past.versions(after, upto, rows), there.versions(after, upto, rows)
         ends = [side[-1][0] for side in (then, now) if len(side) >= rows]
@@ -65,7 +65,7 @@ def changes(
 
 
 def changes_of(past: Side, there: Side, keys: Sequence[bytes]) -> Change:
-    """What makes single rows those of the past. One that was not there then is left as it is."""
+    """Returns the changes for individual rows. A row that did not exist in the source is left alone."""
     then = dict(past.versions_of(keys))
     now = dict(there.versions_of(list(then)))
     return _change(None, None, then, now)

@@ -1,6 +1,6 @@
-"""A table of a server as one side of a comparison: as it is, or with the run option `at` as it was.
+"""Reads a table through the driver as one side of a comparison, either now or with the run option `at`.
 
-One rule: the server computes the digests, so that only rows that differ go over the network.
+The server computes the digests, so only rows that differ are sent over the network.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.model.keys import key_from_bytes
 
 
 class DriverSide:
-    """The session's options say of which moment."""
+    """A table on a server. The session's run options select the point in time."""
 
     def __init__(self, session: Session, name: TableName, primary_key: str) -> None:
         self._session = session
@@ -52,7 +52,7 @@ class DriverSide:
         raise AssertionError("unreachable")
 
     def delete(self, keys: Sequence[bytes], ignores_hook: bool) -> int:
-        """How many there were."""
+        """Deletes rows and returns how many existed."""
         options = {"ignore_write_hook": True} if ignores_hook else {}
         answer = self._session.run(
             f"delete from {self._name}", self._rows(keys).delete(durability="soft", **options), **RAW_FORMATS

@@ -1,6 +1,6 @@
-"""The tables of a moment, as a running server gives them out through the run option `at`.
+"""Lists the tables at a recovery target, by querying a running server with the run option `at`.
 
-One rule: what is not sure at that moment is told, before anything is written: a copy that lacked changes then.
+A replicated table that was out of sync at that time is flagged, so that it can be reported before anything is written.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.backup.write_back.driver_side import DriverSide
 
 @dataclass(frozen=True, slots=True)
 class PastTable:
-    """A table as it was. rows: how many. gap: if it was not in step with another server that it followed."""
+    """A table at the recovery target. `gap` is set if it was out of sync with its replication source."""
 
     name: TableName
     info: TableInfo
@@ -31,7 +31,7 @@ class PastTable:
 
 
 def tables_at(server: Target, moment: str, selection: Selection) -> list[PastTable]:
-    """The chosen tables of a moment. Raises ToolFailed."""
+    """Returns the selected tables at a recovery target. Raises ToolFailed."""
     session = Session(server, {"at": moment})
     databases = [name for name in session.run("", r.db_list()) if name != "rethinkdb"]
     present = [

@@ -1,9 +1,9 @@
-"""Makes tables of another server what they were at a moment of the past.
+"""Makes tables on another server match their state at a recovery target.
 
-    survey    what would be inserted, changed and deleted; nothing is written
-    write     compares those ranges again that differed, and writes what differs then
+    survey    counts the rows to insert, change and delete, without writing
+    write     compares the differing ranges again and writes the differences
 
-One rule: a table that is made for it gets its indexes before its rows, so that whoever begins anew misses nothing.
+A new table gets its indexes before its rows, so that a rerun after an interruption misses none.
 """
 
 from __future__ import annotations
@@ -29,9 +29,12 @@ CLIENTS: Final = 4
 
 @dataclass(slots=True)
 class TablePlan:
-    """One table. is_new: whether it has to be made. ranges: (after, upto) of keys where something differs.
+    """The planned changes to one table.
 
-    not_there: wanted documents that there were none of at that moment.
+    Attributes:
+        is_new: the table must be created.
+        ranges: (after, upto) of the key ranges that differ.
+        not_there: requested keys that had no document at the recovery target.
     """
 
     past: PastTable
@@ -45,7 +48,7 @@ class TablePlan:
 
     @property
     def takes_away(self) -> bool:
-        """Whether something that is there would be lost."""
+        """Whether existing rows would be overwritten or deleted."""
         return bool(self.changed or self.deleted)
 
     def count(self, change: Change) -> None:
@@ -60,7 +63,7 @@ class TablePlan:
 
 
 class WriteBack:
-    """tables: with their names there. keys: only these documents, of one table."""
+    """One restore. `tables` pairs each table with its target name; `keys` limits it to some documents of one table."""
 
     def __init__(
         self, target: Target, tables: Sequence[tuple[PastTable, TableName]], keys: Sequence[bytes] | None
@@ -71,7 +74,7 @@ class WriteBack:
         self._session = Session(target)
 
     def survey(self, bar: Bar) -> list[TablePlan]:
-        """Raises ToolFailed, also for a table there with another primary key."""
+        """Plans the changes. Raises ToolFailed, for example if a target table has a different primary key."""
         listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key")
         configs = self._session.run("list tables", listed)
         present = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
@@ -116,7 +119,7 @@ class WriteBack:
         return DriverSide(self._session, plan.name, plan.past.primary_key)
 
     def write(self, plans: Sequence[TablePlan], bar: Bar, warn: Callable[[str], None]) -> None:
-        """Raises ToolFailed; what was written until then stays."""
+        """Applies the plans. On ToolFailed, what has been written stays."""
         made = self._make(plans, warn)
         bar.measure_by_rows(sum(plan.inserted + plan.changed for plan in plans))
         loader = Loader(LoadingOptions(target=self._target, clients=CLIENTS, force=True), bar)
@@ -133,7 +136,7 @@ class WriteBack:
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
 
     def _make(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
-        """Makes tables that are missing, with the indexes and the hooks of the moment."""
+        """Creates missing tables with the indexes and write hooks that they had."""
         planned = {plan.name: Planned(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)
         tables = prepare(self._session, list(planned.values()), version, Made(), force=True, create={})
@@ -146,7 +149,7 @@ class WriteBack:
         return tables
 
     def _lacking(self, plan: Planned, table: LoadedTable) -> list[Planned]:
-        """The indexes and the hook that a table without rows lacks: a run that made it may have been interrupted."""
+        """Returns the indexes and hook that an empty table lacks, since an interrupted run may have created it."""
         stored = r.db(table.name.database).table(table.name.table)
         if not self._session.run(f"look at {table.name}", stored.is_empty()):
             return []
