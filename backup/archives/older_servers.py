@@ -11,8 +11,7 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.backup.driver_link import MARK, Session, in_place_of_mark, r
-from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.function_blob import FunctionBlob, decode_index_function
+from rewinddb.model.function_blob import decode_index_function
 from rewinddb.model.pseudo_binary import binary_bytes
 
 _SINCE: Final = (2, 4)
@@ -34,18 +33,3 @@ def create_index(
     stored = decode_index_function(binary_bytes(function))
     query = table.index_create(name, MARK, multi=stored.multi, geo=stored.geo)
     session.run(what, query, **in_place_of_mark(orjson.dumps(stored.func_term()).decode()))
-
-
-def is_same_index(one: dict[str, Any], other: dict[str, Any]) -> bool:
-    """Whether two serialized index functions are equivalent, even if different versions wrote them."""
-    if one == other:
-        return True
-    try:
-        return _meaning(one) == _meaning(other)
-    except UnfitArchive:  # unknown serialization version
-        return False
-
-
-def _meaning(function: dict[str, Any]) -> tuple[Any, bool, bool]:
-    stored: FunctionBlob = decode_index_function(binary_bytes(function))
-    return stored.func_term(), stored.multi, stored.geo

@@ -13,11 +13,12 @@ from typing import Any
 
 from rewinddb.backup.archives.layout import TableInfo
 from rewinddb.backup.archives.loading import LoadedTable
-from rewinddb.backup.archives.older_servers import Version, create_index, has_write_hooks, is_same_index
+from rewinddb.backup.archives.older_servers import Version, create_index, has_write_hooks
 from rewinddb.backup.archives.undoing import Made
 from rewinddb.backup.driver_link import RAW_FORMATS, Session, r
 from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import SYSTEM_DATABASE, TableName
+from rewinddb.backup.stored_functions import is_same_index
 from rewinddb.model.errors import ToolFailed
 
 _SETTINGS = ("durability", "write_acks")

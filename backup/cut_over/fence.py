@@ -82,11 +82,6 @@ def hook_of(row: Row) -> str | None:
     return None if hook is None else str(hook["function"]["data"])
 
 
-def binary(data: str) -> dict[str, str]:
-    """The ReQL value of a text in base64."""
-    return {"$reql_type$": "BINARY", "data": data}
-
-
 def _name(row: Row) -> str:
     return f"{row['db']}.{row['name']}"
 

@@ -18,7 +18,7 @@ import msgspec
 from rewinddb.backup.cut_over.connections import Connections
 from rewinddb.backup.cut_over.fence import fence, flush, remove_fence
 from rewinddb.backup.cut_over.identity import admin_salt
-from rewinddb.backup.cut_over.inventory import read_inventory
+from rewinddb.backup.cut_over.source_inventory import read_inventory
 from rewinddb.backup.cut_over.survey import survey
 from rewinddb.backup.driver_link import Target
 from rewinddb.model.errors import RewindError

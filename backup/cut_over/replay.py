@@ -7,23 +7,21 @@ table or index has been dropped here since.
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
-from rewinddb.backup.archives.older_servers import Version, create_index, has_write_hooks, is_same_index
-from rewinddb.backup.cut_over.fence import binary, fence_of, is_fenced
+from rewinddb.backup.archives.older_servers import Version, create_index, has_write_hooks
+from rewinddb.backup.cut_over.fence import fence_of, is_fenced
 from rewinddb.backup.cut_over.identity import SourceUnavailable
 from rewinddb.backup.cut_over.inventory import grants_by_user, is_granted
 from rewinddb.backup.cut_over.layouts import Layout, fits, shape_of, usual_layout, with_shards
+from rewinddb.backup.cut_over.local_catalog import LocalCatalog
 from rewinddb.backup.driver_link import LOST, Session, r
 from rewinddb.backup.selection import SYSTEM_DATABASE
+from rewinddb.backup.stored_functions import binary, hook_blob, index_blob, is_same_index
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.function_blob import encode_index_function, encode_write_hook, from_func_term
 from rewinddb.model.scratch import SCRATCH_NAME
 
 SETTINGS: Final = ("durability", "write_acks")
@@ -32,23 +30,6 @@ MAX_LAYOUTS: Final = 200  # of dropped tables; the oldest are forgotten
 READY_S: Final = 30
 
 Row = dict[str, Any]
-
-
-class LocalCatalog(msgspec.Struct):
-    """What the server's catalog contained when this process started.
-
-    ids: the numbers of its tables and indexes, which are all below next_id. tables: numbers by UUID. databases: names
-    by UUID. system: "rethinkdb" and "rethinkdb.TABLE" by UUID, for those that RethinkDB has too.
-    """
-
-    next_id: int = 0
-    ids: set[int] = set()
-    tables: dict[str, int] = {}
-    databases: dict[str, str] = {}
-    system: dict[str, str] = {}
-
-    def is_dropped(self, number: int) -> bool:
-        return number < self.next_id and number not in self.ids
 
 
 class Place(NamedTuple):
@@ -415,17 +396,6 @@ class Replay:
         if old in names or name not in names:  # else an interrupted attempt has renamed it
             self.run(f"rename index {old} of {place.label}", place.term.index_rename(old, name, overwrite=True))
         self.state["indexes"][str(index_id)] = name
-
-
-def index_blob(definition: Mapping[str, Any]) -> str:
-    """An index of the catalog as `index_status` returns it, in base64."""
-    blob = from_func_term(definition["function"], definition.get("multi", False), definition.get("geo", False))
-    return b64encode(encode_index_function(blob)).decode()
-
-
-def hook_blob(hook: Mapping[str, Any]) -> str:
-    """A write hook of the catalog as `get_write_hook` returns it, in base64."""
-    return b64encode(encode_write_hook(from_func_term(hook["function"]))).decode()
 
 
 def is_schema_change(effect: Effect) -> bool:

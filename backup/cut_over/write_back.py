@@ -22,8 +22,9 @@ from rethinkdb.errors import ReqlError
 
 from rewinddb.backup.archives.older_servers import has_write_hooks
 from rewinddb.backup.cut_over.identity import VerifiedTarget
+from rewinddb.backup.cut_over.local_catalog import LocalCatalog
 from rewinddb.backup.cut_over.questions import SourceQuestions
-from rewinddb.backup.cut_over.replay import LocalCatalog, Place, Replay, is_schema_change
+from rewinddb.backup.cut_over.replay import Place, Replay, is_schema_change
 from rewinddb.backup.cut_over.replay_users import apply_user_change, is_user_change
 from rewinddb.backup.driver_link import RAW_FORMATS, Session, Target, r, run_with_rows, server_version
 from rewinddb.backup.following.reaching import reached

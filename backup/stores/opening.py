@@ -11,7 +11,6 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.folder import FolderStore
-from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore
 from rewinddb.backup.stores.store import Store
 from rewinddb.model.errors import BadSetting
 
@@ -31,6 +30,8 @@ The writer retries after checking its lease.
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
     """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
     from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms: not where no vault is opened
+
+    from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
 
     kind = urlsplit(url).scheme
     opened: list[str] = []

@@ -10,9 +10,8 @@ from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from rewinddb.backup.archives.older_servers import is_same_index
-from rewinddb.backup.cut_over.fence import binary
 from rewinddb.backup.cut_over.inventory import EVERYTHING, Inventory, TableEntry, UserEntry, is_granted
+from rewinddb.backup.stored_functions import binary, is_same_index
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.function_blob import decode_write_hook
 from rewinddb.proxy.reql.permissions import ADMIN, GLOBAL, LOCAL

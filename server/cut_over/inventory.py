@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
 from rewinddb.backup.cut_over.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
-from rewinddb.backup.cut_over.replay import hook_blob, index_blob
+from rewinddb.backup.stored_functions import hook_blob, index_blob
 from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
 from rewinddb.proxy.upstream.own_queries import OF_RETHINKDB

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from twisted.internet.defer import Deferred, fail
 
-from rewinddb.backup.cut_over.replay import LocalCatalog
+from rewinddb.backup.cut_over.local_catalog import LocalCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import Credential

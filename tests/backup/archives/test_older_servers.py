@@ -5,10 +5,11 @@ import pytest
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.backup.archives.layout import IndexInfo, TableInfo
-from rewinddb.backup.archives.older_servers import has_write_hooks, is_same_index
+from rewinddb.backup.archives.older_servers import has_write_hooks
 from rewinddb.backup.archives.schema import Planned, restore_hooks, restore_indexes
 from rewinddb.backup.driver_link import RAW_FORMATS, r
 from rewinddb.backup.selection import TableName
+from rewinddb.backup.stored_functions import is_same_index
 from rewinddb.model.errors import ReqlError, ToolFailed
 from tests.proxy.reql.conftest import SmallWorld
 

@@ -242,6 +242,7 @@ def streamed(peer: SmallPeer, here: World, monkeypatch: pytest.MonkeyPatch, *ste
     return pipe.told
 
 
+@pytest.mark.slow
 def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_that_ends_alike(here, monkeypatch):
     """The next one goes on from what the log has kept. The changes here use names a second time."""
     items, first = SHOP.table("items"), here.log.applied_index

@@ -5,7 +5,7 @@ from copy import deepcopy
 import pytest
 
 from rewinddb.backup.cut_over.inventory import IndexEntry, Inventory, TableEntry, UserEntry
-from rewinddb.backup.cut_over.replay import hook_blob, index_blob
+from rewinddb.backup.stored_functions import hook_blob, index_blob
 from rewinddb.server.cut_over.differences import CUTOVER, ROLLBACK, compare
 
 
