@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from rethinkdb.errors import ReqlDriverError, ReqlError, ReqlPermissionError
 
@@ -72,6 +72,12 @@ class _Following:
 
     def run(self) -> dict[str, Any]:
         threading.Thread(target=self._look, name="look at tables", daemon=True).start()
+        try:
+            self._serve_orders()
+        finally:
+            self._follow({}, ())  # feeds reconnect until they are stopped
+
+    def _serve_orders(self) -> NoReturn:
         while True:
             order = self._pipe.next_order(LOOK_EVERY_S)
             if self._failure:

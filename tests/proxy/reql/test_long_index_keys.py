@@ -34,6 +34,7 @@ def filled() -> SmallWorld:
     for at in range(0, len(ROWS), 100):
         world.run(T.insert(ROWS[at : at + 100]))
     world.run(T.index_create("later", r.row["text"]))
+    world.run(T.index_wait())
     return world
 
 
@@ -76,7 +77,7 @@ def test_other_terms_see_whole_keys(filled: SmallWorld) -> None:
 def test_the_engine_has_no_long_keys_and_knows_them_again(filled: SmallWorld) -> None:
     engine = filled.machine.engine
     keys = engine.scan_chunk(b"i", b"j", 100_000)[0]
-    assert len(keys) > 5 * len(ROWS) and max(map(len, keys)) < MAX_KEY_BYTES + 100
+    assert len(keys) == 6 * len(ROWS) and max(map(len, keys)) < MAX_KEY_BYTES + 100
     again = Machine(engine, index_function)
     index_id = next(index.index_id for index in again.catalog.tables[1].indexes.values() if index.name == "text")
     entries = list(again.store.scan_index(index_id))
