@@ -67,6 +67,7 @@ def large(tmp_path):
     return tmp_path / "checkpoint"
 
 
+@pytest.mark.slow
 def test_an_image_by_several_processes_is_the_same(large, tmp_path, monkeypatch):
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
@@ -102,6 +103,7 @@ def test_within_a_low_limit_one_process_is_enough(checkpoint, tmp_path, monkeypa
         assert capture(image, Vault(f"file://{tmp_path}/vault"), order, nothing).manifest.rows
 
 
+@pytest.mark.slow
 def test_what_fails_in_another_process_is_told_here(large, tmp_path, monkeypatch):
     """This process only passes pieces on; the other one finds that the vault cannot be written to."""
     monkeypatch.setattr(capturing, "APART_ROWS", 0)

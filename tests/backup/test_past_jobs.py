@@ -23,7 +23,13 @@ def test_users_and_restores_that_were_under_way_are_left_out(tmp_path: Path) -> 
     [name] = past.ship()
     job = {"vault": past.access, "to": second(3.5), "now_ms": 0, "names": ["shop.notes"]}
     effects = [(Kind.CREATE_DATABASE, "d", "shop"), make_table(1, "orders"), make_table(2, "notes"), hook, index]
-    assert survey_moment(job, Listener()) == {"log_index": 3, "time_ms": 3000, "effects": effects}
+    assert survey_moment(job, Listener()) == {
+        "log_index": 3,
+        "time_ms": 3000,
+        "effects": effects,
+        "has_copies": False,
+        "unchanged_since": [(1, 1), (2, 1)],
+    }
     past.damage(name)
     with pytest.raises(UnfitArchive, match="`--to index:1`"):
         survey_moment({**job, "to": "latest"}, Listener())

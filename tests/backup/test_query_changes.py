@@ -172,6 +172,7 @@ def test_what_does_not_fit_into_memory_is_sorted_on_the_disk(tmp_path):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory_bytes", [1000, 1 << 20])
 @pytest.mark.parametrize("seed", range(3))
 def test_the_changes_are_those_of_the_queries(tmp_path, monkeypatch, seed, memory_bytes):

@@ -111,6 +111,7 @@ class Stepping(History):
         return 1_000_000 + index * 1000 + ahead - (20_000 if index >= 90 else 0)
 
 
+@pytest.mark.slow
 def test_a_time_is_never_exceeded_whatever_the_clock_did(tmp_path: Path) -> None:
     """What comes back is a whole state of the past, with nothing in it that was written later than asked for."""
     vault = Vault(f"file://{tmp_path}/vault")

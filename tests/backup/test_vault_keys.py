@@ -80,6 +80,7 @@ def files(tmp_path):
     return {path: path.read_bytes() for path in (tmp_path / "vault").rglob("*") if path.is_file()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_log", [True, False])
 @pytest.mark.parametrize("befell", ["exchanged", "taken out of the row", "a passphrase in its place"])
 def test_no_image_is_written_without_the_key_of_the_vault(history, filled, tmp_path, key, befell, has_log):  # noqa: F811
@@ -204,6 +205,7 @@ def test_a_vault_goes_with_its_key_to_a_process_that_helps(tmp_path, filled):
     assert filled.get("images/one/more") == b"x"
 
 
+@pytest.mark.slow
 def test_a_passphrase_file_with_a_mark_at_its_beginning_opens_what_was_written_with_it(tmp_path):
     """Some editors put it there. Earlier versions took it for a part of the passphrase."""
     (tmp_path / "phrase").write_text("correct horse", encoding="utf-8-sig")

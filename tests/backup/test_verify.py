@@ -91,6 +91,7 @@ def test_a_good_vault_has_no_problem_and_leaves_nothing_behind(vault, tmp_path, 
     assert not list(tmp_path.glob("scratch*"))
 
 
+@pytest.mark.slow
 def test_every_byte_counts(vault, tmp_path):
     """One bit in any object (sampled) is found; the manifests' and the blocks' sizes by the cheapest look."""
     dice = random.Random(2)

@@ -53,6 +53,7 @@ def child(folder: str, seed: str) -> None:
         sys.stdout.flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_kill_and_replay(tmp_path: Path, seed: int) -> None:
     code = f"from tests.laws.test_kill_and_replay import child; child({str(tmp_path / 'db')!r}, '{seed}')"

@@ -4,6 +4,7 @@ One rule: each failure says the file, the line and what to do about it.
 """
 
 import ast
+import gc
 import re
 import sys
 import tomllib
@@ -25,7 +26,20 @@ FILE_LINES = 500
 FUNCTION_LINES = 80
 LONGER = {"proxy/reql/compiler.py": 600}  # files that may be longer, each with its own limit; it only goes down
 VAGUE = {"utils", "util", "common", "helpers", "helper", "manager", "managers", "misc", "stuff"}
-TREES = {path: ast.parse(path.read_text(encoding="utf-8")) for path in SOURCES + TESTS}
+TREES = {}
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="session", autouse=True)
+def parsed_files():
+    """Parses every file once, and keeps the millions of nodes away from the garbage collector."""
+    gc.disable()
+    try:
+        TREES.update({path: ast.parse(path.read_text(encoding="utf-8")) for path in SOURCES + TESTS})
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def place(path, line=None):

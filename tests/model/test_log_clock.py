@@ -96,6 +96,7 @@ def test_members_that_all_leap_for_a_moment_are_not_followed() -> None:
     assert not machine.steps and machine.wrong_s == 0
 
 
+@pytest.mark.slow
 def test_what_all_clocks_say_for_long_is_followed_but_makes_nothing_old_for_a_day() -> None:
     machine = Machine()
     machine.others = [30.0 * DAY_S] * 2

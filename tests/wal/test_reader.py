@@ -146,6 +146,7 @@ SCRIPT = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_power_cut_at_every_operation_of_a_life_with_recycled_files(seed):
     for fail_after in range(1, 110):
@@ -249,6 +250,7 @@ def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log, caplog
     assert indexes(log)[0] == list(range(1, 21))
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_before_the_last_group_is_refused_with_its_place(log):
     _, opened = indexes(log)
     last = opened.segments[-1]

@@ -184,6 +184,7 @@ def test_what_is_no_row_that_a_server_takes_is_told_with_its_line(text: bytes, w
         cut(text, row_bytes_max=1000)
 
 
+@pytest.mark.slow
 def test_a_row_of_many_chunks() -> None:
     row = b'{"a":"' + b"x" * 3_000_000 + b'"}'
     assert cut(b"[\n" + row + b",\n" + row + b"\n]\n", [10_000]) == [row, row]
@@ -193,6 +194,7 @@ def test_a_row_of_many_chunks() -> None:
 LONG = 6 << 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [b"x", b'\\"', b"\\u0041", b"ab\\n"])
 @pytest.mark.parametrize("layout", [b'{"id":1,"text":"%s"}', b'{"id":\n1,\n"text":"%s"\n}'])
 def test_a_long_text_takes_a_few_times_its_length_in_memory(text, layout):

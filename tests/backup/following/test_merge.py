@@ -207,6 +207,7 @@ def is_subsequence(some: list[bytes | None], versions: list[bytes | None]) -> bo
     return all(row in rest for row in some)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, HISTORIES, TOGETHER))
 def test_any_history_ends_with_an_equal_copy_and_versions_in_order(first: int) -> None:
     for seed in range(first, first + TOGETHER):

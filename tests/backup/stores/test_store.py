@@ -286,6 +286,7 @@ def s3():
     server.stop()
 
 
+@pytest.mark.slow
 def test_a_vault_on_s3_shows_what_others_have_done(s3):
     """Its client would keep listings."""
     one, other = (Vault("s3://bucket/vault", s3) for _ in range(2))

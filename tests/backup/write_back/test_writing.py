@@ -81,6 +81,7 @@ def make_shop(target):
     target.ask(r.expr(["shop"]).set_difference(r.db_list()).for_each(lambda name: r.db_create(name)))
 
 
+@pytest.mark.slow
 @in_thread
 def test_only_what_differs_is_written(target, vault):
     make_shop(target)
@@ -161,6 +162,7 @@ def test_a_connection_that_breaks_is_made_anew(target, vault):
     assert sorted(side.rows(keys)) == [b'{"id":1,"n":2}', b'{"id":2,"n":4}']
 
 
+@pytest.mark.slow
 @in_thread
 def test_the_tables_of_a_moment_are_described_as_they_were(target):
     target.ask(

@@ -76,6 +76,7 @@ def test_a_response_ends_with_its_time(name: str) -> None:
         assert len(answer.items) >= 8 and world.time_s - before_s <= 0.4 + 0.03 * 3
 
 
+@pytest.mark.slow
 def test_nothing_is_lost_or_done_twice_between_responses() -> None:
     for name, query in SLOW.items():
         world = Ticking()

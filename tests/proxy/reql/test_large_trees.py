@@ -1,5 +1,7 @@
 """A query with very many terms lets other queries run while it is parsed, evaluated and freed."""
 
+import pytest
+
 from rewinddb.proxy.reql.large_trees import LARGE_TERMS, free_nodes
 from rewinddb.proxy.reql.shapes import MAX_ITEMS, lift
 from tests.proxy.reql.conftest import SmallWorld
@@ -14,6 +16,7 @@ def test_lifting_stops_once_the_query_is_too_large_for_the_cache():
     assert key is None and len(parameters) <= 2 * MAX_ITEMS
 
 
+@pytest.mark.slow
 def test_large_query_yields_while_it_runs_and_is_freed_in_slices(monkeypatch):
     while free_nodes(1 << 20):
         pass

@@ -99,6 +99,7 @@ def test_an_error_about_such_a_value_is_short(run: Any) -> None:
     assert caught.value.message.startswith("No attribute `zz` in object:\nA value over size limit")
 
 
+@pytest.mark.slow
 def test_a_message_shows_no_value_of_many_megabytes(run: Any) -> None:
     """It is written while nobody else has a turn; what is asked for is written all the same."""
     doubled = r.range(18).fold({}, lambda held, _: {"a": held, "b": held})
@@ -178,6 +179,7 @@ CHAINS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHAINS)
 def test_a_chain_may_have_2000_calls(world: Any, name: str) -> None:
     first, call, end = CHAINS[name]

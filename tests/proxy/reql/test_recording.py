@@ -9,7 +9,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.origin import OriginReader, QueryName
 from rewinddb.proxy.answers import Promised
 from rewinddb.proxy.reql.writing import MAX_BATCH_ROWS
 from tests.proxy.reql.conftest import SmallWorld
@@ -66,7 +66,7 @@ def test_the_log_says_who_wrote_and_with_which_query(name: str, is_glance: bool)
         for part in reader.read(log_index, effects):
             if log_index < first:
                 continue
-            assert part.query == (first, 0, 0)
+            assert part.query == QueryName(first)
             assert part.origin[:2] == ("admin", "127.0.0.1")
             assert text is None or part.origin.text == text
             assert {effect[0] for effect in part.effects} <= {PUT_ROW, DELETE_ROW}

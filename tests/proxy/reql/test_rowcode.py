@@ -211,6 +211,7 @@ def test_code_gives_what_the_closures_give(make: Any) -> None:
     assert by_itself > 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [*CODED.values(), *NOT_CODED.values()], ids=[*CODED, *NOT_CODED])
 @pytest.mark.parametrize("is_multi", [False, True])
 def test_an_index_has_rows_under_what_the_closures_give(make: Any, is_multi: bool) -> None:

@@ -307,6 +307,7 @@ def test_who_connects_meanwhile_and_logs_in_late_is_let_in(world):
     yield of(run())
 
 
+@pytest.mark.slow
 @pytest_twisted.inlineCallbacks
 def test_under_load_each_query_is_answered_once_and_in_whole_frames(world):
     w = yield world()

@@ -58,6 +58,7 @@ def wait_for(members, web, *expected):
     assert heard(web) == list(expected)
 
 
+@pytest.mark.slow
 def test_once_for_the_cluster_also_when_another_member_leads(members, web):
     began, over = ("backup_too_old", "firing"), ("backup_too_old", "resolved")
     members.leader.add_vault()
@@ -74,6 +75,7 @@ def test_once_for_the_cluster_also_when_another_member_leads(members, web):
     assert heard(web) == [began, over]
 
 
+@pytest.mark.slow
 def test_a_target_that_is_away_hears_of_it_later(members, web):
     web.answers = [500] * 5
     members.leader.add_vault()
@@ -87,6 +89,7 @@ def test_a_target_that_is_away_hears_of_it_later(members, web):
     assert members.leader.ask(TARGETS.get("hook")["delivered"]) is not None
 
 
+@pytest.mark.slow
 def test_other_targets_hear_of_one_that_takes_nothing_for_long(members, web, monkeypatch):
     members.leader.add_vault()
     wait_for(members, web, ("backup_too_old", "firing"))
@@ -118,6 +121,7 @@ def leaderless(world):
         yield Issue("cluster_unavailable", "", True, "No server leads the cluster.", {})
 
 
+@pytest.mark.slow
 def test_alertmanager_is_told_every_minute_of_what_lasts(members, web):
     """It forgets alarms when it is started anew."""
     members.leader.ask(TARGETS.get("hook").update({"kind": "alertmanager"}))

@@ -140,6 +140,7 @@ def test_a_vault_is_listed_again_once_the_log_before_its_newest_image_has_arrive
     assert world.vault()["inventory"]["log"]["last_index"] >= image["log_index"]
 
 
+@pytest.mark.slow
 def test_a_vault_that_cannot_be_listed_keeps_no_other_from_it(world):
     """Neither one that was never reached, nor one that does not answer any more."""
     (world.path / "file").touch()

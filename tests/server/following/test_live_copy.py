@@ -100,6 +100,7 @@ def test_a_copy_follows_its_source(source, follow):
         here.ask(USERS.insert({"id": "mine"}))
 
 
+@pytest.mark.slow
 @in_thread
 def test_tables_come_are_renamed_and_go(source, follow, monkeypatch):
     fill(source)

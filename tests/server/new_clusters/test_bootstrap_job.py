@@ -82,6 +82,7 @@ def test_a_vault_whose_cluster_still_runs_is_refused(world, bootstrap, tmp_path)
     assert not (tmp_path / "staging").exists()
 
 
+@pytest.mark.slow
 def test_an_encrypted_vault_needs_its_passphrase(world, bootstrap, tmp_path):
     (tmp_path / "passphrase").write_text("a long passphrase\n")
     access = fill(world, passphrase_file=str(tmp_path / "passphrase"))

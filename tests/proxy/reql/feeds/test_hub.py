@@ -139,6 +139,7 @@ def test_what_waits_is_bounded_in_bytes_as_well():
     assert sleeper.take_skipped() == 20
 
 
+@pytest.mark.slow
 def test_a_long_chain_is_let_go_without_recursion():
     tables = Tables()
     feed = tables.hub.subscribe(TABLE, 1_000_000)

@@ -33,6 +33,7 @@ class Pipe:
     tell = progress
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_tables_are_as_they_were(tmp_path, seed):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), seed, entries=200)

@@ -55,6 +55,7 @@ def slices(world):
     return sorted((world.path / "main" / "log").rglob("*-*"))
 
 
+@pytest.mark.slow
 def test_the_newest_entries_are_the_servers(moments):
     world = moments.world
     world.ask(SYSTEM.table("vaults").update({"pause": True}))

@@ -45,8 +45,9 @@ def test_other_vaults_by_url_hold_no_secrets() -> None:
     assert row["vault"]["url"] == "s3://bucket/backups"
     row = asked(to="latest", vault={"url": "file:///b", "key_file": "/etc/key"})
     assert (row["vault"]["url"], row["vault"]["key_file"]) == ("file:///b", "/etc/key")
-    with pytest.raises(BadSetting, match="password"):
-        asked(to="latest", vault="sftp://me:secret@host/b")
+    with pytest.raises(BadSetting, match="`url`") as refused:
+        asked(to="latest", vault="sftp://me:hunter2@host/b")
+    assert "hunter2" not in str(refused.value)
     with pytest.raises(BadSetting, match="looks like a secret"):
         asked(to="latest", vault={"url": "s3://b", "options": {"secret": "x"}})
 
@@ -122,6 +123,7 @@ def test_names_that_are_taken() -> None:
         check_free(catalog, [Target(source("shop.a"), TableName("shop", "a"))])
 
 
+@pytest.mark.slow
 def test_functions_are_compiled_before_a_server_applies_them() -> None:
     fit = {"name": "b", "definition": {"function": FUNCTION, "multi": False, "geo": False}}
     check_definitions([source("shop.a", indexes=[fit], write_hook={"function": FUNCTION})])

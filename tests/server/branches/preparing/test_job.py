@@ -68,6 +68,7 @@ def ask(folder, query):
         return DirectWorld(machine).run(build(query))
 
 
+@pytest.mark.slow
 def test_masked_values_are_gone_from_rows_indexes_and_files(rows):
     mask = {"email": r.row["id"].coerce_to("string") + "@example.org"}
     assert prepare(rows, USERS.update(mask), USERS.update({"name": r.uuid()})) == [
@@ -103,6 +104,7 @@ def test_statements_of_all_kinds_come_one_after_the_other(rows):
     assert ask(rows, r.table_list()) == ["users"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "said"),
     [
@@ -130,6 +132,7 @@ def test_the_first_error_ends_it_and_names_its_place(rows, query, said):
     assert said in str(caught.value)
 
 
+@pytest.mark.slow
 def test_each_write_that_changes_no_row_is_reported_with_its_table(rows):
     notes = r.table("notes")
     misspelled = r.row.has_fields("e-mail")
@@ -152,6 +155,7 @@ def test_each_write_that_changes_no_row_is_reported_with_its_table(rows):
     assert ask(rows, USERS.count()) == 2998
 
 
+@pytest.mark.slow
 def test_nothing_of_the_servers_own_secrets_is_left(rows):
     ask(rows, r.db("rethinkdb").table("users").insert({"id": "ann", "password": "hers"}))
     with Preparing(rows, Line()).opened() as machine:
@@ -161,6 +165,7 @@ def test_nothing_of_the_servers_own_secrets_is_left(rows):
     assert traces_of(old, rows) == []
 
 
+@pytest.mark.slow
 def test_what_is_no_list_of_statements_is_refused(rows):
     for text in ("", "5", "[5]", "[[1, 2]]", '[["a"]]'):
         job = {"folder": str(rows), "prepare": text, "credential": None, "now_ms": 0}
