@@ -1,1 +1,1 @@
-"""A moment of the past out of an image and the log behind it: rebuilt, compared, searched, verified."""
+"""Point-in-time recovery: rebuilds, compares, searches and verifies past states from a base backup and the log."""

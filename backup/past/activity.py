@@ -1,8 +1,8 @@
-"""Counts what happened in the log's past, minute by minute: rows written and deleted, dropped tables, large writes.
+"""Summarizes the log per minute for `rethinkdb.activity`: rows written and deleted, dropped tables, large writes.
 
-One rule: each entry of the log is counted once. The counts are kept in a file with the catalog at its end, and the next
-run continues there. It starts anew only if the log has other entries than those at which it stopped. Seconds are not
-kept: the log of a few minutes is read again when somebody looks at it closely.
+Each entry is counted once. The counts are cached in a file together with the catalog at their end, and the next run
+resumes there. The cache is rebuilt only if the available log has changed. Per-second counts are not cached; they are
+computed on request from a few minutes of log.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from rewinddb.model.scratch import is_scratch
 from rewinddb.storage.documents import creation_effects
 
 MINUTE_MS: Final = 60_000
-LOOK_S: Final = 8.0  # how long one run reads the log; the next one continues
+LOOK_S: Final = 8.0  # time limit of one run; the next one resumes
 MAX_STEPS: Final = 2000
-COUNTED_AS: Final = 3  # what `Known` holds; counts of another kind are made anew
+COUNTED_AS: Final = 3  # format version of `Known`; a cache of another version is rebuilt
 KEPT_KINDS: Final = (Kind.CREATE_DATABASE, Kind.CREATE_TABLE)
 
 
@@ -48,7 +48,7 @@ class Dropped(msgspec.Struct, array_like=True):
 
 
 class Known(msgspec.Struct):
-    """What was counted so far. minutes: minute since 1970 -> [rows written, rows deleted, first log index]."""
+    """The cached counts. `minutes` maps the Unix minute to [rows written, rows deleted, first log index]."""
 
     counted_as: int = 0
     since_ms: int = 0
@@ -59,25 +59,25 @@ class Known(msgspec.Struct):
     minutes: dict[int, list[int]] = {}
     drops: list[Dropped] = []
     large: LargeWrites = msgspec.field(default_factory=LargeWrites)
-    gaps: list[tuple[int, int]] = []  # times between which the log is not known
-    clock_steps: int = 0  # how many the log told of, by which times are corrected
+    gaps: list[tuple[int, int]] = []  # time ranges for which the log is missing
+    clock_steps: int = 0  # number of clock steps with which the times were corrected
 
 
 @dataclass(slots=True)
 class Count:
-    """Reads the log and counts."""
+    """One run that extends the cached counts."""
 
     known: Known
     wrong: Sequence[Wrong] = ()
     until_s: float = field(default_factory=lambda: time.monotonic() + LOOK_S)
 
     def count_spans(self, spans: Sequence[KnownSpan]) -> bool:
-        """Counts what was not counted yet. Gives whether that was all."""
+        """Counts the new entries. Returns False if it ran out of time."""
         return all(self._count_span(span) for span in spans if span.plan.last_index > self.known.log_index)
 
     def _count_span(self, span: KnownSpan) -> bool:
         known, image = self.known, span.plan.image
-        # An image of the very entry that was counted last may know tables that are older than the log before it.
+        # A base backup at the last counted entry may know tables that are older than the log before it.
         if image.log_index > known.log_index or (image.log_index == known.log_index and not lacks_tables(image)):
             if 0 < known.log_index < image.log_index:
                 known.gaps.append((known.time_ms, image.time_ms))
@@ -97,7 +97,7 @@ class Count:
             ),
         )
         walk = Walk(plan, span.read(plan), unpacks=False)
-        dropped: list[tuple[str, str]] = []  # by the entry that is being read, whose time is not known yet
+        dropped: list[tuple[str, str]] = []  # by the current entry, whose time is not known yet
         walk.before = lambda log_index, effect: dropped.extend(_dropped_by(walk.catalog, effect))
         is_all = True
         large = LargeWriteReader(known.large)
@@ -127,7 +127,7 @@ class Count:
 
 
 def _dropped_by(catalog: Catalog, effect: Any) -> Iterator[tuple[str, str]]:
-    """(name, UUID) of the tables that an effect is about to drop. What an unfinished restore left is nobody's."""
+    """Yields (name, UUID) of the tables that an effect is about to drop, except those of unfinished restores."""
     databases = catalog.databases_by_uuid
     if effect[0] == Kind.DROP_TABLE:
         tables = [catalog.tables[effect[1]]]
@@ -142,7 +142,7 @@ def _dropped_by(catalog: Catalog, effect: Any) -> Iterator[tuple[str, str]]:
 
 
 def _rows_in(effects: Sequence[Any]) -> tuple[int, int]:
-    """How many rows the effects of an entry write, and how many they delete."""
+    """Returns the numbers of rows that an entry's effects write and delete."""
     written = deleted = 0
     for effect in effects:
         if effect[0] == PUT_ROW:
@@ -155,10 +155,16 @@ def _rows_in(effects: Sequence[Any]) -> tuple[int, int]:
 
 
 def find_activity(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Writes, deletions and drops between two times. Fields: from_ms, to_ms, step_ms, file, vault or None, log.
+    """Job: reports writes, deletions and drops between two times.
 
-    -> {"since": the oldest moment that can be brought back, "until", "log_index", "is_complete": whether all of the log
-    was counted, "written", "deleted": a number per step, "drops", "large": as `LargeWrites` tells them, "gaps"}
+    Fields: from_ms, to_ms, step_ms, file, vault or None, log.
+
+    Returns:
+        since: the oldest restorable time.
+        until, log_index: the end of the counted log.
+        is_complete: whether the whole log was counted.
+        written, deleted: one number per step.
+        drops, large, gaps: dropped tables, large writes (see `LargeWrites`) and missing time ranges.
     """
     file = Path(job["file"])
     known, place = _load(file), LogPlace.parse(job["log"]) if job.get("log") else None
@@ -170,7 +176,7 @@ def find_activity(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
     if (
         known.log_index > max(span.plan.last_index for span in spans)
         or known.since_index > first
-        or (known.since_index == first and len(known.gaps) > gaps)  # what was missing is there
+        or (known.since_index == first and len(known.gaps) > gaps)  # a gap has been filled
         or known.clock_steps != len(steps)
     ):
         known = Known(counted_as=COUNTED_AS, clock_steps=len(steps))
@@ -184,7 +190,7 @@ def find_activity(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def _load(file: Path) -> Known:
-    with suppress(FileNotFoundError, msgspec.DecodeError):  # a file that was not written whole is made anew
+    with suppress(FileNotFoundError, msgspec.DecodeError):  # a missing or truncated cache is rebuilt
         known = msgspec.msgpack.decode(file.read_bytes(), type=Known)
         if known.counted_as == COUNTED_AS:
             return known
@@ -234,7 +240,7 @@ def _count_closely(
     step_ms: int,
     wrong: Sequence[Wrong],
 ) -> bool:
-    """Counts steps that are shorter than a minute, in the log itself; whether there was time for all."""
+    """Counts steps shorter than a minute from the log itself. Returns False if it ran out of time."""
     steps = len(told["written"])
     to_ms = from_ms + steps * step_ms
     told["written"], told["deleted"] = [0] * steps, [0] * steps
@@ -256,7 +262,7 @@ def _count_closely(
 
 
 def _entries(spans: Sequence[KnownSpan], first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
-    """(log index, time, payload) of the entries first to last that are known."""
+    """Yields (log index, time, payload) of the available entries from `first` to `last`."""
     for span in spans:
         replays = tuple(
             replace(step, first_index=max(step.first_index, first), last_index=min(step.last_index, last))

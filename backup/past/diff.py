@@ -1,10 +1,8 @@
-"""What changed between two moments: for each table how many rows were inserted, deleted and changed, and their keys.
+"""Compares two recovery targets: the rows inserted, deleted and changed in each table, with their keys.
 
-One rule: the two states are compared. A row that was changed and changed back is not counted.
-
-The log between the moments has the keys. Their earlier rows come from the image and the log up to the first moment,
-where only those keys are looked for. Only digests of rows are kept, so memory does not depend on the size of rows. The
-rows of a page are read in a second pass.
+States are compared, so a row that was changed and changed back is not counted. The log between the targets supplies the
+keys, and only those are looked up at the first target. Only digests are kept, so memory does not depend on row size.
+The rows of a page are read in a second pass.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.scratch import scratch_databases
 
-MAX_KEYS: Final = 5_000_000  # touched between the moments; a key and two digests are kept in memory for each
+MAX_KEYS: Final = 5_000_000  # written between the targets; each takes a key and two digests of memory
 DIGEST_BYTES: Final = 16
 
 INSERTED: Final = "inserted"
@@ -42,12 +40,12 @@ CHANGED: Final = "changed"
 
 
 class TooManyChanges(RewindError):
-    """More keys were touched than are compared at once."""
+    """More than MAX_KEYS rows were written between the targets."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Which of a table's keys are listed: those from the place `skip` on. limit: None for all. rows: with the rows."""
+    """A page of a table's changed keys. `limit` is None for all; `rows` includes the old and new rows."""
 
     skip: int = 0
     limit: int | None = None
@@ -63,9 +61,12 @@ ALL_KEYS: Final = Page()
 
 @dataclass(slots=True)
 class TableDiff:
-    """One table. before, after: its names, None where there was none. keys: (key bytes, what happened), by key.
+    """The changes to one table.
 
-    rows: (before, after) of the keys of a page, if they are wanted.
+    Attributes:
+        before, after: its name at each target; None if it did not exist.
+        keys: (encoded key, kind of change), sorted by key.
+        rows: (old row, new row) for the keys of the page, if requested.
     """
 
     before: TableName | None
@@ -101,7 +102,7 @@ class TableDiff:
 
 
 def changed_fields(old: Any, new: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """The paths of the fields in which two objects differ; an object in both is looked into, anything else is whole."""
+    """Yields the paths of the fields in which two objects differ, descending only into nested objects."""
     for name in [*old, *(name for name in new if name not in old)]:
         if name not in old or name not in new:
             yield (*path, name)
@@ -113,10 +114,12 @@ def changed_fields(old: Any, new: Any, path: tuple[str, ...] = ()) -> Iterator[t
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """Between two moments of the log; tables by their newer name, those without any change left out.
+    """The result of a comparison.
 
-    older_tables: how many were changed that are older than a server's own log, so that nothing is known of them.
-    not_in_step: as backup.out_of_step tells, of copies of another server's tables.
+    Attributes:
+        tables: the changed tables, sorted by their later name.
+        older_tables: number of changed tables that predate the local log and cannot be compared.
+        not_in_step: replication gaps; see `out_of_step`.
     """
 
     first: Reached
@@ -136,11 +139,11 @@ class Difference:
 
 
 def _moment(reached: Reached) -> dict[str, Any]:
-    """Where a log begins, its time is not known."""
+    """Describes a target as JSON. The start of a log has no time."""
     return {"log_index": reached.log_index, "time": format_time(reached.time_ms) if reached.time_ms else None}
 
 
-Touched = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> digest of the row that the last effect left
+Touched = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> digest of the final row, or None if deleted
 
 
 def _digest(row: bytes) -> bytes:
@@ -154,9 +157,9 @@ def compare(
     names: Collection[TableName] = (),
     page: Page = ALL_KEYS,
 ) -> Difference:
-    """What changed from the first moment to the second. names: of tables or databases at either moment; () for all.
+    """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
-    Raises what `plan_restore` raises, BadSetting if the second moment is the earlier one, NotThen, TooManyChanges.
+    Raises BadSetting if the second target precedes the first, NotThen, TooManyChanges, or the errors of `plan_restore`.
     """
     contents, read = known.contents, known.read
     early = known.plan(first)
@@ -185,14 +188,14 @@ def compare(
 
 
 def _changes(walk: Walk, first: Reached) -> tuple[Reached, Touched, int]:
-    """Walks to the end; the rows that the effects behind the first moment leave, and how many tables are not known.
+    """Reads to the second target. Returns its state, the rows written after `first`, and the unknown table count.
 
-    Of tables that were being restored then, all rows: they come into being when the restore is done.
+    All rows of a table that was being restored at `first` count, because they appear only when the restore ends.
     """
     restoring = {table_id for database in scratch_databases(first.catalog) for table_id in _ids_in(database)}
     known = set(walk.catalog.tables)
     touched: Touched = {}
-    older: set[int] = set()  # that were renamed or dropped
+    older: set[int] = set()  # unknown tables that were renamed or dropped
     total = 0
     with sound_effects():
         for step in walk:
@@ -224,7 +227,7 @@ def _ids_in(database: Database) -> list[int]:
 
 
 def _pairs(before: Survey, after: Reached, names: Collection[TableName]) -> list[tuple[Table | None, Table | None]]:
-    """Tables that are in either state, as (then, later); the same table is known by its UUID."""
+    """Pairs the tables of the two states by UUID, with None where one did not exist."""
     later = Survey(after, {})
     old, new = ({table.uuid: table for table in choose(state, ())} for state in (before, later))
     wanted = set(old) | set(new)
@@ -233,7 +236,7 @@ def _pairs(before: Survey, after: Reached, names: Collection[TableName]) -> list
         for name in names:
             both = [_named(state, name) for state in (before, later)]
             if not any(both):
-                choose(later, [name])  # says what there is instead
+                choose(later, [name])  # raises with suggestions
             wanted |= {table.uuid for tables in both for table in tables}
     return [(old.get(uuid), new.get(uuid)) for uuid in sorted(wanted)]
 
@@ -255,7 +258,7 @@ def _count_changes(
         diff.deleted = _count(source, before, old)
         return
     rows = touched.pop(new.table_id, {})
-    if old is not None and old.table_id != new.table_id:  # a restored table: the log has no deletions for what it lacks
+    if old is not None and old.table_id != new.table_id:  # restored table: the log has no deletes for missing rows
         for key in _possible_keys(source, before, old):
             rows.setdefault(key, None)
             _check_size(len(rows))
@@ -292,7 +295,7 @@ def _add_rows(
 
 
 def _count(source: Source, before: Survey, table: Table) -> int:
-    """How many rows a table had at the first moment: those of the image, and what the log made of them."""
+    """Returns a table's row count at the first target, from the base backup and the log."""
     last = _logged_keys(source, before, table)
     count = sum(last.values())
     for image in _images_of(source, table):
@@ -301,7 +304,7 @@ def _count(source: Source, before: Survey, table: Table) -> int:
 
 
 def _possible_keys(source: Source, before: Survey, table: Table) -> Iterator[bytes]:
-    """A superset of the keys that a table had at the first moment."""
+    """Yields a superset of the keys that a table had at the first target."""
     for image in _images_of(source, table):
         yield from source.rows.keys(image)
     yield from _logged_keys(source, before, table)
@@ -312,7 +315,7 @@ def _images_of(source: Source, table: Table) -> list[TableImage]:
 
 
 def _logged_keys(source: Source, before: Survey, table: Table) -> dict[bytes, bool]:
-    """The keys that were written between the image and the first moment, and whether each has a row then."""
+    """Maps each key written between the base backup and the first target to whether it has a row then."""
     last: dict[bytes, bool] = {}
     with sound_effects():
         for _, _, _, payload in source.read(narrowed(source, before, [table.table_id])):

@@ -1,6 +1,6 @@
-"""A restore drill: restores the newest moment of a vault, takes the time, compares the rows, and removes them.
+"""A restore drill: restores a vault's latest state, times it, checks the rows and deletes them.
 
-One rule: its duration is that of a real restore from this vault on this machine, so nothing is left out.
+It runs a complete restore, so its duration is the real RTO for this vault on this machine.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from rewinddb.storage.image import Image
 
 
 def drill(vault: Vault, scratch: Path, progress: Progress) -> dict[str, Any]:
-    """Restores, compares with what the manifests say, and tells how long it took. Raises what a restore raises.
+    """Runs a drill and returns its report. Raises the errors of a restore.
 
-    restore_seconds: the proven time to restore. problems: differences, in words; none is as it should be.
-    not_in_step: copies of another server's tables that lacked changes at that moment.
+    In the report, `restore_seconds` is the measured restore time, `problems` lists differences from the manifests, and
+    `not_in_step` lists replicated tables that were out of sync.
     """
     began_s = time.monotonic()
     contents = only_history(look(vault))
@@ -67,7 +67,7 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> dict[str, Any]:
 
 
 def _through_the_log(contents: VaultContents, image: ImageManifest) -> Plan | None:
-    """From the image before, by the log, to an image: what proves the log. None where there is no such way."""
+    """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
     before = [older for older in contents.images if older.is_whole and older.log_index < image.log_index]
     if not before:
         return None

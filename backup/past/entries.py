@@ -1,6 +1,6 @@
-"""The entries of a vault's log, as a plan needs them.
+"""Reads the archived log entries that a restore plan needs.
 
-One rule: what is whole but cannot be, as someone may have made it on purpose, is refused as UnfitArchive.
+Entries that pass their checksums but are invalid, as in a crafted vault, raise UnfitArchive.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
 
-READ_AHEAD: Final = 4  # slices fetched and unpacked while one is being applied
+READ_AHEAD: Final = 4  # segments fetched and decompressed while one is being applied
 
 LogEntry = tuple[int, int, int, bytes]
 """(log_index, raft_term, time_ms or 0, payload)"""
@@ -28,7 +28,7 @@ LogEntry = tuple[int, int, int, bytes]
 
 @contextmanager
 def sound_effects() -> Iterator[None]:
-    """Effects that no server makes, and that break whoever takes them, are refused as UnfitArchive."""
+    """Converts the errors that malformed effects cause into UnfitArchive."""
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, OverflowError, RecursionError, struct.error) as error:
@@ -36,13 +36,13 @@ def sound_effects() -> Iterator[None]:
 
 
 def read_entries(vault: Vault, plan: Plan) -> Iterator[LogEntry]:
-    """The entries of a plan's replays, from the vault."""
+    """Like `entries_of`, with malformed entries reported as UnfitArchive."""
     with sound_effects():
         yield from entries_of(vault, plan)
 
 
 def entries_of(vault: Vault, plan: Plan) -> Generator[LogEntry, None, None]:
-    """What is to be replayed; changes of the cluster's configuration come with no payload."""
+    """Yields the entries of a plan's replays. Raft configuration changes have an empty payload."""
     for replay, part in _slices_of(vault, plan):
         if part.cluster_id != plan.image.cluster_id:
             raise UnfitArchive(f"{replay.log_slice.name} is of another cluster ({part.cluster_id}).")
@@ -57,7 +57,7 @@ def entries_of(vault: Vault, plan: Plan) -> Generator[LogEntry, None, None]:
 
 
 def _slices_of(vault: Vault, plan: Plan) -> Iterator[tuple[Replay, LogSlice]]:
-    """The slices of a plan in order, a few of them read ahead."""
+    """Yields the segments of a plan in order, with prefetching."""
     pool = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault")
     try:
         under_way = deque(pool.submit(read_slice, vault, replay.log_slice) for replay in plan.replays[:READ_AHEAD])
@@ -67,5 +67,5 @@ def _slices_of(vault: Vault, plan: Plan) -> Iterator[tuple[Replay, LogSlice]]:
                 under_way.append(pool.submit(read_slice, vault, following.log_slice))
             yield replay, part
     finally:
-        # Whoever stops in the middle does not wait; the collector may even do so on one of these threads.
+        # Do not wait: the garbage collector may close this generator on one of the pool's own threads.
         pool.shutdown(wait=False, cancel_futures=True)

@@ -1,11 +1,8 @@
-"""Hands rows to the server that started this process: through a few files, each used again, and a line that names
-their content.
+"""Passes chunks of rows from a child process to the server through a ring of files.
 
-One rule: a file is written again only when the server has said that it took the content. So at most MAX_AHEAD blocks
-wait, and neither disk nor memory fills when the server is slower.
-
-A file has a block as the log will hold it, compressed, and behind it the same uncompressed, since this process has
-unpacked it anyway. Files are reused because writing to new ones takes three times as long.
+A file is reused only after the server has acknowledged it, so at most MAX_AHEAD chunks are pending however slow the
+server is. Each file holds a chunk compressed, as the log will store it, and then uncompressed, since this process has
+that form anyway. Files are reused because writing new ones takes three times as long.
 """
 
 from __future__ import annotations
@@ -22,22 +19,22 @@ WAIT_S: Final = 60.0
 
 
 class ServerPipe(Protocol):
-    """What of `server_pipe.ServerPipe` is needed."""
+    """The part of `server_pipe.ServerPipe` that this module uses."""
 
     def send_event(self, event: str, **fields: object) -> None: ...
     def newest_order(self, timeout_s: float) -> dict[str, int] | None: ...
 
 
 def file_of(folder: Path, number: int) -> Path:
-    """Where the chunk of that number is put."""
+    """Returns the file for the chunk with that number."""
     return folder / f"{number % MAX_AHEAD}.rows"
 
 
 def hand_over(line: ServerPipe, folder: Path, chunks: Iterable[RowChunk]) -> dict[int, tuple[int, int]]:
-    """Hands all chunks over; table_id -> (rows, bytes of rows) of those that there were.
+    """Sends all chunks and returns table_id -> (rows, bytes of rows).
 
-    Tells {"event": "chunk", "number", "table_id", "bytes" (of rows), "packed", "plain" (bytes in the file)}; hears
-    {"taken": chunks so far}.
+    Each chunk is announced with {"event": "chunk", "number", "table_id", "bytes" (of rows), "packed", "plain" (sizes in
+    the file)}. The server acknowledges with {"taken": chunks so far}.
     """
     folder.mkdir(parents=True, exist_ok=True)
     taken = 0

@@ -1,7 +1,6 @@
-"""The versions of a document, and documents of one moment by key.
+"""Lists the versions of a document, looks up documents at a recovery target, and joins the available log into spans.
 
-One rule: a table is whatever had the name at that time. Versions are those of every table that had the name in the
-part of the past that is searched.
+Tables are matched by name: the versions are those of every table that had the name in the searched period.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryEffects
 from rewinddb.model.scratch import is_scratch
 from rewinddb.storage.documents import creation_effects
 
-STOOD: Final = "stood"  # it was there when what is known begins
+STOOD: Final = "stood"  # the document existed when the known history begins
 CREATED: Final = "created"
 CHANGED: Final = "changed"
 DELETED: Final = "deleted"
@@ -39,8 +38,12 @@ _ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A document from the entry `log_index` on. row: its JSON text, None if it was gone. gap: the log before it is
-    not known, so there may have been other versions. query, origin: which one wrote it; empty where that is not known.
+    """A document as of the entry `log_index`.
+
+    Attributes:
+        row: its JSON text; None if it was deleted.
+        gap: the log before it is missing, so there may have been other versions.
+        query, origin: the query that wrote it; empty if unknown.
     """
 
     log_index: int
@@ -69,7 +72,7 @@ class Version:
 def documents_at(
     source: Source, survey: Survey, table: Table, keys: Collection[bytes], keep: Keep = bytes
 ) -> dict[bytes, bytes | None]:
-    """The rows of a table under these keys at the surveyed moment, through `keep`; None where there was none."""
+    """Returns a table's rows for `keys` at the surveyed target, reduced by `keep`; None for a missing row."""
     rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
     for image in source.plan.image.tables:
         if image.table_id == table.table_id and image.uuid == table.uuid:
@@ -86,17 +89,14 @@ def documents_at(
 
 
 class NotKnown(NotThen):
-    """What is asked for is not in this part of the past; another source may reach further back."""
+    """The request is outside this source's history. Another source may reach further back."""
 
     is_of_source = True
 
 
 @dataclass(frozen=True, slots=True)
 class KnownSpan:
-    """A time span whose log is known without a gap: an image and the log behind it.
-
-    is_joined: the log between the span before and this one is known as well.
-    """
+    """A base backup and the contiguous log after it. `is_joined` means that no gap follows the previous span."""
 
     source: Source
     is_joined: bool = False
@@ -106,14 +106,14 @@ class KnownSpan:
         return self.source.plan
 
     def read(self, plan: Plan) -> Iterable[LogEntry]:
-        """The entries of a plan's replays."""
+        """Yields the entries of a plan's replays."""
         return self.source.read(plan)
 
 
 def known_spans(known: KnownPast, since: Stop | None = None) -> list[KnownSpan]:
-    """All that is known of the past, oldest first. An image begins a span if no log leads to it.
+    """Returns the known history as spans, oldest first. A base backup starts a span if no log leads to it.
 
-    since: the moment from which on it matters. What is surely before it is left out.
+    Spans that clearly end before `since` are omitted.
     """
     contents = known.contents
     spans: list[KnownSpan] = []
@@ -132,7 +132,7 @@ def known_spans(known: KnownPast, since: Stop | None = None) -> list[KnownSpan]:
 
 
 def lacks_tables(image: ImageManifest) -> bool:
-    """Whether it stands for what there was before a server's own log, of which nothing is known."""
+    """Whether this is the placeholder for the unknown state before a server's local log."""
     return image.image == OWN_LOG and image.log_index > 0
 
 
@@ -142,7 +142,7 @@ def _from(images: Sequence[ImageManifest], since: Stop | None, steps: Iterable[C
 
 
 def _fitting(images: Sequence[ImageManifest], since: Stop, steps: Iterable[ClockStep]) -> list[int]:
-    """The places of the images of that moment, or from before it. steps: of the clock that gave them their times."""
+    """Returns the positions of the base backups at or before `since`, with times corrected by the clock `steps`."""
     return [
         at
         for at, image in enumerate(dated(images, steps))
@@ -153,11 +153,10 @@ def _fitting(images: Sequence[ImageManifest], since: Stop, steps: Iterable[Clock
 
 
 def all_spans(vault: KnownPast | None, own: KnownPast | None, since: Stop | None = None) -> list[KnownSpan]:
-    """All that a vault and a server's own log and checkpoints tell together.
+    """Returns the spans of a vault combined with those of a server's local log and checkpoints.
 
-    since: the moment from which on it matters. If the server itself knows it, the vault is not read.
-
-    Raises OtherHistory if another server wrote into the vault.
+    The vault is not read if the local history reaches back to `since`. Raises OtherHistory if another server wrote to
+    the vault.
     """
     kept = [] if own is None else known_spans(own, since)
     steps = () if own is None else own.contents.clock_steps
@@ -169,12 +168,12 @@ def all_spans(vault: KnownPast | None, own: KnownPast | None, since: Stop | None
 
 
 def _is_before(image: ImageManifest, since: Stop, steps: Iterable[ClockStep]) -> bool:
-    """Whether all tables are known at that moment, from this image on."""
+    """Whether `image` has all tables and is at or before `since`."""
     return not lacks_tables(image) and bool(_fitting([image], since, steps))
 
 
 def with_own_log(spans: Sequence[KnownSpan], own: Sequence[KnownSpan]) -> list[KnownSpan]:
-    """The spans of a vault, with the entries that only the server has: before them, between them and behind them."""
+    """Adds to a vault's spans the entries that only the server has: before, between and after them."""
     found: list[KnownSpan] = []
     reached = -1
     for span in (*spans, None):
@@ -201,7 +200,7 @@ def _cut(span: KnownSpan, last: int) -> KnownSpan:
 
 
 def _continued(span: KnownSpan, own: KnownSpan) -> KnownSpan:
-    """A span with the later entries that a server's own log has."""
+    """Extends a span with the later entries of the local log."""
     end = span.plan.last_index
     tail = [
         replace(step, first_index=max(step.first_index, end + 1)) for step in own.plan.replays if step.last_index > end
@@ -223,17 +222,16 @@ def versions(
     key: bytes,
     walked: Callable[[Walk, Collection[int]], None] = lambda walk, bearers: None,
 ) -> list[Version]:
-    """All versions of a document in the spans, oldest first.
+    """Returns all versions of a document in the spans, oldest first.
 
-    Raises NotThen if no table had the name, and NotKnown if one may have had it, since a part of the log is not known.
-
-    walked: called at the end of each span, with the numbers of the tables that had the name.
+    `walked` is called after each span with the IDs of the tables that had the name. Raises NotThen if no table had it,
+    or NotKnown if one may have had it in a missing part of the log.
     """
     found: list[Version] = []
     bearers: set[int] = set()
     is_known = is_cut = lacks_older = is_partial = False
-    origins = OriginReader()  # one for all, since a span may tell whose queries the next one has
-    ended = Catalog()  # as the span before left it
+    origins = OriginReader()  # shared: a span may define the origins that the next one uses
+    ended = Catalog()  # the catalog at the end of the previous span
     for span in spans:
         is_known, was_partial = True, is_partial
         is_partial = lacks_tables(span.plan.image)
@@ -266,15 +264,15 @@ def versions(
 
 
 def _gone(last: Version, image: ImageManifest) -> Version:
-    """What became, before an image, of a document that it does not have."""
+    """Returns the deletion or drop implied by a document's absence from a base backup."""
     change = DELETED if last.table_id in {table.table_id for table in image.tables} else DROPPED
     return Version(image.log_index, image.time_ms, change, last.table_id, last.table, None)
 
 
 def with_tables(span: KnownSpan, known: Catalog) -> KnownSpan:
-    """A span that lacks older tables, with those that were known before it, as far as their databases are still there.
+    """Adds previously known tables to a span that lacks older ones, if their databases still exist.
 
-    They may have been renamed or dropped since. A version behind a gap says that there is one.
+    They may have been renamed or dropped meanwhile; a version after a gap is flagged as such.
     """
     image = span.plan.image
     databases = {effect[1] for effect in image.catalog}
@@ -291,25 +289,26 @@ def _versions_in(
     earlier: Mapping[int, bytes | None],
     bearers: set[int],
 ) -> tuple[list[Version], Walk]:
-    """The versions in one span, and the way through it.
+    """Returns the versions in one span, and the finished walk.
 
-    Those of all tables are noted on the way, since names are known for sure only at the end. Rows that a restore brings
-    back exist from the entry on that gives their table its name.
+    Writes to the key are recorded for all tables, because which ones had the name is known only at the end. Restored
+    rows exist from the entry that gives their table its name.
 
-    earlier: the document before the span, by table, where the span's image does not tell. bearers: the numbers of the
-    tables that have had the name; those of the span are added.
+    Args:
+        earlier: the document before the span, by table, if the span's base backup does not have it.
+        bearers: IDs of the tables that have had the name; extended in place.
     """
     walk = Walk(span.plan, span.read(span.plan), unpacks=False)
     bearers.update(_ids_named(walk.catalog, name))
     names = {table_id: _name(walk.catalog, table_id) for table_id in walk.catalog.tables}
     first_names = dict(names)
-    # By entry and table, since only what an entry comes to is a version.
+    # Keyed by entry and table, since only an entry's final result is a version.
     noted: dict[tuple[int, int], tuple[int, bytes | None, bool, TableName]] = {}
     written: dict[tuple[int, int], QueryEffects] = {}
-    inserted: set[tuple[int, int]] = set()  # as the log itself says
+    inserted: set[tuple[int, int]] = set()  # writes that the log marks as inserts
     image, find = span.plan.image, span.source.rows.find
     restoring = [table for table in image.tables if _is_unfinished(walk.catalog, table.table_id)]
-    # table_id -> the row, in tables that a restore has not named yet
+    # table_id -> row, for tables that are still being restored
     unfinished: dict[int, bytes | None] = {
         table.table_id: row for table in restoring for row in find(table, (key,)).values()
     }
@@ -347,7 +346,7 @@ def _versions_in(
         for table_id, row in stood.items()
     ]
     now: dict[int, bytes | None] = {**earlier, **stood}
-    unknown = first_names if lacks_tables(image) else {}  # tables in which it may have been
+    unknown = first_names if lacks_tables(image) else {}  # tables in which the document may already have existed
     for (log_index, table_id), (time_ms, row, is_drop, known) in noted.items():
         was = now.get(table_id)
         is_first = table_id in unknown and table_id not in now and not is_drop
@@ -364,7 +363,7 @@ def _versions_in(
 
 
 def _dropped_by(catalog: Catalog, effect: Effect) -> list[tuple[int, TableName]]:
-    """The tables that an effect is about to drop, with their names."""
+    """Returns (ID, name) of the tables that an effect is about to drop."""
     gone = [effect[1]] if effect[0] == Kind.DROP_TABLE else []
     if effect[0] == Kind.DROP_DATABASE:
         gone = [table.table_id for table in catalog.databases_by_uuid[effect[1]].tables.values()]
@@ -372,7 +371,7 @@ def _dropped_by(catalog: Catalog, effect: Effect) -> list[tuple[int, TableName]]
 
 
 def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:
-    """What an effect on rows writes under the key; None where it deletes."""
+    """Yields the rows that an effect writes under `key`, or None for a delete."""
     if effect[0] == PUT_ROWS:
         yield from (row for other, row in zip(*unpacked(effect), strict=True) if other == key)
     elif effect[2] == key:
@@ -386,7 +385,7 @@ def _ids_named(catalog: Catalog, name: TableName) -> list[int]:
 
 
 def _is_unfinished(catalog: Catalog, table_id: int) -> bool:
-    """Whether a table is being restored; not when it is gone."""
+    """Whether a table exists and is still being restored."""
     table = catalog.tables.get(table_id)
     return table is not None and is_scratch(catalog.databases_by_uuid[table.database])
 

@@ -1,6 +1,6 @@
-"""The rows of an image, wherever it is: in a vault, in a checkpoint of this server, or nowhere, before the first entry.
+"""A common interface to the rows of a base state: a backup in a vault, a local checkpoint, or the empty state.
 
-One rule: a checkpoint is linked and never written. What that costs does not depend on how many rows there are.
+A checkpoint is hard-linked and never modified, so using one costs the same for any number of rows.
 """
 
 from __future__ import annotations
@@ -28,34 +28,34 @@ from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 SCRATCH: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
 KEYS_PER_READ: Final = 256
-SEARCHED_SHARE: Final = 8  # beyond one key per so many blocks, all blocks are read rather than searched
-NOT_LINKED: Final = ("LOCK", "LOG")  # what a checkpoint's folder has of its own
+SEARCHED_SHARE: Final = 8  # with more than one key per this many blocks, scan instead of searching
+NOT_LINKED: Final = ("LOCK", "LOG")  # per-directory RocksDB files
 
 Keep = Callable[[bytes], bytes]
 """Reduces a row to what the caller needs, such as a digest, so that the rows are not all in memory at once."""
 
 
 class ImageRows(Protocol):
-    """The rows of one image."""
+    """The rows of one base backup or checkpoint."""
 
     def put_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
-        """Makes `folder` hold the image's catalog and at least the rows of these tables; None: of all.
+        """Fills `folder` with the catalog and at least the rows of `tables`, or of all tables if None.
 
-        workers: processes that may help with a whole image.
+        `workers` is the number of processes to use when loading everything.
         """
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
-        """The rows of a table as they are packed; None if they are not."""
+        """Returns a table's compressed blocks, or None if the rows are not stored as blocks."""
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
-        """Returns the rows under these keys, or what `keep` makes of each."""
+        """Returns the existing rows for `keys`, each reduced by `keep`."""
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         """All primary keys of a table."""
 
 
 def image_catalog(image: ImageManifest) -> Catalog:
-    """The catalog of an image."""
+    """Builds the catalog of a base backup."""
     catalog = Catalog()
     for effect in image.catalog:
         catalog.apply(effect)
@@ -64,7 +64,7 @@ def image_catalog(image: ImageManifest) -> Catalog:
 
 
 class VaultRows:
-    """Those of an image in a vault, whose blocks are read and checked."""
+    """The rows of a base backup in a vault. Blocks are verified as they are read."""
 
     def __init__(self, vault: Vault, image: ImageManifest) -> None:
         self._vault = vault
@@ -72,7 +72,7 @@ class VaultRows:
 
     def put_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         images, settings, is_packed = self._image.tables, DEFAULT_SETTINGS, True
-        if tables is not None:  # for a short while
+        if tables is not None:  # a short-lived scratch copy
             wanted = {(table.table_id, table.uuid) for table in tables}
             images = tuple(image for image in images if (image.table_id, image.uuid) in wanted)
             settings, is_packed, workers = SCRATCH, False, spare_workers()
@@ -88,7 +88,7 @@ class VaultRows:
         return read_ahead(read_content, self._vault, table.blocks)
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: Keep = bytes) -> dict[bytes, bytes]:
-        """Reads a few blocks if there are few keys."""
+        """Uses binary search over the blocks if there are few keys."""
         found: dict[bytes, bytes] = {}
         blocks = table.blocks
         if len(keys) * SEARCHED_SHARE > len(blocks):
@@ -96,7 +96,7 @@ class VaultRows:
                 found.update(_among(read_block(self._vault, block), keys, keep))
             return found
 
-        @lru_cache(maxsize=len(blocks).bit_length() + 1)  # the path of one search; the next key's begins alike
+        @lru_cache(maxsize=len(blocks).bit_length() + 1)  # one search path; the next key's starts the same way
         def read(position: int) -> tuple[list[bytes], list[bytes]]:
             return read_block(self._vault, blocks[position])
 
@@ -125,7 +125,7 @@ def _among(
 
 
 class CheckpointRows:
-    """Those in a checkpoint of this server. It is not deleted as long as this object is there."""
+    """The rows of a local checkpoint, which stays locked for the lifetime of this object."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -139,7 +139,7 @@ class CheckpointRows:
                 continue
             if path.suffix == ".sst":
                 link_or_copy(path, folder / path.name)
-            else:  # the engine writes on in the others
+            else:  # the engine appends to the other files
                 shutil.copyfile(path, folder / path.name)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
@@ -162,7 +162,7 @@ class CheckpointRows:
 
 
 def link_or_copy(path: Path, to: Path) -> None:
-    """Where a folder is on another file system, its files have to be copied."""
+    """Hard-links a file, or copies it if that fails, as it does across file systems."""
     try:
         os.link(path, to)
     except OSError:
@@ -170,7 +170,7 @@ def link_or_copy(path: Path, to: Path) -> None:
 
 
 class NoRows:
-    """Before the first entry of a log there are none, or none that are known."""
+    """The empty or unknown state before the first entry of a log."""
 
     def __init__(self, image: ImageManifest) -> None:
         self._image = image

@@ -1,7 +1,7 @@
-"""The log of a vault together with the server's own, which has the newest entries, and those that the vault has lost.
+"""Combines a vault's archived log with the server's local log, which has the newest entries and any that were lost.
 
-One rule: the server's log is used only behind an entry that is the same in both. A vault into which another server
-wrote, or one that is newer than the server, is read alone.
+Invariant: the local log is used only after an entry that is identical in both. A vault that another server wrote to, or
+that is newer than the server, is read alone.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ log = logging.getLogger("rewinddb.backup")
 
 
 class OtherHistory(UnfitArchive):
-    """A vault holds other entries than this server's log."""
+    """A vault's entries differ from this server's log."""
 
 
 def joined(known: KnownPast, place: LogPlace, *moments: Moment) -> KnownPast:
-    """What a vault and the server's log at `place` know together.
+    """Returns a vault's history extended with the local log at `place`.
 
-    The server's log is read only if the vault does not reach the moments, or where a part of it cannot be read.
+    The local log is read only if the vault does not reach the targets or a part of it is unreadable.
     """
     contents = known.contents
     if not any(image.cluster_id == place.cluster_id for image in contents.images):
@@ -56,7 +56,7 @@ def joined(known: KnownPast, place: LogPlace, *moments: Moment) -> KnownPast:
 
 
 def mended(vault: KnownPast | None, place: LogPlace | None) -> KnownPast | None:
-    """What a vault knows; entries that cannot be read there come from the server's log, if it has them."""
+    """Returns a vault's history, falling back to the local log for unreadable entries."""
     if vault is None or place is None:
         return vault
     contents = replace(vault.contents, clock_steps=place.clock_steps)
@@ -64,9 +64,9 @@ def mended(vault: KnownPast | None, place: LogPlace | None) -> KnownPast | None:
 
 
 def check_same(vault: KnownPast, own: KnownPast, last_index: int = sys.maxsize) -> None:
-    """Raises OtherHistory if the last entry that both have, up to `last_index`, is not the same.
+    """Raises OtherHistory if the last entry that both have, up to `last_index`, differs.
 
-    One that cannot be read says nothing.
+    The check is skipped if that entry is unreadable.
     """
     ends = [max((piece.last_index for piece in known.contents.slices), default=0) for known in (vault, own)]
     last, found = min(last_index, *ends), []
@@ -80,17 +80,17 @@ def check_same(vault: KnownPast, own: KnownPast, last_index: int = sys.maxsize) 
 
 
 def _needed(moment: Moment, last_index: int, slices: Iterable[SliceName]) -> int:
-    """The last entry that has to be known to say what there was at a moment."""
+    """Returns the last log index needed to reach a recovery target."""
     if moment.image is not None:
         return 0
     if moment.time_ms is not None:
         later = [log_slice.first_index for log_slice in slices if log_slice.first_ms > moment.time_ms]
-        return min(later) - 1 if later else last_index  # before it there may be a hole
+        return min(later) - 1 if later else last_index  # a gap may precede that segment
     return last_index if moment.index is None else min(moment.index, last_index)
 
 
 def _missing(contents: VaultContents, needed: int) -> list[tuple[int, int]]:
-    """The ranges of entries up to `needed` that the vault lacks behind its newest image of everything."""
+    """Returns the ranges up to `needed` that the vault lacks after its newest full backup."""
     end = max((image.log_index for image in contents.images if image.is_whole and image.log_index <= needed), default=0)
     if not end:
         end = min(image.log_index for image in contents.images)
@@ -110,7 +110,7 @@ class _JoinedReader:
         self._own = own
 
     def read(self, plan: Plan) -> Iterator[LogEntry]:
-        """The entries of a plan's replays in their order, each from where it is."""
+        """Yields the entries of a plan's replays in order, from the vault or the local log."""
         before: LogEntry = (plan.image.log_index, plan.image.raft_term, 0, b"")
         is_entry = False
         for is_own, run in groupby(plan.replays, lambda step: isinstance(step.log_slice, OwnSlice)):
@@ -133,7 +133,7 @@ class _JoinedReader:
                     yield entry
                     before, is_entry = entry, True
             if before[0] < last_index:
-                return  # the moment was reached
+                return  # reached the target
 
 
 def _behind(steps: Iterable[Replay], index: int) -> Sequence[Replay]:
@@ -141,7 +141,7 @@ def _behind(steps: Iterable[Replay], index: int) -> Sequence[Replay]:
 
 
 def _check_same(own: OwnLog, before: LogEntry, is_entry: bool) -> None:
-    """Raises OtherHistory if the server's log has another entry than `before`, as far as it goes back to that."""
+    """Raises OtherHistory if the local log still has the entry `before` and it differs."""
     index, raft_term, _, payload = before
     known = own.entry(index)
     if own.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):

@@ -1,6 +1,6 @@
-"""Sorts what the log tells of single rows by their keys, however much that is.
+"""An external merge sort of row writes by table and key, for undo.
 
-One rule: memory is limited. What does not fit is written in sorted parts into a folder, and they are merged in the end.
+Memory is bounded: sorted runs are spilled to files and merged at the end.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from typing import Final
 import msgspec
 
 MEMORY_BYTES: Final = 64 << 20
-ITEM_BYTES: Final = 250  # what an item takes in Python, beside its key and row
+ITEM_BYTES: Final = 250  # Python's overhead per item, apart from key and row
 FRAME_ITEMS: Final = 500
 LENGTH_BYTES: Final = 4
 
 Item = tuple[int, bytes, int, bytes | None, int, bool]
-"""(table, key, position, row or None, table_id, is_target); the first three are unique, and give the order"""
+"""(table, key, position, row or None, table_id, is_target); the first three are the unique sort key."""
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(list[Item])
 
 
 class KeySorter:
-    """folder: for what does not fit into memory; the caller makes and deletes it."""
+    """Sorts items, spilling into `folder`, which the caller creates and deletes."""
 
     def __init__(self, folder: Path, memory_bytes: int = MEMORY_BYTES) -> None:
         self._folder = folder
@@ -43,7 +43,7 @@ class KeySorter:
             self._write()
 
     def rows(self) -> Iterator[tuple[int, bytes, Iterator[Item]]]:
-        """(table, key, its items by position), by table and key."""
+        """Yields (table, key, its items by position), sorted by table and key."""
         self._items.sort()
         for (table_id, key), items in groupby(merge(*map(_read, self._files), self._items), itemgetter(0, 1)):
             yield table_id, key, items

@@ -1,7 +1,6 @@
-"""Which queries changed or deleted many rows: what stands out among the writes of a long time.
+"""Finds the queries that changed or deleted unusually many rows, for `rethinkdb.activity`.
 
-One rule: what the same origin wrote in a day is told once, by its largest query. So a job of every minute does not hide
-the one mistake.
+Each origin is reported once per day, by its largest query, so that a frequent job does not hide a single mistake.
 """
 
 from __future__ import annotations
@@ -18,10 +17,10 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.origin import UNKNOWN, KnownOrigins, OriginReader, QueryEffects
 from rewinddb.model.scratch import is_scratch
 
-LEAST_ROWS: Final = 20  # changed or deleted by one query
+LEAST_ROWS: Final = 20  # rows that a query must change or delete to count as large
 MOST_OF_DAY: Final = 20
 MOST_TOLD: Final = 50
-OVER_ENTRIES: Final = 4096  # without a write of a query, after which it is taken to be over
+OVER_ENTRIES: Final = 4096  # a query counts as finished after this many entries without a write
 DAY_MS: Final = 86_400_000
 ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 
@@ -29,8 +28,12 @@ INSERTED, CHANGED, DELETED = range(3)
 
 
 class LargeWrite(msgspec.Struct, array_like=True):
-    """What a query wrote. tables: name -> rows that were inserted, changed, deleted. times: how many queries of its
-    origin were large on that day."""
+    """The writes of one query.
+
+    Attributes:
+        tables: name -> rows inserted, changed and deleted.
+        times: number of large queries of its origin on that day.
+    """
 
     query: str
     time_ms: int
@@ -43,7 +46,7 @@ class LargeWrite(msgspec.Struct, array_like=True):
 
     @property
     def rows(self) -> int:
-        """How many there were before, and were changed or deleted."""
+        """The number of existing rows that were changed or deleted."""
         return sum(counts[CHANGED] + counts[DELETED] for counts in self.tables.values())
 
     def as_plain(self) -> dict[str, Any]:
@@ -63,15 +66,20 @@ class LargeWrite(msgspec.Struct, array_like=True):
 
 
 class LargeWrites(msgspec.Struct):
-    """The large writes of the log up to some entry. origins: what the log told of who writes. running: queries of
-    several rows that may go on, by name. days: day since 1970 -> the largest ones."""
+    """The large writes up to some log entry.
+
+    Attributes:
+        origins: the state of the `OriginReader`.
+        running: multi-row queries that may continue, by query ID.
+        days: Unix day -> its largest writes.
+    """
 
     origins: KnownOrigins = (0, {}, {})
     running: dict[str, LargeWrite] = {}
     days: dict[int, list[LargeWrite]] = {}
 
     def within(self, from_ms: int, to_ms: int) -> list[dict[str, Any]]:
-        """The largest of a time, the largest one first."""
+        """Returns the largest writes in a time range, largest first."""
         days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
         found = [
             one for day, writes in self.days.items() if day in days for one in writes if from_ms <= one.time_ms < to_ms
@@ -80,25 +88,25 @@ class LargeWrites(msgspec.Struct):
 
 
 class LargeWriteReader:
-    """Adds to the large writes what the log says, entry by entry."""
+    """Updates `LargeWrites` entry by entry."""
 
     def __init__(self, known: LargeWrites) -> None:
         self._known = known
         self._reader = OriginReader(known.origins)
 
     def read(self, log_index: int, time_ms: int, effects: Sequence[Effect], catalog: Catalog) -> None:
-        """To be called for every entry. catalog: as it is after this one."""
+        """Processes the next entry. `catalog` is the catalog after it."""
         known = self._known
         for part in self._reader.read(log_index, effects):
             if part.origin == UNKNOWN:
-                continue  # older logs do not tell which queries wrote, nor which rows were new
+                continue  # older logs record neither the query nor which rows were new
             if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
-                continue  # by far the most queries; of one that goes on, the next write tells
+                continue  # the common case; a query that continues is picked up at its next write
             name = str(part.query)
             one = known.running.get(name)
             if one is None:
                 one = known.running[name] = LargeWrite(name, time_ms, *part.origin)
-                if part.query.entry != log_index:  # its first row was passed over; it is taken to be like this one
+                if part.query.entry != log_index:  # its first row was skipped; assume that it was like this one
                     _add(one.tables, part._replace(effects=part.effects[:1]), catalog)
             one.last_index = log_index
             was_large = one.rows >= LEAST_ROWS
@@ -112,7 +120,7 @@ class LargeWriteReader:
 
 
 def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> None:
-    """Counts an entry's rows. Where a query writes to several tables, new rows are taken to be of the first one."""
+    """Counts an entry's rows. If a query writes to several tables, inserts are attributed to the first."""
     new = part.new
     for effect in part.effects:
         if effect[0] not in ROW_KINDS or (table := catalog.tables.get(effect[1])) is None:
@@ -131,7 +139,7 @@ def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> 
 
 
 def _note(of_day: list[LargeWrite], one: LargeWrite, was_large: bool) -> None:
-    """Puts a query among the largest of its day, or in the place of what is known of it."""
+    """Adds a query to the largest of its day, or merges it with the existing record of its origin."""
     for at, other in enumerate(of_day):
         if (other.user, other.text) == (one.user, one.text):
             times = other.times + (not was_large)

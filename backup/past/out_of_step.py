@@ -1,7 +1,6 @@
-"""Says which tables were not in step with the server that they follow: at a moment, or between two.
+"""Reports which replicated tables were out of sync with their source at a recovery target, or between two.
 
-One rule: the log behind the moment is looked at, too, as far as it is there. That a connection was dead, or that the
-server itself was down, is only told afterwards.
+The log after the target is read too, because a dead connection or a server's downtime is recorded only afterwards.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.backup")
 
-TOLD_WITHIN_MS: Final = 60_000  # of the next entry, a server has told that it, or its connection, was dead before
+TOLD_WITHIN_MS: Final = 60_000  # an outage is recorded within this time of the next entry
 _MARK: Final = COPY_STATES.encode()
 
 
 def look_on(
     gaps: CopyGaps, image: ImageManifest, slices: Sequence[SliceName], log_index: int, time_ms: int, read: ReadEntries
 ) -> None:
-    """Adds to the gaps what the log tells right behind the entry `log_index`. image: one before it."""
+    """Adds to `gaps` what the log records shortly after the entry `log_index`. `image` is an earlier base backup."""
     if not gaps.tables:
         return
     steps = chain_from(image, slices).replays
@@ -46,19 +45,19 @@ def look_on(
                     return
                 if _MARK in payload:
                     gaps.note(entry_ms, decode_stored(payload).effects)
-    except RewindError as error:  # the moment itself was read, and can be restored
+    except RewindError as error:  # the target itself was read and can be restored
         log.warning("whether copies were in step is known only up to entry %s of the log: %s", log_index, error)
 
 
 def looked_at(planned: Planned, reached: Reached, read: ReadEntries) -> int:
-    """The time of the moment that was reached, once its gaps hold what the log tells of it later."""
+    """Completes the gaps of a reached target from the later log, and returns the target's time."""
     plan = planned.plan
     look_on(reached.copy_gaps, plan.image, planned.contents.slices, reached.log_index, reached.time_ms, read)
     return reached.time_ms if plan.until_ms is None else plan.until_ms
 
 
 def gaps_in(rebuilt: Rebuilt, source: Source, slices: Sequence[SliceName]) -> list[Told]:
-    """Which tables were not in step at a moment that was brought back whole."""
+    """Returns the replication gaps at the target of a full restore."""
     catalog, plan = rebuilt.catalog, source.plan
     gaps = CopyGaps(catalog)
     look_on(gaps, plan.image, slices, rebuilt.log_index, rebuilt.time_ms, source.read)
@@ -68,7 +67,7 @@ def gaps_in(rebuilt: Rebuilt, source: Source, slices: Sequence[SliceName]) -> li
 
 
 def told_of(gaps: CopyGaps, names: Mapping[int, str], first_ms: int, last_ms: int | None = None) -> list[Told]:
-    """The gaps between two times, or at one, of the tables with these numbers and names."""
+    """Formats the gaps at or between the given times for the tables in `names` (ID -> name)."""
     last_ms = first_ms if last_ms is None else last_ms
     return [
         {"table": name, **as_plain(gap)}
@@ -78,7 +77,7 @@ def told_of(gaps: CopyGaps, names: Mapping[int, str], first_ms: int, last_ms: in
 
 
 def as_plain(gap: Gap) -> Told:
-    """{"since", "until"}."""
+    """Formats a gap as {"since", "until"}."""
     return {
         "since": format_time(gap.since_ms) if gap.since_ms else None,
         "until": None if gap.until_ms is None else format_time(gap.until_ms),

@@ -1,12 +1,11 @@
-"""A server's own log and checkpoints as a source of the past.
+"""Presents a server's local WAL and checkpoints as a source for point-in-time recovery.
 
-One rule: they are only read, beside the server that writes them, and only up to the entry that the server says is
-committed.
+They are read alongside the running server, and only up to the entry that it reports as committed. They have a vault's
+interface: checkpoints are the base backups, and the log between them the segments.
 
-They look like a vault: checkpoints are its images, and the log between them its slices. Where the log begins with the
-data, there is nothing before it. Where it begins later, and before the oldest checkpoint, it looks as if there had been
-databases and no tables: what was made since is known. The databases are those of today, since nothing else is known of
-that moment; `timeline.Walk` corrects them by what the log says.
+A log that starts at index 1 needs no base backup. For one that starts later, and before the oldest checkpoint, a
+placeholder with today's databases and no tables is assumed, so only tables created since are known. `timeline.Walk`
+corrects the databases from the log.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class LogMoved(RewindError):
 
 @dataclass(frozen=True, slots=True)
 class OwnSlice(SliceName):
-    """A part of a server's own log, in the place of a slice in a vault."""
+    """A range of the local log, standing in for an archived segment."""
 
     @property
     def name(self) -> str:
@@ -54,9 +53,12 @@ class OwnSlice(SliceName):
 
 @dataclass(frozen=True, slots=True)
 class LogPlace:
-    """Where a server's log is. databases: (UUID, name) of those that there are now.
+    """The location and extent of a server's local log and checkpoints.
 
-    terms: (first entry, raft_term) of the entries from `first_index` on. folder, checkpoints: as in its data folder.
+    Attributes:
+        folder: the WAL directory.
+        terms: (first entry, raft_term) runs from `first_index` on.
+        databases: (UUID, name) of the current databases.
     """
 
     folder: Path
@@ -72,7 +74,7 @@ class LogPlace:
 
     @classmethod
     def parse(cls, plain: Mapping[str, Any]) -> LogPlace:
-        """The field `log` of a child's job. Without `terms` the log is looked through for what is in it."""
+        """Parses the field `log` of a job. Without `terms`, the WAL is scanned for its extent."""
         folder, last, kept = Path(plain["folder"]), int(plain["last_index"]), plain.get("checkpoints")
         if "terms" in plain:
             first, terms = int(plain["first_index"]), [(int(entry), int(term)) for entry, term in plain["terms"]]
@@ -96,7 +98,7 @@ class LogPlace:
 
 
 class OwnLog:
-    """The entries of a server's log."""
+    """Reads entries from a server's WAL."""
 
     def __init__(self, place: LogPlace) -> None:
         self.first_index = place.first_index
@@ -106,7 +108,7 @@ class OwnLog:
         self._older = None if place.checkpoints_folder is None else place.checkpoints_folder / LOG
 
     def read(self, plan: Plan) -> Iterator[LogEntry]:
-        """The entries of a plan's replays. Raises LogMoved."""
+        """Yields the entries of a plan's replays. Raises LogMoved."""
         with closing(LogTail(self._folder, read_bytes=READ_BYTES, older=self._older)) as tail:
             for step in plan.replays:
                 low = step.first_index
@@ -127,11 +129,11 @@ class OwnLog:
                     low = records[-1].log_index + 1
 
     def term(self, index: int) -> int | None:
-        """The raft_term of an entry, or of the one before the first; None if nothing is known of it."""
+        """Returns the raft_term of an entry, including the one just before the log; None if unknown."""
         return self._known.term(index) if self.first_index - 1 <= index <= self.last_index else None
 
     def entry(self, index: int) -> LogEntry | None:
-        """An entry as `read` gives it; None if it is not there."""
+        """Returns one entry, or None if it is not in the log."""
         if not self.first_index <= index <= self.last_index:
             return None
         place = OwnSlice(index, index, 0, 0)
@@ -140,13 +142,13 @@ class OwnLog:
         )
 
     def begin_ms(self) -> int:
-        """The time of the first entry that has one; 0 if none has."""
+        """Returns the first timestamp in the log, or 0 if there is none."""
         place = OwnSlice(self.first_index, self.last_index, 0, 0)
         plan = Plan(_image(OWN_LOG, Checkpoint(0, 0, 0)), (Replay(place, self.first_index, self.last_index),), None)
         return next((entry[2] for entry in self.read(plan) if entry[2]), 0)
 
     def part(self, first: int, last: int) -> OwnSlice:
-        """Some entries as a slice, with the times between which they are."""
+        """Describes a range of entries as a segment, with its first and last timestamps."""
         indexes = range(first, last + 1)
         first_ms, last_ms = (
             next((entry[2] for index in order if (entry := self.entry(index)) and entry[2]), 0)
@@ -156,7 +158,7 @@ class OwnLog:
 
 
 def own_past(place: LogPlace, without: Collection[str] = ()) -> KnownPast:
-    """All that a server knows by itself. without: checkpoints that are known to be damaged."""
+    """Returns a server's local history, except the damaged checkpoints in `without`."""
     log, kept = OwnLog(place), _Kept(place)
     images = [
         _image(checkpoint.name, checkpoint, place.cluster_id)
@@ -190,7 +192,7 @@ def _image(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageMani
 
 
 def _slices(place: LogPlace, first: int) -> Iterator[OwnSlice]:
-    """The log from checkpoint to checkpoint: their times are known."""
+    """Splits the log at the checkpoints, whose times are known."""
     first_ms = 0
     for checkpoint in place.checkpoints:
         if checkpoint.log_index >= first:
@@ -201,7 +203,7 @@ def _slices(place: LogPlace, first: int) -> Iterator[OwnSlice]:
 
 
 class _Kept:
-    """The checkpoints of a place. Each is opened when it is needed, and not deleted from then on."""
+    """Opens checkpoints on demand and keeps them locked."""
 
     def __init__(self, place: LogPlace) -> None:
         self._folder = place.checkpoints_folder
@@ -215,7 +217,7 @@ class _Kept:
         return NoRows(image) if image.image == OWN_LOG else self._open(image.image)
 
     def describe(self, image: ImageManifest) -> ImageManifest:
-        """An image with its catalog and its tables, which only the checkpoint itself tells."""
+        """Fills in a manifest's catalog and tables from the checkpoint."""
         if image.image == OWN_LOG:
             return image
         self._open(image.image)

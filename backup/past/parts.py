@@ -1,8 +1,7 @@
-"""A moment from backups of some databases and tables, for a vault that holds none of everything.
+"""Restores a recovery target from partial backups, for a vault that has no full backup.
 
-Each backup and the log behind it give the tables that it holds, and those that were made since.
-
-One rule: a table is brought back whole or not at all, and what is not is named, as far as the backups tell.
+Each backup and the log after it supply the tables that it holds and those created since. A table is restored completely
+or not at all, and missing tables are reported if any backup names them.
 """
 
 from __future__ import annotations
@@ -35,13 +34,13 @@ USERS = "users"
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """The plans for one moment, a backup each, the newest first."""
+    """The plans for one recovery target, one per backup, newest first."""
 
     planned: tuple[Planned, ...]
 
     @property
     def base(self) -> Planned:
-        """The one that reads most of the log."""
+        """The plan that reads the most log."""
         return self.planned[-1]
 
     @property
@@ -49,20 +48,22 @@ class Parts:
         return sum(planned.stored_bytes for planned in self.planned)
 
     def describe(self) -> list[str]:
-        """The plans for people."""
+        """Describes the plans, one line per step."""
         return [line for planned in self.planned for line in planned.describe()]
 
     def as_plain(self) -> dict[str, Any]:
-        """For scripts: the plan with the newest backup, and all of them in `parts`."""
+        """Returns the newest backup's plan as JSON, with all plans in `parts`."""
         plans = [planned.as_plain() for planned in self.planned]
         return {**plans[0], "parts": plans}
 
 
 @dataclass(frozen=True, slots=True)
 class NotBack:
-    """What such a restore lacks.
+    """What a restore from partial backups lacks.
 
-    tables: their names. others: how many more changed later, whose names are in no backup.
+    Attributes:
+        tables: names of the missing tables.
+        others: number of further tables that were written later and that no backup names.
     """
 
     tables: tuple[str, ...]
@@ -82,7 +83,7 @@ class NotBack:
 def plan_folder(
     vault: Vault, moment: Moment, image: str | None, history: str | None, without: Collection[str]
 ) -> Planned | Parts:
-    """The plan for all that a vault can give of a moment. Raises what `plan_restore` raises."""
+    """Plans a restore of everything that a vault has of a target. Raises the errors of `plan_restore`."""
     try:
         return plan_from(vault, moment, image, history=history, without=without)
     except NoBaseImage:
@@ -93,12 +94,12 @@ def plan_folder(
 
 
 def plan_parts(vault: Vault, moment: Moment, history: str | None = None, without: Collection[str] = ()) -> Parts | None:
-    """The plans for a moment; None if the vault holds no backup from before it. Raises what `plan_restore` raises."""
+    """Plans one restore per selection. Returns None if no backup precedes the target. Raises as `plan_restore`."""
     contents = history_at(look(vault), moment, None, history).without(without)
     known = past_of(vault, contents)
     found: dict[str, Planned] = {}
     for selection in dict.fromkeys(image.selection for image in contents.images):
-        with suppress(NoBaseImage):  # it was taken later
+        with suppress(NoBaseImage):  # taken after the target
             plan = plan_moment(contents, moment, known.read, selection)
             found.setdefault(plan.image.image, Planned(moment, known, plan))
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
@@ -106,7 +107,7 @@ def plan_parts(vault: Vault, moment: Moment, history: str | None = None, without
 
 
 def rebuild_parts(parts: Parts, folder: Path, progress: Progress) -> tuple[Rebuilt, NotBack]:
-    """Makes `folder` hold the tables of that moment that the backups have, or not exist. Raises as `rebuild` does."""
+    """Creates `folder` with the tables that the backups have. Raises the errors of `rebuild`."""
     catalog = Catalog()
     tables: dict[int, Image] = {}
     surveys: list[Survey] = []
@@ -141,7 +142,7 @@ def rebuild_parts(parts: Parts, folder: Path, progress: Progress) -> tuple[Rebui
 
 
 def _effects(catalog: Catalog, tables: Sequence[Table]) -> Iterator[Effect]:
-    """What makes the databases, some tables and the documents of a catalog."""
+    """Yields the effects that create a catalog's databases and system documents, and the given tables."""
     ids = {table.table_id for table in tables}
     for effect in creation_effects(catalog):
         is_of_table = effect[0] in (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDEX)

@@ -1,4 +1,4 @@
-"""The catalog of a moment, read by a child process: the first thing that a query of the past needs."""
+"""The child process job that reads the catalog at a recovery target, as the first step of a time-travel query."""
 
 from __future__ import annotations
 
@@ -19,13 +19,14 @@ _ABOUT_TABLES: Final = (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDE
 
 
 def survey_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """What there was at a moment. Fields: to, now_ms, vault or log.
+    """Job: returns the catalog at a target. Fields: to, now_ms, vault or log.
 
-    Returns `log_index` and `time_ms` of the last entry; `effects`, which create the databases, tables and indexes;
-    `unchanged_since`, pairs of a table ID and a log index since which the table's rows have not changed; and
-    `has_copies`, whether any table is replicated from another server.
-
-    A copy of another server's table that was not in step has the option `not_in_step`, which `info` shows.
+    Returns:
+        log_index, time_ms: of the last entry.
+        effects: create the databases, tables and indexes. A replicated table that was out of sync gets the option
+            `not_in_step`, which `info` shows.
+        unchanged_since: pairs of a table ID and a log index since which its rows have not changed.
+        has_copies: whether any table is replicated from another server.
     """
     planned, source = find_source({**job, "names": []})
     with hinting_at_other_images(planned):
@@ -50,7 +51,7 @@ def _marked(table_id: int, gap: Gap) -> Effect:
 
 
 def _visible_effects(found: Survey) -> list[Effect]:
-    """Without system documents, and without what a restore had not finished then."""
+    """Returns the catalog's effects without system documents and unfinished restores."""
     catalog = found.reached.catalog
     tables = {table.table_id for table in choose(found, ())}
     hidden = {database.uuid for database in catalog.databases.values() if is_scratch(database)}

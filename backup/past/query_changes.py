@@ -42,14 +42,14 @@ from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
 
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
-TOGETHER_ROWS: Final = 20_000  # whose state before is looked for at once
+TOGETHER_ROWS: Final = 20_000  # rows whose earlier versions are looked up in one batch
 TOGETHER_BYTES: Final = 16 << 20
 UNDOS: Final = "undos"
 REVERTED: Final = "reverted"
 
 
 class _RowWrites(NamedTuple):
-    """The writes to a row. head: the first of them. rest: the others, unless `head` has all."""
+    """The writes to a row: `head` holds the first ones, and `rest` streams any others."""
 
     key: bytes
     head: list[Item]
@@ -57,12 +57,14 @@ class _RowWrites(NamedTuple):
 
 
 def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Hands over the histories of the targeted rows, by table and key, for `history_of`.
+    """Job: sends the histories of the targeted rows to the server, by table and key. `history_of` decodes them.
 
-    Fields: those of `UndoFilter`; successors: UUID of a present or replaced table -> ID of the present one; done:
-    (table, key in hexadecimal) of the last row that is not needed any more, or None; scratch, vault or None, log.
-    Sends {"event": "surveyed", "log_index", ...} with `UndoTargets.as_plain` before the first row. Tables that
-    replaced each other are handed over as one, under the lowest ID that the queries wrote to.
+    Before the first row it sends {"event": "surveyed", "log_index", ...} with `UndoTargets.as_plain`. Tables that
+    replaced each other are sent as one, under the lowest ID that the queries wrote to.
+
+    Fields, in addition to those of `UndoFilter`, scratch, vault or None, and log:
+        successors: UUID of a current or replaced table -> ID of the current one.
+        done: (table, key in hex) of the last row already processed, or None.
     """
     criteria = UndoFilter.parse(job)
     spans = _known_past(job, criteria)
@@ -86,17 +88,17 @@ def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def history_of(row: bytes) -> RowHistory:
-    """Decodes a row that was handed over."""
+    """Decodes a row that `read_changes` sent."""
     return _DECODER.decode(row)
 
 
 def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
-    """The field REVERTED of the undo's document in a log entry: what each of the entry's row effects reverted."""
+    """Encodes the field REVERTED of an undo's document: what each row effect of the same entry reverted."""
     return d.dumps([[[first, last - first, *path] for first, last, path in row] for row in by_row]).decode()
 
 
 def _reverted_in(effects: Sequence[Effect]) -> list[list[list[Any]]]:
-    """What `encode_reverted` stored in an entry; nothing unless an undo wrote it."""
+    """Decodes what `encode_reverted` stored in an entry. Returns [] unless an undo wrote it."""
     last = effects[-1]
     is_undo = last[0] == Kind.PUT_SYSTEM and last[1] == UNDOS and REVERTED in last[3]
     return list(d.loads(last[3][REVERTED])) if is_undo else []
@@ -107,9 +109,9 @@ _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
 
 
 def _known_past(job: Mapping[str, Any], criteria: UndoFilter) -> list[KnownSpan]:
-    """The log since a chapter before the queries, so that their origins are known.
+    """Returns the spans from CHAPTER_ENTRIES before the queries, so that their origins are known.
 
-    Raises NotInLog if it does not have all since the time from which on everything is targeted.
+    For a filter by time, raises NotInLog unless the log is complete since `from_ms`.
     """
     first = criteria.first_index
     if not criteria.names:
@@ -130,7 +132,7 @@ def _spans(job: Mapping[str, Any], since: Stop) -> list[KnownSpan]:
 
 
 def _with_rows_before(spans: list[KnownSpan], targets: UndoTargets) -> list[KnownSpan]:
-    """The spans from the last one on that begins before the first of the changes. Raises NotInLog behind a gap."""
+    """Returns the spans from the last one that starts before the first target. Raises NotInLog if there is a gap."""
     first = targets.places[0]
     begin = max(
         (at for at, span in enumerate(spans) if place_of(span.plan.image.log_index + 1, 0) <= first), default=None
@@ -150,7 +152,7 @@ def _sort(
     sorter: KeySorter,
     progress: Progress,
 ) -> None:
-    """Sorts all writes to the touched rows. What an undo reverted goes before them, under the negated position."""
+    """Sorts all writes to the touched rows. An undo's revert records sort first, under the negated position."""
     first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
     family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
     places = iter(targets.places)
@@ -180,7 +182,7 @@ def _sort(
 def _histories(
     rows: Iterator[tuple[int, bytes, Iterator[Item]]], families: Mapping[int, Family], span: KnownSpan
 ) -> Iterator[tuple[int, bytes, RowHistory]]:
-    """The history of each row that the targeted writes changed."""
+    """Yields the history of each row that the targeted writes changed."""
     for number, of_family in groupby(rows, itemgetter(0)):
         family = families[number]
         images = [image for image in span.plan.image.tables if image.table_id in family.table_ids]
@@ -194,7 +196,7 @@ def _histories(
 
 
 def _batches(rows: Iterator[tuple[int, bytes, Iterator[Item]]]) -> Iterator[list[_RowWrites]]:
-    """The touched rows, many at once. A row with more writes than fit ends its batch, and the rest is streamed."""
+    """Batches the touched rows. A row with more writes than fit ends its batch, and the rest is streamed."""
     batch: list[_RowWrites] = []
     size = 0
     for _, key, items in rows:
@@ -219,7 +221,7 @@ def _needs_image(row: _RowWrites) -> bool:
 
 
 def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Family) -> RowHistory | None:
-    """A row's history from its first targeted write on; None if it has none. rows: the row in the image, by table."""
+    """Builds a row's history from its first targeted write, or returns None. `rows` is its base version by table."""
     reverts: dict[int, list[Reverted]] = {}
     builder, current = None, 0
     restores = [
@@ -252,7 +254,7 @@ def _history(items: Iterable[Item], rows: dict[int, bytes | None], family: Famil
 
 
 def _chunks(changed: Iterator[tuple[int, bytes, RowHistory]]) -> Iterator[RowChunk]:
-    """The histories, as many as the server should look at in one go."""
+    """Packs the histories into chunks that the server can process in one step."""
     for table_id, of_table in groupby(changed, itemgetter(0)):
         keys: list[bytes] = []
         rows: list[bytes] = []

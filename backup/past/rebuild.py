@@ -1,10 +1,8 @@
-"""Brings back a moment into an empty folder of rows: an image, then the log, with the code that applies live writes.
+"""Rebuilds the state at a recovery target: loads a base backup, then replays the log with the live state machine.
 
-This is the one way to rebuild the past: for restores, queries of the past, images made of images, verification and
-branches, of vaults and of a server's own checkpoints, with all tables or some.
-
-One rule: the folder gets its name only when the moment is reached. The next attempt removes what an interrupted one
-left.
+Restores, time-travel queries, synthetic backups, verification and branches all use this, with vaults or local
+checkpoints, for all tables or some. The directory gets its final name only when the target is reached, and the next
+attempt removes the leftovers of an interrupted one.
 """
 
 from __future__ import annotations
@@ -33,18 +31,18 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
 LASTING: Final = RocksSettings(cache_bytes=256 << 20)
-LINKED: Final = RocksSettings(cache_bytes=128 << 20, compacts=False)  # a merge would copy what is linked
-MERGED_ROWS: Final = 20_000  # so many changed rows are applied at once
+LINKED: Final = RocksSettings(cache_bytes=128 << 20, compacts=False)  # compaction would copy the hard-linked files
+MERGED_ROWS: Final = 20_000  # changed rows applied in one batch
 MERGED_BYTES: Final = 32 << 20
 STALL_RETRY_S: Final = 0.005
-MERGED: Final = b"merged"  # stands for the payload of many entries
+MERGED: Final = b"merged"  # placeholder payload of a merged batch
 
 IndexFunctions = Callable[[Table, Index], IndexFunction]
 
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """Some tables of a surveyed moment."""
+    """A subset of the tables at a surveyed target."""
 
     survey: Survey
     tables: Sequence[Table]
@@ -52,7 +50,7 @@ class Chosen:
 
 @dataclass(frozen=True, slots=True)
 class Rebuilt:
-    """The moment that was reached. counts: table_id -> rows, of the tables that were wanted."""
+    """The result of a rebuild. `counts` maps the ID of each requested table to its row count."""
 
     log_index: int
     raft_term: int
@@ -74,11 +72,14 @@ def rebuild(
     workers: int = 0,
     index_functions: IndexFunctions | None = None,
 ) -> Rebuilt:
-    """Makes `folder` hold a planned moment in the form of a server's rows, or not exist.
+    """Atomically creates the storage directory `folder` with the state at a planned target.
 
-    chosen: just these tables are as they were then, and each of their rows is looked at, unless this server wrote it.
-    workers: processes that help with large images. index_functions: keep the indexes up that the image has; without,
-    they have to be built again. Raises UnfitArchive, Corrupt, VaultUnavailable or DiskFull.
+    Args:
+        chosen: rebuild only these tables, and validate their rows unless this server wrote them.
+        workers: number of processes for loading a large base backup.
+        index_functions: maintain the existing indexes; without it they must be built again.
+
+    Raises UnfitArchive, Corrupt, VaultUnavailable or DiskFull.
     """
     loading = folder.with_name(folder.name + ".rebuilding")
     shutil.rmtree(loading, ignore_errors=True)
@@ -107,7 +108,7 @@ def _replay(
         machine = Machine(engine, index_functions)
         machine.replaced.keep_nothing()
         replay = LogReplay(machine, table_ids, plan.last_index, progress)
-        with closing(cast(Any, iter(source.read(plan)))) as entries:  # its threads end here also if applying fails
+        with closing(cast(Any, iter(source.read(plan)))) as entries:  # stops its threads even if applying fails
             replay.apply(entries)
         machine.flush()
         wanted = machine.catalog.tables if table_ids is None else table_ids
@@ -125,13 +126,11 @@ def _replay(
 
 
 class LogReplay:
-    """Applies entries of the log to rows that nobody reads yet.
+    """Applies log entries to a storage directory that has no readers yet.
 
-    What the entries do to a row comes to the last change of it. So the changes of many entries are applied as if one
-    had made them, in the order of the keys: that takes a third of the time. An entry that does anything else is applied
-    alone, behind those before it.
-
-    table_ids: rows of others are left out.
+    Only the last write to a row matters, so the row changes of many entries are merged and applied in key order, which
+    takes a third of the time. Any other entry is applied alone, after those before it. Rows of tables outside
+    `table_ids` are skipped.
     """
 
     def __init__(
@@ -147,7 +146,6 @@ class LogReplay:
         self._bytes = 0
 
     def apply(self, entries: Iterable[LogEntry]) -> None:
-        """Applies them all."""
         for log_index, raft_term, time_ms, payload in entries:
             effects = decode_stored(payload).effects if payload else []
             if self._table_ids is not None:
@@ -175,7 +173,7 @@ class LogReplay:
         self._progress("log", self.log_index - self._begun, self._total)
 
     def _apply(self, log_index: int, effects: list[Effect]) -> None:
-        """Applies effects as those of an entry; entries before it do nothing more."""
+        """Applies `effects` as the entry `log_index`, treating earlier unapplied entries as empty."""
         machine = self._machine
         entries = [(index, b"") for index in range(machine.applied_index + 1, log_index)]
         if log_index > machine.applied_index:
@@ -184,12 +182,12 @@ class LogReplay:
         while True:
             try:
                 return machine.apply(entries)
-            except Overloaded:  # rows come faster than some disks take them
+            except Overloaded:  # a write stall on a slow disk
                 time.sleep(STALL_RETRY_S)
 
 
 def _check(folder: Path, chosen: Chosen, progress: Progress) -> None:
-    """Looks at each row: it goes to drivers as it is, so it has to be an object with the primary key it lies under."""
+    """Checks that every row is an object stored under its own primary key, since drivers receive it unchanged."""
     with Image(folder) as image:
         for table in chosen.tables:
             name, total, count = chosen.survey.named(table), image.count(table.table_id), 0

@@ -1,10 +1,10 @@
-"""What a child process does for a restore into the running server, and for questions about the past.
+"""Child process jobs for restores into a running server, document history and diffs.
 
-One rule: the past is read and checked here. The server gets plain JSON and files of rows, and every row in them was
-checked or is known to be what the server wrote.
+Past data is read and validated here. The server receives plain JSON and files of rows that were either checked or
+written by this cluster.
 
-The job names the source: `vault` (`backup.access`), with `own_images` (name -> hash of the manifest) that the server
-wrote there itself; or its own `log`, with its checkpoints (`own_log.LogPlace.parse`). Questions may name both.
+A job names its source: `vault` (see `vaults.access`), with `own_images` (name -> manifest hash) for the backups that
+the server wrote itself, or its local `log` with checkpoints (`own_log.LogPlace.parse`). Read-only jobs may name both.
 """
 
 from __future__ import annotations
@@ -58,12 +58,13 @@ SIGN_OF_LIFE_S: Final = 5.0
 
 
 def bring_back(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Hands over the rows of the chosen tables of a moment, in `scratch`, or finds the documents under `keys`.
+    """Job: sends the selected tables' rows at a target through `scratch`, or looks up the documents under `keys`.
 
-    Fields: to, image, names ("db" or "db.table"), keys (or None), dry_run. Tells {"event": "surveyed", "plan",
-    "tables"} before it begins, so that the server may end it; then {"event": "counted", "rows"} and what
-    `backup.handover` tells. -> {"log_index", "time_ms", "tables"} or, for keys,
-    {"log_index", "time_ms", "documents": [{"key", "row" (JSON text or None)}]}. not_in_step: see `backup.copy_gaps`.
+    Fields: to, image, names ("db" or "db.table"), keys (or None), dry_run.
+
+    It first sends {"event": "surveyed", "plan", "tables"}, so that the server can abort, then {"event": "counted",
+    "rows"} and the events of `handover`. It returns {"log_index", "time_ms"} with "tables" or, for keys, "documents":
+    [{"key", "row" (JSON text or None)}]. For `not_in_step`, see `vaults.copy_gaps`.
     """
     planned, source = find_source(job)
     source = replace(source, read=_with_signs_of_life(source.read, line))
@@ -99,7 +100,7 @@ def _bring_back(job: Mapping[str, Any], line: ServerPipe, planned: Planned, sour
 
 @contextmanager
 def _knowing_tables_since(image: ImageManifest) -> Iterator[None]:
-    """Where a server's own log begins late, nobody can say that there was no such table."""
+    """Turns NotThen into NoBaseImage if the table may simply be older than the local log."""
     try:
         yield
     except NotThen as error:
@@ -109,7 +110,7 @@ def _knowing_tables_since(image: ImageManifest) -> Iterator[None]:
 
 
 def progress_events(line: ServerPipe) -> Progress:
-    """The progress of a rebuild, as events of a child."""
+    """Returns a callback that sends a rebuild's progress to the server."""
 
     def tell(what: str, done: int, total: int) -> None:
         line.progress(f"{what} {done}/{total}", done, 0)
@@ -118,7 +119,7 @@ def progress_events(line: ServerPipe) -> Progress:
 
 
 def _with_signs_of_life(read: ReadEntries, line: ServerPipe) -> ReadEntries:
-    """Says now and then that entries come: a log that is long is no vault that hangs."""
+    """Sends periodic events while reading, so that a long log is not mistaken for a stalled vault."""
 
     def reading(plan: Plan) -> Iterator[tuple[int, int, int, bytes]]:
         told_s = time.monotonic()
@@ -132,9 +133,9 @@ def _with_signs_of_life(read: ReadEntries, line: ServerPipe) -> ReadEntries:
 
 
 def find_source(job: Mapping[str, Any]) -> tuple[Planned, Source]:
-    """The plan for the moment `to` of a job, and what reads it.
+    """Plans the job's target `to` and returns the plan and its source.
 
-    is_chosen: the vault was named, so that it may hold another history than the server's log.
+    The job's `is_chosen` means that the user named the vault, which may then hold another history than the local log.
     """
     moment = parse_moment(job["to"], int(job["now_ms"]))
     own = LogPlace.parse(job["log"]) if job.get("log") else None
@@ -154,10 +155,10 @@ def find_source(job: Mapping[str, Any]) -> tuple[Planned, Source]:
 
 
 def _plan_here(known: KnownPast, place: LogPlace, moment: Moment, names: Sequence[TableName]) -> Planned:
-    """The plan for a moment that the server itself has to know. Raises NoBaseImage with what it does know.
+    """Plans a target from the local history. Raises NoBaseImage, saying how far back that reaches.
 
-    A log that begins later than the data knows only the tables that were made since. That is enough for single tables;
-    of a database, or of everything, a part would come back and be taken for all.
+    A log that starts after the data knows only the tables created since. That suffices for single tables, but a
+    database or a full restore would be silently incomplete.
     """
     with suppress(NoBaseImage):
         planned = plan_in(known, moment)
@@ -203,7 +204,7 @@ def _documents(source: Source, surveyed: Survey, tables: Sequence[Table], keys: 
 
 
 def find_versions(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """The versions of a document. Fields: table ("db.table"), key, vault or None, log or None."""
+    """Job: lists the versions of a document. Fields: table ("db.table"), key, vault or None, log or None."""
     name, key = parse_name(job["table"]), primary_key_bytes(job["key"])
     place = LogPlace.parse(job["log"]) if job.get("log") else None
     own = None if place is None else own_past(place)
@@ -231,8 +232,10 @@ def find_versions(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def compare_moments(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """What changed between two moments. Fields: from, to, names, now_ms, vault or log; most_keys (or None), skip and
-    rows, as in backup.diff.Page."""
+    """Job: compares two targets.
+
+    Fields: from, to, names, now_ms, vault or log; most_keys (or None), skip and rows, as in `diff.Page`.
+    """
     first, second = (parse_moment(job[end], int(job["now_ms"])) for end in ("from", "to"))
     known, own = vault_past(job), None
     if known is None:

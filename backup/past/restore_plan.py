@@ -1,7 +1,6 @@
-"""Works out from a vault what a restore will read, and describes it in words.
+"""Plans a restore from a vault, describes the plan, and handles damaged base backups.
 
-One rule: restores, queries of the past and comparisons all get their plan here, so the same words mean the same
-moment everywhere.
+Restores and time-travel queries share this planning, so that a recovery target means the same everywhere.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 _OF_IMAGE: Final = re.compile(rf"\b{IMAGES}/([^/]+)/")
-MAX_SHOWN: Final = 8  # slices of the log that are listed one by one
+MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
 
 
 P = TypeVar("P")
@@ -33,7 +32,7 @@ T = TypeVar("T")
 
 
 class DamagedImage(UnfitArchive):
-    """A part of an image is damaged or missing. image: its name, where another one leads to the moment, too."""
+    """Part of a base backup is damaged or missing. `image` is its name if a retry without it may succeed."""
 
     def __init__(self, message: str, hint: str = "", image: str = "") -> None:
         super().__init__(message, hint)
@@ -45,7 +44,7 @@ class DamagedImage(UnfitArchive):
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """A plan, and what it was made from. is_own: this cluster is known to have made the image."""
+    """A restore plan with its target and source. `is_own` means that this cluster is known to have made the backup."""
 
     moment: Moment
     known: KnownPast
@@ -58,12 +57,12 @@ class Planned:
 
     @property
     def source(self) -> Source:
-        """What reads it."""
+        """The readers for this plan."""
         return self.known.source(self.plan, self.is_own)
 
     @property
     def base(self) -> Planned:
-        """The plan itself: see `backup.parts.Parts`."""
+        """This plan itself, for compatibility with `parts.Parts`."""
         return self
 
     @property
@@ -71,7 +70,7 @@ class Planned:
         return self.plan.stored_bytes
 
     def describe(self) -> list[str]:
-        """The plan for people, a line each."""
+        """Describes the plan, one line per step."""
         steps = self.plan.describe()
         if len(self.plan.replays) > MAX_SHOWN:
             first, last = self.plan.replays[0], self.plan.replays[-1]
@@ -83,7 +82,7 @@ class Planned:
         return lines
 
     def as_plain(self) -> dict[str, Any]:
-        """The plan for scripts."""
+        """Returns the plan as JSON."""
         image = self.plan.image
         log_slices = [replay.log_slice for replay in self.plan.replays]
         return {
@@ -110,11 +109,14 @@ def plan_from(
     without: Collection[str] = (),
     own_log: LogPlace | None = None,
 ) -> Planned:
-    """The plan for a moment of a vault. Raises what `plan_restore` raises.
+    """Plans a restore from a vault. Raises SeveralHistories or the errors of `plan_restore`.
 
-    base: the name of the image to begin with. wanted: "db" and "db.table" names, if not everything is.
-    history: which one of several. Raises SeveralHistories where that has to be said.
-    without: images that are known to be damaged. own_log: of the server that writes into the vault.
+    Args:
+        base: name of the base backup to start from.
+        wanted: "db" and "db.table" names; empty for everything.
+        history: the history to use if the log has forked.
+        without: base backups that are known to be damaged.
+        own_log: the local log of the server that writes to the vault.
     """
     contents = history_at(look(vault), moment, base, history)
     if base is not None:
@@ -128,7 +130,7 @@ def plan_from(
 
 
 def plan_in(known: KnownPast, moment: Moment, wanted: Collection[str] = ()) -> Planned:
-    """The plan for a moment of what is known. Raises what `plan_restore` raises."""
+    """Plans a restore from a known history. Raises the errors of `plan_restore`."""
     with naming_damaged_manifests(known):
         return Planned(moment, known, plan_moment(known.contents, moment, known.read, wanted))
 
@@ -137,7 +139,7 @@ def plan_in(known: KnownPast, moment: Moment, wanted: Collection[str] = ()) -> P
 def naming_damaged_manifests(
     known: KnownPast | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
 ) -> Iterator[None]:
-    """Where no image is there to begin with, damaged ones are the likely reason. kinds: errors that say so."""
+    """Adds any damaged manifests to errors of the given `kinds`, since they are the likely cause."""
     damaged = () if known is None else known.contents.damaged
     try:
         yield
@@ -152,9 +154,9 @@ def naming_damaged_manifests(
 def from_sound_image(
     plan: Callable[[Collection[str]], P], work: Callable[[P], T], tell: Callable[[str], None]
 ) -> tuple[P, T]:
-    """Makes a plan and does what `work` does with it; after a DamagedImage, anew with the image before that.
+    """Plans and runs `work`, retrying with the previous base backup after a DamagedImage.
 
-    plan: makes one without these images. tell: is told why.
+    `plan` receives the backups to exclude, and `tell` the reason for each retry.
     """
     without: list[str] = []
     while True:
@@ -170,8 +172,7 @@ def from_sound_image(
 
 @contextmanager
 def hinting_at_other_images(planned: Planned) -> Iterator[None]:
-    """What fails since a part of the plan is damaged gets a hint at what will do: another image from which the log
-    leads there, or the last moment before the damaged slice of the log."""
+    """Adds a workaround to errors caused by damage: another base backup, or the last target before the bad segment."""
     try:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
@@ -187,7 +188,7 @@ def hinting_at_other_images(planned: Planned) -> Iterator[None]:
 
 @contextmanager
 def naming_damaged_images() -> Iterator[None]:
-    """For questions: one that fails since an image is damaged is asked again without that image."""
+    """Converts errors about a base backup's objects to DamagedImage, so that the job is retried without it."""
     try:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
@@ -197,7 +198,7 @@ def naming_damaged_images() -> Iterator[None]:
 
 
 def _other_image(planned: Planned) -> str | None:
-    """The newest image before the plan's that holds as much, and from which its end can be reached."""
+    """Returns the newest older base backup that covers the same tables and can reach the plan's end."""
     plan, contents = planned.plan, planned.contents
     older = [
         image
@@ -213,7 +214,7 @@ def _other_image(planned: Planned) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """The end of a walk to a moment: what there was, and when."""
+    """The catalog and log position at a recovery target."""
 
     catalog: Catalog
     log_index: int
@@ -223,12 +224,12 @@ class Reached:
 
 
 def reach(walk: Walk) -> Reached:
-    """Walks to the end."""
+    """Finishes a walk and returns its final state."""
     exhaust(walk)
     return Reached(walk.catalog, walk.log_index, walk.raft_term, walk.time_ms, walk.copy_gaps)
 
 
 def exhaust(steps: Iterable[object]) -> None:
-    """Takes all steps for what they do on the way."""
+    """Consumes an iterator for its side effects."""
     for _ in steps:
         continue

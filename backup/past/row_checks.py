@@ -1,4 +1,4 @@
-"""Looks at rows that others stored, before drivers get them."""
+"""Validates rows from an untrusted backup before drivers receive them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from rewinddb.model.keys import primary_key_bytes
 
 
 def check_rows(name: TableName, primary_key: str, keys: Sequence[bytes], rows: Sequence[bytes]) -> None:
-    """Raises UnfitArchive unless each row is an object with the primary key that it lies under."""
+    """Raises UnfitArchive unless each row is an object stored under its own primary key."""
     loads, is_object = d.loads, d.is_object
     try:
         for key, row in zip(keys, rows, strict=True):

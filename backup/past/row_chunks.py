@@ -1,11 +1,11 @@
-"""Chosen tables of one moment as packed rows, for a running server.
+"""Produces compressed chunks of rows for restoring tables into a running server.
 
-    tables that the log does not change   the blocks of the image, as they are in the vault
-    the others                            rebuilt in a scratch folder first, then packed
+A table that the log does not change is passed on as the base backup's blocks. Others are rebuilt in a scratch directory
+and then compressed.
 
-One rule: a block is given out only when every row in it was checked, and a table's last one only when all of its rows
-were in order and their number is right. Blocks of an image that this cluster made need no check: the cluster's log
-holds the hash of their manifest, which holds theirs.
+Every row of a block is validated before the block is yielded, and a table's key order and row count before its chunks
+end. Blocks of this cluster's own backups need no row checks: the log holds the hash of their manifest, which holds
+theirs.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import pack_plain, plain_rows
 from rewinddb.storage.image import Image
 
-CHUNK_BYTES: Final = 4 << 20  # of rows, as in the blocks of images
-MAX_CHUNK_BYTES: Final = 8 << 20  # a block with more is packed anew, in several chunks
+CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
+MAX_CHUNK_BYTES: Final = 8 << 20  # a larger block is split into several chunks
 
 
 class RowChunk(NamedTuple):
-    """Some rows of a table, in the order of their keys; packed as in model/packed_rows, and what that unpacks to."""
+    """Rows of a table in key order. `packed` has the format of model/packed_rows; `plain` is its uncompressed form."""
 
     table_id: int
     packed: bytes
@@ -47,9 +47,10 @@ class RowChunk(NamedTuple):
 def chunks_of(
     source: Source, survey: Survey, tables: Sequence[Table], scratch: Path, progress: Progress
 ) -> tuple[int, Iterator[RowChunk]]:
-    """How many rows the tables have, and the chunks of one table after the other.
+    """Returns the total row count and an iterator over the chunks, table by table.
 
-    Returns when what has to be rebuilt is rebuilt. Raises UnfitArchive, VaultUnavailable, DiskFull, also later.
+    Any rebuild finishes before this returns. The call and the iterator raise UnfitArchive, VaultUnavailable or
+    DiskFull.
     """
     images = {(image.table_id, image.uuid): image for image in source.plan.image.tables}
     untouched = []
@@ -81,7 +82,7 @@ def chunks_of(
 def _passed_on(
     name: TableName, table: Table, image: TableImage, blocks: Iterator[BlockContent], is_own: bool
 ) -> Iterator[RowChunk]:
-    """The blocks of an image, packed as they are where they are not too large."""
+    """Yields a base backup's blocks as chunks, without recompressing unless they are too large."""
     last_key, count = b"", 0
     for content in blocks:
         packed, plain, block = content.packed, content.plain, content.block
@@ -105,7 +106,7 @@ def _passed_on(
 
 
 def _packed(table_id: int, keys: list[bytes], rows: list[bytes]) -> Iterator[RowChunk]:
-    """Rows in chunks of at most CHUNK_BYTES, or of one row."""
+    """Splits rows into chunks of at most CHUNK_BYTES, or of a single row."""
     begin = size = 0
     for at, row in enumerate(rows):
         if at > begin and size + len(row) > CHUNK_BYTES:

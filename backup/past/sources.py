@@ -1,8 +1,4 @@
-"""What is known of the past in one place, and a planned moment of it.
-
-One rule: whoever reads the past gets it in this form, be it from a vault, from a server's own log and checkpoints, or
-from both together.
-"""
+"""The common interface for reading past states from a vault, a server's local log and checkpoints, or both."""
 
 from __future__ import annotations
 
@@ -23,9 +19,13 @@ from rewinddb.backup.vaults.vault_contents import VaultContents, look
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A planned moment, and what reads it. read: the log's entries. rows: those of the plan's image.
+    """A restore plan and its readers.
 
-    is_own: this cluster is known to have made the image. is_trusted: this server wrote all of it, and the log, too.
+    Attributes:
+        read: reads log entries.
+        rows: the rows of the plan's base backup.
+        is_own: this cluster is known to have made the base backup.
+        is_trusted: this server wrote both the base state and the log.
     """
 
     plan: Plan
@@ -37,10 +37,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class KnownPast:
-    """Images, the log behind them, and the rows of each image.
-
-    is_own: the images are this server's checkpoints, and the log is its own.
-    """
+    """The available history: base backups, their rows and the log. `is_own` marks a server's local history."""
 
     contents: VaultContents
     read: ReadEntries
@@ -48,29 +45,29 @@ class KnownPast:
     is_own: bool = False
 
     def plan(self, stop: Stop, wanted: Collection[str] = ()) -> Plan:
-        """The shortest way to a moment. Raises what `plan_restore` raises."""
+        """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
         contents = self.contents
         return self.described(plan_restore(contents.images, contents.slices, stop, contents.marks, wanted))
 
     def described(self, plan: Plan) -> Plan:
-        """The plan with all that is known of its image."""
+        """Returns the plan with its base backup's catalog and tables filled in."""
         return replace(plan, image=self.contents.describe(plan.image))
 
     def source(self, plan: Plan, is_own: bool = False) -> Source:
-        """A plan of this, ready to be read."""
+        """Attaches this history's readers to a plan."""
         return Source(plan, self.read, self.rows_of(plan.image), is_own or self.is_own, self.is_own)
 
 
 def past_of(vault: Vault, contents: VaultContents | None = None) -> KnownPast:
-    """All that a vault knows. contents: where they were looked at already."""
+    """Returns a vault's history. Pass `contents` to reuse a listing."""
     return KnownPast(contents or look(vault), partial(read_entries, vault), partial(VaultRows, vault))
 
 
 def vault_past(job: Mapping[str, Any]) -> KnownPast | None:
-    """What the vault of a job knows, but for the images that are named in `without`, as damaged; None if it names none.
+    """Returns the history in a job's vault, except the damaged backups in `without`; None if it has no vault.
 
-    Of several histories it is what they have in common: what came later is in the server's own log.
-    Raises NoBaseImage if no other image is left.
+    Of a forked log only the common part is used; the rest is in the server's local log. Raises NoBaseImage if no base
+    backup remains.
     """
     if not job.get("vault"):
         return None
@@ -82,5 +79,5 @@ def vault_past(job: Mapping[str, Any]) -> KnownPast | None:
 
 
 def source_of(vault: Vault, plan: Plan, is_own: bool = False) -> Source:
-    """A plan of a vault as a source."""
+    """Attaches a vault's readers to a plan."""
     return Source(plan, partial(read_entries, vault), VaultRows(vault, plan.image), is_own)

@@ -1,7 +1,6 @@
-"""A moment without its rows: one pass over the log tells what there was, and which parts of the log touch which table.
+"""Scans the log up to a recovery target for its catalog, and for which parts of the log touch which table.
 
-One rule: a name means what it meant at that moment. In the image, tables may have had other names, and other tables
-theirs.
+Names are resolved at the target. In the base backup, tables may have had other names.
 """
 
 from __future__ import annotations
@@ -22,21 +21,23 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.near_names import did_you_mean
 from rewinddb.model.scratch import is_scratch
 
-BUCKET: Final = 256  # which tables the log touches is noted for so many entries together
+BUCKET: Final = 256  # number of entries per bucket
 MAX_SUGGESTED: Final = 10
 
 
 class NotThen(RewindError):
-    """What is asked for did not exist at that moment."""
+    """The table or database did not exist at the recovery target."""
 
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """A moment without its rows.
+    """What one pass over the log shows about a recovery target, without rows.
 
-    touched: table_id -> buckets of entries with changes of its rows. of_catalog: those with changes of the catalog.
-    dropped: tables that were dropped on the way, also those that the image does not know.
-    last_written: table_id -> the last entry that changed its rows, for tables written since the image.
+    Attributes:
+        touched: table_id -> buckets of entries that change its rows.
+        dropped: tables dropped on the way, including those that the base backup does not have.
+        of_catalog: buckets of entries that change the catalog.
+        last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
     """
 
     reached: Reached
@@ -46,12 +47,12 @@ class Survey:
     last_written: dict[int, int] = field(default_factory=dict)
 
     def named(self, table: Table) -> TableName:
-        """A table's name at that moment."""
+        """Returns a table's name at the target."""
         return TableName(self.reached.catalog.databases_by_uuid[table.database].name, table.name)
 
 
 def survey(source: Source) -> Survey:
-    """Walks to the moment. Raises UnfitArchive or VaultUnavailable."""
+    """Scans the log up to the target. Raises UnfitArchive or VaultUnavailable."""
     touched: dict[int, set[int]] = {}
     dropped: set[int] = set()
     of_catalog: set[int] = set()
@@ -71,7 +72,7 @@ def survey(source: Source) -> Survey:
 
 
 def choose(survey: Survey, wanted: Collection[TableName]) -> list[Table]:
-    """The tables that names mean at that moment, by id; all of them for no names. Raises NotThen."""
+    """Returns the tables that `wanted` selects at the target, or all if it is empty, by ID. Raises NotThen."""
     catalog = survey.reached.catalog
     databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
     named = {survey.named(table): table for table in catalog.tables.values()}
@@ -101,9 +102,9 @@ def _suggest(what: str, names: Sequence[str], given: str) -> str:
 
 
 def narrowed(source: Source, survey: Survey, table_ids: Collection[int], with_catalog: bool = False) -> Plan:
-    """The plan with just the slices that change rows of these tables, and nothing behind the moment.
+    """Restricts the plan to the segments up to the target that change these tables' rows.
 
-    with_catalog: and those that change the catalog.
+    `with_catalog` also keeps the segments that change the catalog.
     """
     buckets = set().union(*(survey.touched.get(table_id, set()) for table_id in table_ids))
     if with_catalog:

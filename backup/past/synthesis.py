@@ -1,7 +1,6 @@
-"""Makes a new image of an older one and the log, without reading the server's data.
+"""Creates a synthetic base backup from an older one and the archived log, without reading the server's data.
 
-One rule: the rows are rebuilt by the code of a restore and captured by the code of any other image. The new image
-names the one it came from.
+It uses the ordinary restore and backup code, and records the older backup as its parent.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from rewinddb.storage.image import Image
 def synthesise(
     vault: Vault, scratch: Path, name: Callable[[int, int], str], version: str, progress: Progress
 ) -> ImageManifest:
-    """The new image, of the newest moment that the vault holds. name(time_ms, log_index) gives its name.
+    """Creates a base backup of the vault's latest state, named by `name(time_ms, log_index)`.
 
-    Raises RewindError if there is nothing newer than the newest image.
+    Raises RewindError if there is no log after the newest backup.
     """
     contents = only_history(look(vault))
     plan = plan_restore(contents.images, contents.slices, Stop(newest=True), contents.marks)

@@ -14,7 +14,7 @@ RESTORES: Final = "restores"
 
 
 class Restore(NamedTuple):
-    """A table took over at `log_index`, with the rows as of `source_index`; that is 0 where the log does not say."""
+    """A table took over at `log_index`, with the rows as of `source_index`, which is 0 if unknown."""
 
     log_index: int
     table_id: int
@@ -29,20 +29,20 @@ class Family(NamedTuple):
 
 
 class TableLineage:
-    """The tables that a walk through the log has seen."""
+    """Collects the tables and in-place restores seen while reading the log."""
 
     def __init__(self) -> None:
         self._tables: dict[int, tuple[str, str]] = {}  # table ID -> (UUID, primary key)
         self._restores: list[Restore] = []
-        self._unfinished = 0  # the first of them whose job has not ended
+        self._unfinished = 0  # position of the first restore whose job has not ended
 
     def note_tables(self, catalog: Catalog) -> None:
-        """Notes the tables of a catalog, except those that are still being restored."""
+        """Records the tables of a catalog, except those that are still being restored."""
         for table_id in catalog.tables:
             self._note(table_id, catalog)
 
     def note_entry(self, step: Step, catalog: Catalog) -> None:
-        """catalog: as it is after the entry."""
+        """Processes an entry. `catalog` is the catalog after it."""
         for effect in step.catalog_effects:
             is_new = effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and self._note(effect[1], catalog)
             if is_new and effect[0] == Kind.ALTER_TABLE:
@@ -54,7 +54,7 @@ class TableLineage:
                 self._unfinished = len(self._restores)
 
     def families(self, table_ids: Iterable[int], successors: Mapping[str, int]) -> dict[int, Family]:
-        """The families of these tables, each under the lowest of their IDs. successors: UUID -> present table ID."""
+        """Returns each table's family under its lowest ID in `table_ids`. `successors` maps UUIDs to current IDs."""
         members: dict[tuple[int, str], set[int]] = {}
         for table_id, (uuid, primary_key) in self._tables.items():
             if uuid in successors:

@@ -24,7 +24,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.origin import CHAPTER_ENTRIES, UNKNOWN, Origin, OriginReader, QueryEffects, QueryName
 
 ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
-MARKS: Final = 1 << 24  # places in the table of marks; a million rows take 6 % of them
+MARKS: Final = 1 << 24  # slots in the `Touched` filter; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
 MOST_KNOWN: Final = 1000  # origins that are summarized
 MOST_LISTED: Final = 20  # queries that are described one by one
@@ -39,10 +39,12 @@ class NotInLog(RewindError):
 
 @dataclass(frozen=True, slots=True)
 class UndoFilter:
-    """Queries by ID, or all of a user, an address or both between two times.
+    """Selects the writes to undo: by query ID, or by user and/or address between two times.
 
-    tables, keys: only their writes to these tables or databases, and to these rows. table_uuids: the tables that have
-    such a name now, and those that they replaced. owner: the IDs must be this user's.
+    Attributes:
+        tables, keys: only writes to these tables or databases, and to these rows.
+        table_uuids: the tables that have one of those names now, and those that they replaced.
+        owner: the queries must belong to this user.
     """
 
     names: tuple[QueryName, ...] = ()
@@ -57,7 +59,7 @@ class UndoFilter:
 
     @classmethod
     def parse(cls, job: Mapping[str, Any]) -> UndoFilter:
-        """The fields of a child's job. Raises BadSetting."""
+        """Parses the fields of a job. Raises BadSetting."""
         return cls(
             tuple(QueryName.parse(name) for name in job["queries"]),
             job["user"],
@@ -72,12 +74,12 @@ class UndoFilter:
 
     @property
     def first_index(self) -> int:
-        """The first entry that can be targeted; 0 if only times say that."""
+        """The first entry that can be targeted; 0 for a filter by time."""
         return min((name.entry for name in self.names), default=0)
 
 
 class Touched:
-    """The rows that were touched, and some others: it takes the same memory for any number of rows."""
+    """A fixed-size filter of the touched keys, with false positives but no false negatives."""
 
     def __init__(self) -> None:
         self._marks = mmap.mmap(-1, MARKS)  # zeroed page by page, as it is used
@@ -86,7 +88,7 @@ class Touched:
         self._marks[hash(key) % MARKS] = 1
 
     def may_have(self, key: bytes) -> bool:
-        """Surely true for a row that was touched."""
+        """Always true for a key that was added."""
         return self._marks[hash(key) % MARKS] == 1
 
 
@@ -117,15 +119,15 @@ class Summary:
 
 
 class UndoTargets:
-    """The targeted writes. places: their positions, as `place_of` numbers them, in log order."""
+    """Collects the targeted writes. `places` holds their positions (see `place_of`) in log order."""
 
     def __init__(self, criteria: UndoFilter, wrong: Sequence[Wrong]) -> None:
         self.places = array("Q")
         self.touched = Touched()
-        self.tables: dict[int, dict[str, Any]] = {}  # as they were when they were written
+        self.tables: dict[int, dict[str, Any]] = {}  # as of the time of the writes
         self.lineage = TableLineage()
         self._summaries: dict[Hashable, Summary] = {}
-        self._more_queries = 0  # that are only counted
+        self._more_queries = 0  # queries beyond MOST_KNOWN, which are only counted
         self._criteria = criteria
         self._wrong = wrong
         self._singles: dict[QueryName, list[QueryName]] = {}  # query -> the IDs that name it
@@ -135,12 +137,12 @@ class UndoTargets:
         self._ranges = [name for name in criteria.names if name.last]
         self._origins: dict[QueryName, Origin] = {}  # of the first query of each range
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
-        self._with_rows: set[Hashable] = set()  # those that wrote rows, whether or not the filter has them
-        self._packed: set[Hashable] = set()  # those that wrote packed rows
-        self._selected: dict[int, bool] = {}  # whether the filter has a table
+        self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
+        self._packed: set[Hashable] = set()  # IDs that wrote packed rows
+        self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
 
     def read(self, spans: Iterable[KnownSpan], last_index: int, progress: Progress) -> None:
-        """Reads the log. Raises NotInLog unless each query ID stands for writes to rows."""
+        """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
         origins, first = OriginReader(), max(self._criteria.first_index - CHAPTER_ENTRIES, 0)
         for span in spans:
             walk = Walk(span.plan, span.read(span.plan), unpacks=False)
@@ -194,7 +196,7 @@ class UndoTargets:
             self._touch(targeted.values(), catalog, part.query)
 
     def _names_of(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
-        """The IDs that cover a query; its origin if the filter is by user or address and has it."""
+        """Returns the IDs that cover a query or, for a filter by user or address, its origin if that matches."""
         criteria = self._criteria
         if criteria.names:
             names = self._singles.get(part.query, [])
@@ -215,7 +217,7 @@ class UndoTargets:
     def _rows_of(
         self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog
     ) -> list[tuple[int, Effect]]:
-        """Those of a query's (position, effect) that are within the limits of its ID and of the filter."""
+        """Filters a query's (position, effect) pairs by the limits of its ID and of the filter."""
         criteria = self._criteria
         if isinstance(name, QueryName):
             if name.tables or name.key or name.entries:
@@ -230,7 +232,7 @@ class UndoTargets:
         if table_id not in self._selected:
             table = catalog.tables.get(table_id)
             self._selected[table_id] = (
-                table is None  # it may be the one; `_touch` reports that its rows are not known
+                table is None  # it may match; `_touch` reports that its rows are not known
                 or table.uuid in self._criteria.table_uuids
                 or any(name in self._criteria.tables for name in _names_of_table(catalog, table))
             )
@@ -283,5 +285,5 @@ def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableNam
 
 
 def place_of(log_index: int, number: int) -> int:
-    """The place of an effect on a row: the `number`th in its entry."""
+    """Returns the global position of the `number`th row effect of an entry."""
     return log_index * ENTRY_ROWS + number

@@ -1,10 +1,10 @@
-"""Verifies a vault: are the images and the log all there and undamaged, and do they give the same rows?
+"""Verifies that a vault's base backups and archived log are complete, intact and consistent.
 
-    manifest   every manifest opens, every block and slice it needs is listed with its size, the log has no hole
-    files      and every object is read, its hash and its content checked (or the k-th of n parts of them)
-    rows       and images are rebuilt; those that follow another are also made from it and the log, and compared
+    manifest   every manifest opens, every block and segment is listed with its size, and the log has no gap
+    files      also reads every object (or the k-th of n parts of them) and checks its hash and content
+    rows       also rebuilds each base backup, from the previous one and the log where possible, and compares rows
 
-One rule: a problem is a sentence in the report. Only a vault that cannot be asked raises.
+Damage is listed in the report, not raised. An unreachable vault raises an error.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ SPARE_BYTES: Final = 256 << 20
 
 @dataclass(slots=True)
 class Report:
-    """What was looked at, and what is wrong with it."""
+    """What was checked, and the problems found."""
 
     depth: str
     images: int = 0
@@ -65,10 +65,10 @@ class Report:
     rows: int = 0
     problems: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
-    damaged: set[str] = field(default_factory=set)  # images
+    damaged: set[str] = field(default_factory=set)  # names of base backups
 
     def add(self, problem: str, image: str = "") -> None:
-        """image: the one that cannot be restored because of it, if it is one."""
+        """Records a problem. `image` is the base backup that it makes unrestorable, if any."""
         if image:
             self.damaged.add(image)
         if len(self.problems) < MAX_PROBLEMS:
@@ -90,9 +90,11 @@ class Report:
 def verify(
     vault: Vault, depth: str, progress: Progress, scratch: Path | None = None, part: tuple[int, int] | None = None
 ) -> Report:
-    """Looks as deep as `depth` says. part: (k, n), the k-th of n parts of the objects. Raises VaultUnavailable.
+    """Verifies a vault to the given depth. Raises VaultUnavailable.
 
-    scratch: a folder for the depth `rows`; it is made, and gone at the end.
+    Args:
+        scratch: a directory for the depth `rows`; it is created and removed.
+        part: (k, n) to read only the k-th of n parts of the objects.
     """
     report = Report(depth)
     contents = look(vault)
@@ -114,7 +116,7 @@ def verify(
             _check_rows(vault, one, report, progress, scratch)
     try:
         forget(vault, report.damaged)
-    except VaultUnavailable as error:  # it may be readable only
+    except VaultUnavailable as error:  # the vault may be read-only
         report.notes.append(f"it cannot be noted that images are damaged, so `expire` may count them: {error}")
     return report
 
@@ -143,7 +145,7 @@ def _blocks(image: ImageManifest) -> Iterator[Block]:
 
 
 def _check_chain(contents: VaultContents, report: Report) -> None:
-    """The log from the oldest whole image on has no hole."""
+    """Checks that the log has no gap after the oldest full backup."""
     whole = [image for image in contents.images if image.is_whole]
     if not contents.images:
         report.add("there is no image, so that nothing can be restored: take one with `rewinddb backup`")
@@ -166,7 +168,7 @@ def _check_objects(
     wanted: list[tuple[str, Callable[[], tuple[int, int]]]] = []
     for image in contents.images:
         for block in _blocks(image):
-            if block.name in contents.sizes:  # else it was reported already that it is missing
+            if block.name in contents.sizes:  # otherwise already reported as missing
                 wanted.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
     for log_slice in contents.slices:
         wanted.append((log_slice.name, lambda log_slice=log_slice: _read_slice(vault, log_slice)))  # type: ignore[misc]
@@ -196,7 +198,7 @@ def _check_objects(
 
 
 def is_in_part(name: str, number: int, parts: int) -> bool:
-    """Whether an object belongs to the k-th of n parts: the same at every run, whatever else there is."""
+    """Whether an object is in the given part. The result depends only on its name, so it is stable across runs."""
     return int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8).digest(), "big") % parts == number - 1
 
 
@@ -214,7 +216,7 @@ def _read_slice(vault: Vault, log_slice: SliceName) -> tuple[int, int]:
 
 
 def _check_rows(vault: Vault, contents: VaultContents, report: Report, progress: Progress, scratch: Path) -> None:
-    """Rebuilds every whole image; where the log leads from one to the next, the next is made that way."""
+    """Rebuilds every full backup, from the previous one and the log where possible."""
     whole = [image for image in contents.images if image.is_whole]
     inside = covered_slices(contents.slices)
     slices = [log_slice for log_slice in contents.slices if log_slice.name not in inside]
@@ -223,11 +225,11 @@ def _check_rows(vault: Vault, contents: VaultContents, report: Report, progress:
         try:
             plan = plan_restore([base], slices, Stop(index=image.log_index))
         except RewindError:
-            plan = plan_restore([image], [], Stop(index=image.log_index))  # a hole, which was reported
+            plan = plan_restore([image], [], Stop(index=image.log_index))  # a gap, already reported
         try:
             rebuilt_rows(vault, plan, image, scratch, progress, report)
         except (VaultUnavailable, DiskFull, SyncFailed):
-            raise  # these say nothing of the image
+            raise  # not a fault of the backup
         except RewindError as error:
             problem = f"the image {image.image} does not come back from {plan.image.image}: {error}"
             report.add(problem, _alone(plan, image))
@@ -236,7 +238,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: Report, progress:
 def rebuilt_rows(
     vault: Vault, plan: Any, image: ImageManifest, scratch: Path, progress: Progress, report: Report
 ) -> None:
-    """Rebuilds a plan in the scratch folder and compares every table with what `image` says of it."""
+    """Rebuilds a plan in `scratch` and compares every table with the manifest `image`."""
     need_room(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     shutil.rmtree(scratch, ignore_errors=True)
@@ -251,12 +253,12 @@ def rebuilt_rows(
 
 
 def _alone(plan: Plan, image: ImageManifest) -> str:
-    """The image's name if the plan reads nothing else, so that what is wrong is wrong with it."""
+    """Returns the backup's name if the plan reads nothing else, so that any damage must be in it; otherwise ""."""
     return image.image if plan.image.image == image.image and not plan.replays else ""
 
 
 def compare(found: Image, image: ImageManifest) -> Iterator[str]:
-    """How the rows in a rebuilt folder differ from what a manifest says."""
+    """Yields the differences between a rebuilt directory and a manifest."""
     if found.applied_index != image.log_index:
         yield f"it is of log index {found.applied_index}, not {image.log_index}"
     tables = {table.table_id: table for table in image.tables}
@@ -271,7 +273,7 @@ def compare(found: Image, image: ImageManifest) -> Iterator[str]:
 
 
 def _found_as(found: Image, table: TableImage) -> tuple[int, bool]:
-    """How many rows a table has in a rebuilt folder, and whether they are those that the image was made of."""
+    """Returns a rebuilt table's row count, and whether its rows match the manifest's hashes."""
     parts = found.blocks(table.table_id)
     if table.row_hash:
         total = count = 0
@@ -294,7 +296,7 @@ def _found_as(found: Image, table: TableImage) -> tuple[int, bool]:
 
 
 def need_room(folder: Path, row_bytes: int) -> None:
-    """Raises DiskFull unless so many bytes of rows can be rebuilt in a folder, with some room left for others."""
+    """Raises DiskFull unless `row_bytes` of rows can be rebuilt in `folder` with space to spare."""
     place = next(parent for parent in (folder, *folder.parents) if parent.exists())
     free = shutil.disk_usage(place).free
     needed = row_bytes + row_bytes // 4 + SPARE_BYTES

@@ -1,7 +1,7 @@
-"""The lines of `writes`: queries of one origin that follow each other, and the query ID of each line.
+"""Groups consecutive queries of one origin into the lines of `rethinkdb.writes`, and gives each line a query ID.
 
-An ID stands for exactly the writes that its line counts. The queries of a line are therefore consecutive among those
-of their origin, and where a filter hides some of their writes, the ID carries that filter (`model.origin.QueryName`).
+Invariant: an ID covers exactly the writes that its line counts. A line's queries are therefore consecutive within their
+origin, and if a filter hides some of their writes, the ID carries that filter (`model.origin.QueryName`).
 
 Memory is bounded: beyond the requested number of lines, the lowest-ranking ones are only counted.
 """
@@ -21,7 +21,7 @@ from rewinddb.model.origin import Origin, QueryName, key_digest
 
 APART_MS: Final = 60_000
 MOST_RUNNING: Final = 10_000  # lines that are kept in case their queries write again
-MOST_CHANGES: Final = 100  # of the catalog, per line
+MOST_CHANGES: Final = 100  # catalog changes per line
 NO_TABLE: Final = 0  # table IDs begin at 1
 NO_QUERY: Final = QueryName(0)
 
@@ -39,10 +39,13 @@ class Form(Enum):
 
 @dataclass(slots=True)
 class Line:
-    """The writes of one query, or of consecutive ones. newest: the last of them.
+    """The writes of one query, or of consecutive ones.
 
-    first_index, last_index: the entries of the first and last write that it counts. is_filtered, is_cut: its queries
-    also wrote what the filter for tables and keys hides, or at other times than were requested.
+    Attributes:
+        newest: the last of its queries.
+        first_index, last_index: the entries of the first and last write that it counts.
+        is_filtered: its queries also made writes that the table or key filter hides.
+        is_cut: its queries also wrote outside the requested time range.
     """
 
     query: QueryName
@@ -58,14 +61,14 @@ class Line:
     is_filtered: bool = False
     is_cut: bool = False
     tables: dict[int, list[int]] = field(default_factory=dict)  # table_id -> rows inserted, changed, deleted
-    changes: dict[tuple[Any, ...], tuple[int, CatalogChange]] = field(default_factory=dict)  # each once, with its entry
+    changes: dict[tuple[Any, ...], tuple[int, CatalogChange]] = field(default_factory=dict)  # with their log indexes
 
     @property
     def unlimited_id(self) -> QueryName:
         return self.query if self.newest == self.query else self.query._replace(last=self.newest.entry)
 
     def query_id(self, key: bytes | None) -> QueryName:
-        """key: that of the filter."""
+        """Returns the line's query ID. `key` is the filter's key, if any."""
         name = self.unlimited_id
         if self.is_filtered:
             tables = tuple(sorted(self.tables)) or (NO_TABLE,)
@@ -87,21 +90,21 @@ class Line:
 
 
 class Lines:
-    """limit: how many are requested. largest: they rank by their rows, not by time."""
+    """Builds the lines. `limit` is the number requested; `largest` ranks them by rows instead of time."""
 
     def __init__(self, limit: int, largest: bool) -> None:
         self._limit = limit
         self._rank = attrgetter("rows", "first_ms") if largest else attrgetter("first_ms", "query")
-        self._of_origin: dict[Origin, list[Line]] = {}  # by first query
+        self._of_origin: dict[Origin, list[Line]] = {}  # sorted by first query
         self._open: dict[Origin, Line] = {}  # the line that the origin's next query may join
         self._count = 0
         self._dropped = 0
         self._newest_hidden: dict[Origin, QueryName] = {}
-        self._forgotten_hidden = NO_QUERY  # the newest of what `_newest_hidden` had to forget
+        self._forgotten_hidden = NO_QUERY  # the newest query evicted from `_newest_hidden`
         self._uncounted: dict[QueryName, None] = {}  # recent queries that began with a hidden write
 
     def line_for(self, query: QueryName, origin: Origin, form: Form, log_index: int, time_ms: int) -> Line:
-        """The line that has to count a write."""
+        """Returns the line that counts a write, creating it if necessary."""
         is_uncounted = self._uncounted.pop(query, True) is None
         line = self._covering(query, origin)
         if line is not None:
@@ -119,7 +122,7 @@ class Lines:
         return line
 
     def hide(self, query: QueryName, origin: Origin, is_first: bool) -> None:
-        """Notes a write that the filter hides. is_first: the query's whole first entry is hidden."""
+        """Records a write that the filter hides. `is_first` means that the query's whole first entry is hidden."""
         if (line := self._covering(query, origin)) is not None:
             line.is_filtered = True
         if len(self._newest_hidden) >= MOST_RUNNING:
@@ -132,12 +135,12 @@ class Lines:
             self._uncounted[query] = None
 
     def cut(self, query: QueryName, origin: Origin) -> None:
-        """Notes a write after the requested time."""
+        """Records a write after the requested time range."""
         if (line := self._covering(query, origin)) is not None:
             line.is_cut = True
 
     def cut_all(self) -> None:
-        """Notes that any of the queries may have written after the requested time."""
+        """Records that any query may have written after the requested time range."""
         for line in chain(*self._of_origin.values()):
             line.is_cut = True
 
@@ -155,7 +158,7 @@ class Lines:
         self._count = len(kept)
 
     def ranked(self) -> tuple[list[Line], int]:
-        """The requested lines, and how many more there are."""
+        """Returns the requested lines and the number of further ones."""
         lines = sorted(chain(*self._of_origin.values()), key=self._rank, reverse=True)
         return lines[: self._limit], self._dropped + max(len(lines) - self._limit, 0)
 

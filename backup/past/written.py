@@ -30,7 +30,7 @@ from rewinddb.model.origin import CHAPTER_BYTES, CHAPTER_ENTRIES, UNKNOWN, Origi
 from rewinddb.model.scratch import is_scratch
 
 PROGRESS_EVERY: Final = 1000  # entries
-LOOK_AHEAD_ENTRIES: Final = 4096  # after the requested time, to see which queries went on
+LOOK_AHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
 
 UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
 
@@ -39,11 +39,15 @@ INSERTED, CHANGED, DELETED = range(3)
 
 @dataclass(frozen=True, slots=True)
 class WritesFilter:
-    """A request for `writes`. tables: names of tables and databases; none for all.
+    """A request to `rethinkdb.writes`.
 
-    table_uuids: tables that are selected whatever their name was at the time. readable: the UUIDs of the tables that
-    may be shown; None for all, and for changes of the catalog. is_each: one line per query. largest: the lines with
-    most rows come first, not the newest. only_drops: of tables and databases.
+    Attributes:
+        tables: table and database names; empty for all.
+        table_uuids: tables that are selected whatever their name was at the time.
+        readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
+        is_each: one line per query.
+        largest: sort by rows instead of time.
+        only_drops: list only drops of tables and databases.
     """
 
     from_ms: int
@@ -61,7 +65,7 @@ class WritesFilter:
 
     @classmethod
     def parse(cls, job: Mapping[str, Any]) -> WritesFilter:
-        """The fields of a child's job. Raises BadSetting."""
+        """Parses the fields of a job. Raises BadSetting."""
         return cls(
             job["from_ms"],
             job["to_ms"],
@@ -82,12 +86,15 @@ class WritesFilter:
 
 
 def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """The queries that wrote. Fields: those of `WritesFilter`, with key as [key] or None, and each; vault or None, log.
+    """Job: lists the queries that wrote in a time range.
 
-    Raises NoBaseImage if a table is older than what is known, so that its name is not.
+    Fields: those of `WritesFilter`, with `key` as [key] or None and `each` for `is_each`; vault or None; log. Raises
+    NoBaseImage if a requested table may be older than the known history.
 
-    -> {"since": from when on all are known, if that is later than asked; "writes": the lines, "more": how
-    many were left out}
+    Returns:
+        since: the start of the complete history, if that is later than requested.
+        writes: the lines.
+        more: the number of lines omitted.
     """
     criteria = WritesFilter.parse(job)
     place = LogPlace.parse(job["log"])
@@ -95,11 +102,11 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
     own = own_past(place)
     spans = all_spans(vault, own, Stop(time_ms=criteria.from_ms))
     first = spans[0].plan.image.log_index
-    if first:  # the log of a chapter earlier says whose queries they are
+    if first:  # the origins of queries are defined up to CHAPTER_ENTRIES earlier
         spans = all_spans(vault, own, Stop(index=max(first - CHAPTER_ENTRIES, 0)))
     found = FindWrites(criteria, wrong_times(place.clock_steps))
     found.read(spans, line)
-    if renamed := found.renamed_tables():  # and dropped since, so that the server does not know them
+    if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
         found = FindWrites(
             replace(criteria, table_uuids=criteria.table_uuids | renamed), wrong_times(place.clock_steps)
         )
@@ -117,13 +124,14 @@ class FindWrites:
         self._wrong = wrong
         self._origins = OriginReader()
         self._lines = Lines(criteria.limit, criteria.largest)
-        self._since_index = 0  # the first entry of the requested time
-        self._known_ms = 0  # from when on the log was known without a gap
-        self._names: dict[int, TableName] = {}  # as they are at the end, or were when they were dropped
+        self._since_index = 0  # the first entry in the requested time range
+        self._known_ms = 0  # the time since which the log has no gap
+        self._names: dict[int, TableName] = {}  # each table's last name
         self._uuids: dict[int, str] = {}
         self._listed_tables: dict[int, bool] = {}
         self._passed_over: set[int] = set()  # tables whose writes were hidden because of their name
-        self._bulk: dict[int, tuple[QueryName | None, Origin]] = {}  # who writes packed rows, which have no marks
+        # The writer of each table's packed rows, which have no origin marks.
+        self._bulk: dict[int, tuple[QueryName | None, Origin]] = {}
 
     def read(self, spans: Iterable[KnownSpan], line: ServerPipe) -> None:
         """Reads the log of the spans, which are in order."""
@@ -163,7 +171,7 @@ class FindWrites:
             ended = walk.catalog
 
     def as_plain(self) -> dict[str, Any]:
-        """What was found."""
+        """Returns the job's result."""
         lines, more = self._lines.ranked()
         since = format_time(self._known_ms) if self._known_ms > self._criteria.from_ms else None
         return {"since": since, "writes": list(map(self._plain_line, lines)), "more": more}
@@ -189,12 +197,12 @@ class FindWrites:
         return {self._uuids[one] for one in self._passed_over if one in names and criteria.has_table(names[one])}
 
     def unknown_table(self) -> TableName | None:
-        """One of the tables that are asked for and of which nothing was found, not even the name."""
+        """Returns a requested table whose name was never seen, if any."""
         known = set(self._names.values())
         return next((name for name in self._criteria.tables if name.table and name not in known), None)
 
     def _needed(self, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
-        """The entries without the rows of those that are too old to describe the origins of later queries."""
+        """Yields the entries, with row payloads emptied in those too old to define the origins of later queries."""
         chapter: deque[LogEntry] = deque()
         size = 0
         entries = iter(entries)
@@ -219,7 +227,7 @@ class FindWrites:
         self._listed_tables.clear()
 
     def _take(self, step: Step, changes: Sequence[CatalogChange]) -> bool:
-        """Notes what an entry did; False if it is too new."""
+        """Processes an entry. Returns False if it is after the time range."""
         criteria = self._criteria
         time_ms = right_ms(self._wrong, step.log_index, step.time_ms) if self._wrong else step.time_ms
         if time_ms > criteria.to_ms:
@@ -243,9 +251,9 @@ class FindWrites:
         return True
 
     def _look_ahead(self, first: Step, later: Iterator[Step], last_index: int) -> None:
-        """Finds the lines whose queries wrote after the requested time. If the log goes on for long, any may have."""
+        """Marks the lines whose queries wrote after the time range; all of them if too much log follows to check."""
         reached = 0
-        with suppress(RewindError):  # the listing needs none of these entries, so damage only leaves the question open
+        with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
             for step in islice(chain((first,), later), LOOK_AHEAD_ENTRIES):
                 for part in self._origins.read(step.log_index, step.effects):
                     self._lines.cut(part.query, part.origin)
@@ -254,7 +262,7 @@ class FindWrites:
             self._lines.cut_all()
 
     def _note_bulk(self, part: QueryEffects) -> None:
-        """A restore writes packed rows into tables that it has made, and following into those that it has written."""
+        """Records who writes a table's packed rows: the restore that created it, or the replication that wrote it."""
         for effect in part.effects:
             if effect[0] == Kind.CREATE_TABLE:
                 self._bulk[effect[1]] = part.query, part.origin
@@ -282,7 +290,7 @@ class FindWrites:
                 self._lines.hide(part.query, part.origin, part.query.entry == log_index and not counts and not listed)
 
     def _counts(self, part: QueryEffects) -> dict[int, list[int]]:
-        """The rows that a query inserted, changed and deleted in an entry, by table. New ones are of the first."""
+        """Counts a query's inserts, changes and deletes in an entry by table. Inserts are attributed to the first."""
         counts: dict[int, list[int]] = {}
         new, key, listed = part.new, self._criteria.key, self._listed_tables
         for effect in part.effects:
@@ -313,7 +321,7 @@ class FindWrites:
         return has
 
     def _is_listed(self, change: CatalogChange, origin: Origin) -> bool:
-        """Whether a change of the catalog is listed. Of those that no user made, only drops are."""
+        """Whether a catalog change is listed. Of those that no user made, only drops are."""
         criteria = self._criteria
         if criteria.readable is not None or criteria.key is not None or change.what == UNDOS:
             return False

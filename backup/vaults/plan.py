@@ -15,7 +15,7 @@ from rewinddb.model.errors import RewindError
 NEWEST: Final = "latest"
 
 ReadEntries = Callable[["Plan"], Iterable[tuple[int, int, int, bytes]]]
-"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `entries_of` in `backup/past`."""
+"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `past.entries.entries_of`."""
 
 
 class NoBaseImage(RewindError):

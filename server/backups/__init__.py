@@ -1,13 +1,15 @@
-"""Backups in the running server: vaults, jobs, schedules, alarms and their tables.
+"""The backup service of a running server: vaults, jobs, schedules, issues and their system tables.
 
-    service    the backup service as a whole         tables       the system tables
-    archiver   ships the log into every vault        rows         fields of their rows, checked
-    job_queue  jobs, one after the other             records      their documents in the replicated log
-    work       verify, drill, expire, copy           schedules    which jobs are due
-    children   child processes for heavy work        alarms       issues of backups
-    images/    takes images                          restores/    restores into the running server
-    moments/   queries of the past                   wiring       connects all of it to a server
+    service, backup_wiring       the service and its assembly
+    archiver                     log archiving to every vault
+    job_queue, schedules         running jobs, and creating them when due
+    vault_work                   verify, drill, expire and copy tasks
+    children                     child processes
+    records                      system documents in the replicated log
+    backup_tables, rows          the system tables and their validation
+    alarms, metrics, summary     monitoring
+    checkpoints/, images/        local checkpoints and base backups
+    restores/, undo/, moments/   restores, undo and time-travel queries
 
-One rule: nothing heavy runs in the server's process, and each step is in the log before it is reported. The folder
-`backup/` has the code of the child processes.
+Heavy work runs in child processes, whose code is in `backup/`. Each step is committed to the log before it is reported.
 """

@@ -1,6 +1,6 @@
-"""Issues of backups for `current_issues`.
+"""Computes the backup issues for `rethinkdb.current_issues`.
 
-One rule: an alarm is computed from the present state, never switched on and off by events that could be missed.
+Issues are derived from the current state rather than toggled by events, which could be missed.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from rewinddb.server.backups.records import BackupRecords
 from rewinddb.server.backups.rows import BACKUPS, FAILED, TASKS, VAULTS, Row
 from rewinddb.server.backups.vault_inventory import MAX_AHEAD_S, VaultInventory, added_s, epoch_s
 
-HELD_SHARE: Final = 0.25  # of the log that may be kept for vaults: from there on there is an alarm
+HELD_SHARE: Final = 0.25  # fraction of the log retention limit at which an issue is raised
 FOREIGN_VAULT_MS: Final = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
-    """gap_s: seconds of changes that a vault may lack. age_s: of the newest whole backup; 0 for no alarm."""
+    """Issue thresholds. `gap_s` limits archive lag, and `age_s` the age of the newest full backup (0 to disable)."""
 
     gap_s: float
     age_s: float
 
 
 class Alarms:
-    """What is wrong at the moment. seen_by: see `sharing.OtherServers`."""
+    """Computes the current backup issues. For `seen_by`, see `sharing.OtherServers`."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class Alarms:
         self._vault_inventory = vault_inventory
         self._thresholds = thresholds
         self._seen_by = seen_by
-        self._foreign: tuple[int, Issue] | None = None  # (until when, the issue)
+        self._foreign: tuple[int, Issue] | None = None  # (expiry time, issue)
 
     def note_removal(self, vault_id: str) -> None:
         """Remembers a vault that is removed after it was refused as another cluster's, as `vault add` does.
@@ -71,7 +71,7 @@ class Alarms:
         return [] if self._foreign is None else [self._foreign[1]]
 
     def issues(self) -> list[Issue]:
-        """What `current_issues` shows; nothing where this server does not lead."""
+        """Returns the current issues; none unless this server leads."""
         if not self._records.is_leader():
             return []
         found = [issue for shipping in self._archiver.shippings.values() for issue in self._of_vault(shipping)]
@@ -109,7 +109,7 @@ class Alarms:
             yield from self._of_held_log(shipping, info)
 
     def _of_held_log(self, shipping: Shipping, info: Row) -> Iterator[Issue]:
-        """An alarm long before the log is released."""
+        """Warns well before the log retained for a lagging vault is released."""
         held, most = self._archiver.held_bytes(shipping), self._archiver.log_limit()
         if held > most * HELD_SHARE:
             name = shipping.name
@@ -129,7 +129,7 @@ class Alarms:
             yield Issue("backup_gap", name, True, f"{text}{advice}.", info)
 
     def _of_servers(self, vault: Row) -> Iterator[Issue]:
-        """The members that could not go on with a vault if they led."""
+        """Yields an issue for each member that could not use the vault if it became the leader."""
         name = vault["name"]
         for server, error in self._seen_by(vault["id"]).items():
             if error:
@@ -142,7 +142,7 @@ class Alarms:
                 yield Issue("backup_vault_not_shared", f"{name} {server}", False, text, info)
 
     def _of_inventory(self, vault: Row) -> Iterator[Issue]:
-        """What a vault should hold and does not."""
+        """Yields an issue if the vault has lost its backups or part of its log."""
         name, inventory = vault["name"], self._vault_inventory.inventory(vault)
         info = {"vault": name, "url": vault["url"]}
         if self._vault_inventory.has_lost_all(vault):
@@ -167,7 +167,7 @@ class Alarms:
         age_s = self._vault_inventory.age_s()
         if age_s is None:
             if any(map(self._vault_inventory.has_lost_all, self._records.documents(VAULTS).values())):
-                return  # which has an alarm of its own
+                return  # reported as `backup_lost`
             text = "There are vaults, but none is known to hold a backup of the whole server."
             yield Issue("backup_too_old", "all", False, text, {"age": None})
         elif age_s > limit_s:
@@ -187,13 +187,13 @@ class Alarms:
             yield Issue("backup_failed", "backup", True, f"The last backup failed: {last['error']}", info)
 
     def _concerns(self, task: Row) -> bool:
-        """Whether a finished task tells something about the present vaults. It does not if all were added since."""
+        """Whether a finished task is relevant to the current vaults. It is not if all were added after it."""
         vaults = {vault["name"]: vault for vault in self._records.documents(VAULTS).values()}
         finished_s = epoch_s(task["finished"])
         return any(name not in vaults or added_s(vaults[name]) <= finished_s for name in task["vaults"])
 
     def newest(self, collection: str, fits: Any) -> Row | None:
-        """The job of a table that was finished last."""
+        """Returns the most recently finished job in a collection that satisfies `fits`."""
         return max(
             (row for row in self._finished(collection) if fits(row)),
             key=lambda row: float(row["finished"]["epoch_time"]),
@@ -201,8 +201,10 @@ class Alarms:
         )
 
     def _finished(self, collection: str) -> list[Row]:
-        """The finished jobs of a table. Those with a future date, from when the clock was wrong, are left out: they
-        would count as the newest until then."""
+        """Returns a collection's finished jobs, except those that a wrong clock dated in the future.
+
+        These would count as the newest until that date.
+        """
         latest_s = self._records.now_ms() / 1000 + MAX_AHEAD_S
         rows = self._records.documents(collection).values()
         return [row for row in rows if row["finished"] is not None and row["finished"]["epoch_time"] <= latest_s]

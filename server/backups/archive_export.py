@@ -1,7 +1,7 @@
-"""`rewinddb backups export`: a moment of a vault as an archive that `rethinkdb restore` and `rewinddb restore FILE`
-take.
+"""`rewinddb backups export`: writes a recovery target of a vault as a dump archive.
 
-One rule: the archive is what `rewinddb dump` would have written at that moment, and the same code writes it.
+`rethinkdb restore` and `rewinddb restore FILE` accept it. It is what `rewinddb dump` would have written at that time,
+and the same code writes it.
 """
 
 from __future__ import annotations
@@ -44,7 +44,12 @@ DOC_COUNT: Final = "doc_count_estimates"
 
 @dataclass(frozen=True)
 class ExportOptions:
-    """file: None for standard output. wanted: databases and tables, none for all, with users and permissions."""
+    """Options of an export.
+
+    Attributes:
+        file: None for standard output.
+        wanted: databases and tables; empty for everything, including users and permissions.
+    """
 
     file: Path | None
     wanted: tuple[TableName, ...]
@@ -55,7 +60,7 @@ class ExportOptions:
 
 
 class _Env:
-    """What functions that print rows of system tables ask of a query: the catalog, and that all indexes are ready."""
+    """The minimal query environment for formatting system table rows: a catalog whose indexes are all ready."""
 
     def __init__(self, catalog: Catalog) -> None:
         self.data = self
@@ -67,7 +72,7 @@ class _Env:
 
 @dataclass(frozen=True, slots=True)
 class RebuiltTable:
-    """A table of a moment, with the number of its rows then."""
+    """A table and its row count at the recovery target."""
 
     name: TableName
     table: Table
@@ -75,10 +80,7 @@ class RebuiltTable:
 
 
 def export(planned: Planned, options: ExportOptions, progress: Progress, bar: Bar) -> tuple[DumpSummary, list[Told]]:
-    """Makes the archive of a planned moment; what was done, and which copies were not in step then.
-
-    Raises RewindError; then there is no archive.
-    """
+    """Writes the archive and returns its summary and any replication gaps. On RewindError, no archive is left."""
     began_s = time.monotonic()
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
@@ -102,7 +104,7 @@ def export(planned: Planned, options: ExportOptions, progress: Progress, bar: Ba
 
 
 def described(catalog: Catalog, table: Table) -> dict[str, Any]:
-    """A table as `check_definitions` looks at it."""
+    """Describes a table in the form that `check_definitions` takes."""
     return {
         "db": catalog.databases_by_uuid[table.database].name,
         "table": table.name,
@@ -167,7 +169,7 @@ def _rows(image: Image, table: RebuiltTable) -> Iterator[list[bytes]]:
 
 
 def info_of(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
-    """The .info of a table."""
+    """Encodes a table's .info file."""
     table = rebuilt.table
     database = catalog.databases_by_uuid[table.database]
     info = {

@@ -1,7 +1,7 @@
-"""Ships the log into every vault. Each vault has a child process, which is told each second how long the log is.
+"""Supervises log archiving: one child process per vault, which receives the end of the log every second.
 
-One rule: vaults are independent, so one that is slow, full or gone delays no other. The log is kept for required ones
-until they have it, up to a limit. Beyond it the log is released, and the vault is broken until it gets a new image.
+Vaults are independent, so a slow, full or unreachable one delays no other. The WAL is retained for required vaults
+until they have it, up to a limit. Beyond that it is released, and the vault is broken until it gets a new base backup.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ BROKEN: Final = "broken: needs a new image"
 RESTART_S: Final = 15.0
 PATIENCE: Final = 3
 KEPT_SAMPLES: Final = 4000
-NOTE_ENTRIES: Final = 5000  # after so many shipped entries, or so many bytes of log, the other members get a note
+NOTE_ENTRIES: Final = 5000  # progress is recorded for other members after this many entries, or NOTE_BYTES of log
 NOTE_BYTES: Final = 64 << 20
-HIDDEN: Final = ("claimed", "label", "since_index", "noted_index")  # of a vault's document, and not in its row
+HIDDEN: Final = ("claimed", "label", "since_index", "noted_index")  # document fields that the table omits
 
 
 class LogState(Protocol):
-    """The log of this server, as shipping needs it."""
+    """The archiver's view of this server's log."""
 
     @property
     def first_index(self) -> int: ...
@@ -42,22 +42,22 @@ class LogState(Protocol):
 
     @property
     def is_quiet(self) -> bool:
-        """Whether the log ends there."""
+        """Whether the log ends at `archivable_index`."""
 
     @property
     def folder(self) -> str: ...
     def terms(self, low: int, high: int) -> list[tuple[int, int]]:
-        """(first entry, raft_term) that cover entries low to high."""
+        """Returns the (first entry, raft_term) runs that cover the entries `low` to `high`."""
 
     def changed_ms(self, after_index: int) -> int | None:
-        """When the first change after that entry was made; None if there was none."""
+        """Returns the timestamp of the first change after that entry, or None."""
 
     def bytes_from(self, index: int) -> int:
-        """About how many bytes the log has from that entry on."""
+        """Estimates the size of the log from that entry on."""
 
 
 class Shipping:
-    """One vault's share."""
+    """The archiving state of one vault."""
 
     def __init__(self, document: Row, began_s: float) -> None:
         self.document = document
@@ -65,16 +65,16 @@ class Shipping:
         self.child: Child | None = None
         self.state = STARTING
         self.error = ""
-        self.warning = ""  # a problem with the place, although it works
+        self.warning = ""  # a non-fatal problem with the location
         self.label: dict[str, Any] | None = None  # its vault.json, once it was read
         self.shipped_index: int | None = None
         self.bytes = 0
         self.retry_at_s = 0.0
-        self.lacks_since: tuple[int, int] | None = None  # (an entry that it has, the time of the first change after it)
-        self.behind_since_s: float | None = None  # since when the log is longer than what it has
-        self.is_let_go = False  # the log it needed was released
-        self.sign = ""  # the newest sign that this server put into the vault (backup.fence)
-        self.others_write = False  # another server writes into it, or may do so
+        self.lacks_since: tuple[int, int] | None = None  # cache: (last archived entry, time of the next change)
+        self.behind_since_s: float | None = None  # since when the vault has been behind
+        self.is_let_go = False  # the log that it needed was released
+        self.sign = ""  # this server's newest lease token (`backup.vaults.fence`)
+        self.others_write = False  # another server holds the lease, or may hold it
 
     @property
     def name(self) -> str:
@@ -92,11 +92,14 @@ class Shipping:
 
 
 class Archiver:
-    """All vaults' shipping. On the reactor's thread; `tick` is called each second.
+    """Archives the log to all vaults. Runs on the reactor thread; call `tick` once per second.
 
-    documents: the vaults as configured, by id. amend(id, changes): keeps changes of a vault's document in the log.
-    log_limit: how much log may be kept for vaults, by the settings and by the free space.
-    on_sign(key, sign): is told of each sign that was given in a vault (`backup.vaults.fence`).
+    Args:
+        documents: returns the configured vaults by ID.
+        amend: `amend(id, changes)` commits changes to a vault's document.
+        log_limit: returns how many bytes of log may be retained for vaults, given the settings and free space.
+        stall_s: the stall timeout of vault jobs. PATIENCE times as much applies here, since an entry may be large.
+        on_sign: called with the key and name of each new lease token (`backup.vaults.fence`).
     """
 
     def __init__(
@@ -111,7 +114,6 @@ class Archiver:
         stall_s: float,
         on_sign: Callable[[str, str], None],
     ) -> None:
-        """stall_s: of a vault that does nothing; PATIENCE times as long here, where one entry may be large."""
         self._state = state
         self._children = children
         self._documents = documents
@@ -120,7 +122,7 @@ class Archiver:
         self._now_ms = now_ms
         self.log_limit = log_limit
         self._stall_s = stall_s * PATIENCE
-        # (seconds, archivable index), one per second and index: when the log was last seen to end there
+        # (monotonic time, archivable index): when the log was last seen to end at each index, sampled every second.
         self._samples: deque[tuple[float, int]] = deque(maxlen=KEPT_SAMPLES)
         self.shippings: dict[str, Shipping] = {}
         self._on_sign = on_sign
@@ -128,7 +130,7 @@ class Archiver:
     # -- each second
 
     def tick(self) -> None:
-        """Starts and stops children as vaults come and go, and tells them how far the log is."""
+        """Starts and stops children as vaults change, and sends them the current end of the log."""
         self._follow_configuration()
         now_s, last = self._children.seconds(), self._state.archivable_index
         if self._samples and self._samples[-1][1] == last:
@@ -142,11 +144,11 @@ class Archiver:
                 self._start(shipping)
 
     def stop(self) -> None:
-        """To be called when this server no longer leads, or stops."""
+        """Stops archiving. Called when this server steps down or shuts down."""
         for shipping in self.shippings.values():
             self._end(shipping, "The server no longer ships the log.")
         self.shippings.clear()
-        self._samples.clear()  # nobody looks meanwhile
+        self._samples.clear()  # no samples are taken meanwhile
 
     def _follow_configuration(self) -> None:
         documents = self._documents()
@@ -168,17 +170,17 @@ class Archiver:
                 self.shippings[vault_id] = Shipping(document, self._children.seconds())
 
     def label(self, vault_id: str) -> dict[str, Any] | None:
-        """A vault's vault.json; None if it was not read yet."""
+        """Returns a vault's vault.json, or None if it has not been read yet."""
         shipping = self.shippings.get(vault_id)
         return None if shipping is None else shipping.label
 
     def sign(self, vault_id: str) -> str:
-        """The newest sign that this server put into a vault; "" if none."""
+        """Returns this server's newest lease token for a vault, or ""."""
         shipping = self.shippings.get(vault_id)
         return "" if shipping is None else shipping.sign
 
     def note_label(self, vault_id: str, label: dict[str, Any]) -> None:
-        """Another job has seen this in the vault."""
+        """Records a vault.json that another job has read."""
         if vault_id in self.shippings:
             self.shippings[vault_id].label = label
 
@@ -187,17 +189,17 @@ class Archiver:
         return {
             "first_index": first,
             "last_index": last,
-            "terms": self._state.terms(first, last),  # all, since a vault may have lost what it had
+            "terms": self._state.terms(first, last),  # all of them, since a vault may have lost entries
             "quiet_ms": self._now_ms() if self._state.is_quiet else None,
         }
 
     def gap_s(self, shipping: Shipping) -> float:
-        """How many seconds of changes this vault may lack now. In doubt it is too many."""
+        """Returns a vault's archive lag (its current RPO) in seconds, overestimating if in doubt."""
         shipped = shipping.shipped_index
         if shipped is None and shipping.document["pause"]:
             shipped = shipping.document["noted_index"]
         now_s = self._children.seconds()
-        if shipped is None:  # what it has is not known yet
+        if shipped is None:  # its position is not known yet
             return now_s - shipping.began_s
         if shipped >= self._state.archivable_index:
             return 0.0
@@ -207,7 +209,7 @@ class Archiver:
         return max(self._now_ms() - self._lacks_since_ms(shipping, shipped), 0) / 1000
 
     def is_followed(self, vault_id: str) -> bool:
-        """Whether the log of this server goes on where that of the vault ends. In doubt it does."""
+        """Whether the local log continues where the vault's ends. Assumes so if in doubt."""
         shipping = self.shippings.get(vault_id)
         if shipping is None:
             return True
@@ -217,7 +219,7 @@ class Archiver:
         return not document["missing"] and (shipped is None or shipped + 1 >= self._state.first_index)
 
     def _lacks_since_ms(self, shipping: Shipping, shipped: int) -> int:
-        """When the first change was made that a vault lacks, as the log tells it."""
+        """Returns the timestamp of the first change that a vault lacks."""
         if shipping.lacks_since is None or shipping.lacks_since[0] != shipped:
             changed_ms = self._state.changed_ms(shipped)
             if changed_ms is None:
@@ -228,7 +230,7 @@ class Archiver:
     # -- one child
 
     def _end_stalled(self, shipping: Shipping, last: int, now_s: float) -> None:
-        """Restarts the shipping to a vault that takes nothing and gives no error."""
+        """Restarts a child that makes no progress and reports no error."""
         if shipping.shipped_index is not None and shipping.shipped_index >= last:
             shipping.behind_since_s = None
             return
@@ -270,10 +272,10 @@ class Archiver:
         child.done.addErrback(ended)
 
     def _labels_before(self, document: Row) -> Row:
-        """Name -> vault.json of the vaults that were there before this one: it must be in none of their places."""
+        """Returns name -> vault.json of the vaults added before this one, whose locations it must not share."""
 
         def age(vault: Row) -> tuple[float, str]:
-            added = vault.get("added")  # None where an earlier version has added it
+            added = vault.get("added")  # None if an earlier version added it
             return (0.0 if added is None else added["epoch_time"], vault["id"])
 
         vaults = self._documents().values()
@@ -329,9 +331,9 @@ class Archiver:
             self._amend(shipping.document["id"], {"missing": [event["first"], event["last"]]})
 
     def _note(self, shipping: Shipping, index: int) -> None:
-        """Notes in the log from time to time what a vault has, since other members keep their logs for it, too.
+        """Periodically commits a vault's progress, because other members retain their logs for it too.
 
-        Not for every slice, because each note is an entry that has to be shipped as well.
+        It is not done for every segment, since each update is an entry that must be archived as well.
         """
         document = shipping.document
         changes: Row = {} if document["claimed"] else {"claimed": True}
@@ -343,10 +345,10 @@ class Archiver:
         if changes:
             self._amend(document["id"], changes)
 
-    # -- what holds the log
+    # -- log retention
 
     def keep_from(self) -> int | None:
-        """The first entry that a required vault still needs; None if none does."""
+        """Returns the first entry that a required vault needs; None if there is none or the limit is exceeded."""
         needed = self._needed(self._documents())
         most_bytes = self.log_limit()
         if needed is None or self._state.bytes_from(needed) <= most_bytes:
@@ -363,7 +365,7 @@ class Archiver:
         return None
 
     def held_bytes(self, shipping: Shipping) -> int:
-        """How much log is kept for a vault that is behind."""
+        """Returns the bytes of log retained for a lagging vault."""
         shipped = shipping.shipped_index
         if not shipping.document["required"] or (shipped or 0) >= self._state.archivable_index:
             return 0
@@ -381,8 +383,7 @@ class Archiver:
 
 
 def vault_rows(archiver: Archiver, documents: Mapping[str, Row], inventories: Mapping[str, Row]) -> Sequence[Row]:
-    """The rows of `rethinkdb.vaults`: the configuration, the state of shipping, and what the vault held when it was
-    last listed."""
+    """Returns the rows of `rethinkdb.vaults`: configuration, archiving state and the latest listing."""
     rows = []
     for vault_id, document in documents.items():
         shipping = archiver.shippings.get(vault_id)

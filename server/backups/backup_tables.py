@@ -1,10 +1,10 @@
-"""The system tables by which any driver starts and watches backups:
+"""The system tables through which any driver starts and monitors backups.
 
     backups  backup_tasks  restores  undos   jobs: insert to start, watch with `changes()`, delete to cancel or forget
     vaults  backup_schedules                 settings: insert, update, delete
     backup_log                               events; read only
 
-One rule: who may not do what a row asks for may not insert it.
+A user may insert a row only with the permissions for the operation that it requests.
 """
 
 from __future__ import annotations
@@ -61,12 +61,12 @@ WAITED_FOR: Final = {
 SCHEDULE_FIELDS: Final = ("id", "name", "cron", "timezone", "action", "enabled", "databases", "tables", "vaults")
 SCHEDULE_FIELDS_TOO: Final = ("depth", "parts", "to")
 
-PLACE_S: Final = 3.0  # so long the folders of vaults may take to be looked at
-CHECK_PLACE: Final = "check_place"  # in a new vault: its folder must be one that can be made
+PLACE_S: Final = 3.0  # timeout for checking a vault's directory
+CHECK_PLACE: Final = "check_place"  # field of a new vault: verify that its directory can be created
 
 
 def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[SystemTable]:
-    """The tables of a service. takes_vaults: whether there may be vaults and schedules."""
+    """Returns the service's system tables. Unless `takes_vaults`, vaults and schedules are refused."""
     records = service.records
 
     def backup(change: Change) -> tuple[Row, bool]:
@@ -76,7 +76,7 @@ def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[Sys
         return task_document(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
 
     def restore(change: Change) -> tuple[Row, bool]:
-        if change.env.permissions is not None:  # it would read and write whatever its user may not
+        if change.env.permissions is not None:  # a restore would bypass the user's permissions
             raise change.env.permissions.refusal(ADMIN)
         now_ms, vaults = records.now_ms(), [vault["name"] for vault in records.documents(VAULTS).values()]
         document, waits = restore_document(
@@ -86,7 +86,7 @@ def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[Sys
 
     def undo(change: Change) -> tuple[Row, bool]:
         if change.document(UNDOS) is not None:
-            raise refuse(f"There is an undo `{change.key}` already.")  # of another user, who alone sees it
+            raise refuse(f"There is an undo `{change.key}` already.")  # another user's, hidden from this one
         now_ms, user = records.now_ms(), change.env.user
         document, waits = restore_document(
             change.key, _new(change), lambda asked: undo_fields(asked, now_ms), now_ms, user, UNDOS, undo_name
@@ -110,12 +110,12 @@ def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[Sys
 
 
 def _own(row: Row, env: Env) -> bool:
-    """Whether a job is one of the user's who asks."""
+    """Whether the querying user may see a job."""
     return env.permissions is None or row["requested_by"] == env.user
 
 
 def _as_seen(row: Row, env: Env) -> Row:
-    """An undo without values of tables that its user may not read any more."""
+    """Returns an undo's row without the values from tables that the user can no longer read."""
     row = without_record(row)
     if env.permissions is None or not (row["conflicts"] or row["returned"]):
         return row
@@ -149,7 +149,7 @@ def _new(change: Change) -> Row:
 
 
 def _job_table(service: BackupService, collection: str, make: MakeJob, is_open: bool = False) -> SystemTable:
-    """is_open: every user may have such jobs, and sees those alone."""
+    """Builds a job table. With `is_open`, every user may create jobs and sees only their own."""
     job_queue = service.job_queues[collection]
     rows: RowsOf | None = None
     if collection == BACKUPS:
@@ -190,14 +190,16 @@ def _write_vault(service: BackupService, change: Change) -> Row | None:
         document["added"] = old.get("added")
         shipping = service.archiver.shippings.get(change.key)
         if document["pause"] and shipping is not None and shipping.shipped_index is not None:
-            document["noted_index"] = shipping.shipped_index  # the next leader cannot ask the vault
+            document["noted_index"] = shipping.shipped_index  # the next leader cannot query a paused vault
     change.effects.append(put_effect(VAULTS, change.key, document))
     return {name: value for name, value in document.items() if name not in HIDDEN}
 
 
 def _check_place(service: BackupService, change: Change, url: str, must_be_possible: bool) -> None:
-    """Refuses a place that another vault or the data folder has. One that does not answer soon may be added: nothing is
-    written there before it was looked at (`backup.ship_job`)."""
+    """Rejects a location that overlaps another vault or the data directory.
+
+    One that does not respond in time is accepted, since `backup.vaults.ship_job` checks it before writing.
+    """
     vaults = service.records.documents(VAULTS).items()
     others = {document["name"]: stored_access(document).url for key, document in vaults if key != change.key}
     with suppress(WaitTimeout):
@@ -232,7 +234,7 @@ def _write_schedule(service: BackupService, change: Change) -> Row | None:
 
 
 def _without_shown(change: Change, settable: Iterable[str]) -> Row:
-    """The settable fields of a changed row; what is only shown must be as it was."""
+    """Returns the settable fields of an updated row, and rejects changes to read-only ones."""
     new, old = _new(change), change.old or {}
     fields = {"id", *settable}
     for name in {**new, **old}:

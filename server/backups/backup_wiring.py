@@ -27,12 +27,12 @@ from rewinddb.server.host.log_time import LogTime
 from rewinddb.storage.compactions import COMPACTIONS
 from rewinddb.storage.machine import Machine
 
-WORK_FOLDER: Final = "backup"  # in the data folder, so that checkpoints are hard links
-LOOK_BYTES: Final = 4096  # of the log at once, to find the first change in it
+WORK_FOLDER: Final = "backup"  # in the data directory, so that checkpoints can be hard links
+LOOK_BYTES: Final = 4096  # bytes of log read at a time when searching for the first change
 
 
 class ServerLog:
-    """The log of this server (the port `LogState`)."""
+    """Implements `LogState` for this server's log."""
 
     def __init__(self, node: Node, store: LogStore) -> None:
         self._node = node
@@ -58,7 +58,7 @@ class ServerLog:
         low, end = max(after_index + 1, self._store.first_index()), self.archivable_index + 1
         while low < end:
             for entry in self._store.entries(low, end, LOOK_BYTES):
-                if entry.kind == EntryKind.NORMAL and entry.data:  # else it is about the cluster, and no change
+                if entry.kind == EntryKind.NORMAL and entry.data:  # otherwise a Raft entry that changes no data
                     return time_of(entry.data)
                 low = entry.index + 1
         return None
@@ -70,7 +70,7 @@ class ServerLog:
 
 
 class ServerData:
-    """What images are taken of (the port `Source`)."""
+    """Implements `Source`, from which base backups are taken, for this server's data."""
 
     def __init__(self, machine: Machine, store: LogStore) -> None:
         self._machine = machine
@@ -111,9 +111,12 @@ def backup_service(
     kept: Checkpoints,
     log_limit: Callable[[], int],
 ) -> BackupService:
-    """The service of a server. `propose` brings effects through the log, `changed` wakes feeds of system tables.
+    """Builds a server's backup service.
 
-    log_limit: how much log the disk has room for.
+    Args:
+        propose: commits effects through the log.
+        changed: wakes changefeeds on system tables.
+        log_limit: returns how many bytes of log the disk has room for.
     """
     return BackupService(
         BackupSettings(

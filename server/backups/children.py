@@ -1,6 +1,6 @@
-"""Starts the child processes for backups (`backup/child.py`) and follows them from the server's loop.
+"""Starts and supervises the child processes of backup jobs (`backup/child.py`) on the server's event loop.
 
-One rule: none outlives the server. A child ends when its standard input does, and is killed at a stop.
+No child outlives the server: it exits when its standard input closes, and is killed at shutdown.
 """
 
 from __future__ import annotations
@@ -27,18 +27,22 @@ COMMAND: Final = (sys.executable, "-m", "rewinddb.backup.child")
 FORK_COMMAND: Final = (sys.executable, "-m", "rewinddb.backup.child_forks")
 MAX_LINE_BYTES: Final = 64 << 20
 KEPT_ERROR_BYTES: Final = 4096
-END_S: Final = 10.0  # how long a killed process may take to end before nobody waits for it
+END_S: Final = 10.0  # how long to wait for a killed process to exit
 MEMORY: Final = {"MALLOC_MMAP_THRESHOLD_": str(64 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
-"""For the C library: a child uses and frees blocks of some MB all the time. To get each of them from the system anew
-would take a tenth of its time."""
+"""glibc malloc settings.
+
+A child constantly allocates blocks of several MB, and mapping each one afresh would take a tenth of its time.
+"""
 
 OnEvent = Callable[[dict[str, Any]], None]
 
 
 class ChildFailed(RewindError):
-    """A job of a child process failed. The message is the child's.
+    """A child's job failed, with the child's message.
 
-    kind: the name of the error's class. image: see `backup.restore.DamagedImage`.
+    Attributes:
+        kind: the class name of the original error.
+        image: see `backup.past.restore_plan.DamagedImage`.
     """
 
     def __init__(
@@ -55,12 +59,12 @@ class Child(asyncio.SubprocessProtocol):
 
     def __init__(self, children: Children, job: Mapping[str, Any], on_event: OnEvent) -> None:
         self.done: Deferred[dict[str, Any]] = Deferred()
-        self.heard_s = children.seconds()  # when it last said something
+        self.heard_s = children.seconds()  # time of its last output
         self._children = children
         self._job = job
         self._on_event = on_event
         self._transport: Any = None
-        self._unsent: list[bytes] = []  # sent to it before it was running
+        self._unsent: list[bytes] = []  # lines queued before the process started
         self._buffer = bytearray()
         self._errors = b""
         self._outcome: dict[str, Any] | None = None
@@ -70,7 +74,7 @@ class Child(asyncio.SubprocessProtocol):
     # -- for the server
 
     def send(self, order: Mapping[str, Any]) -> None:
-        """Sends a line to the child, as soon as it runs. No effect if it has ended."""
+        """Sends a command, or queues it until the child runs. Does nothing if it has exited."""
         if self._transport is None:
             self._unsent.append(_line(order))
             return
@@ -79,13 +83,13 @@ class Child(asyncio.SubprocessProtocol):
             pipe.write(_line(order))
 
     def kill(self, why: str, is_of_source: bool = False) -> None:
-        """Kills it. `done` fails with `why` at once, even if the process cannot end since its disk does not answer."""
+        """Kills the child. `done` fails with `why` within END_S, even if a hung disk keeps the process alive."""
         self._failure = self._failure or ChildFailed(why, is_of_source=is_of_source)
         if self._transport is not None and not self._is_over:
             self._transport.kill()
             self._children.call_later(END_S, self._end)
 
-    # -- of asyncio
+    # -- asyncio callbacks
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
@@ -108,16 +112,16 @@ class Child(asyncio.SubprocessProtocol):
             self.kill("The child process sent a line without an end.")
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
-        """The process's end is what counts."""
+        """Does nothing: only the process's exit matters."""
 
     def process_exited(self) -> None:
-        """Its last lines may still be in the pipe: see `connection_lost`."""
+        """Does nothing: its last lines may still be in the pipe. See `connection_lost`."""
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The process has ended, and all of its output was read."""
+        """Called once the process has exited and all its output has been read."""
         self._end()
 
-    # -- inside
+    # -- internals
 
     def _on_line(self, text: bytes) -> None:
         try:
@@ -134,7 +138,7 @@ class Child(asyncio.SubprocessProtocol):
             self._on_event(event)
 
     def fail(self, error: Exception) -> None:
-        """It could not be started."""
+        """Reports that the process could not be started."""
         self._failure = self._failure or ChildFailed(f"The child process could not be started: {error}.")
         self._end()
 
@@ -155,7 +159,7 @@ class Child(asyncio.SubprocessProtocol):
 
 
 class Children:
-    """All children of this server. seconds: a monotonic clock."""
+    """All child processes of this server. `seconds` is a monotonic clock."""
 
     def __init__(
         self,
@@ -173,7 +177,7 @@ class Children:
         self._is_stopped = False
 
     def start(self, job: Mapping[str, Any], on_event: OnEvent) -> Child:
-        """Starts a child on a job; `on_event` gets what it says beside the result."""
+        """Starts a child for a job. `on_event` receives every event except the result."""
         child = Child(self, job, on_event)
         if self._is_stopped:
             child.fail(RewindError("the server is being stopped"))
@@ -201,7 +205,7 @@ class Children:
         self._running.discard(child)
 
     def stop(self) -> None:
-        """Kills all. None can be started from now on."""
+        """Kills all children and refuses to start new ones."""
         self._is_stopped = True
         for child in list(self._running):
             child.kill("The server was stopped.")

@@ -1,8 +1,7 @@
-"""The jobs of one table, one after the other: queued, running, then successful or failed, each step kept in the log.
+"""Runs the jobs of one system table in sequence, committing each state: queued, running, then successful or failed.
 
-One rule: a job is successful only if its work said so. Whatever else happens, a crash of the server included, makes
-it failed, with the reason. Two kinds of jobs do not end with their leader: those of schedules are started again, and
-those that can go on do so.
+A job succeeds only if its work returns normally. Anything else, including a server crash, fails it with a reason. After
+a leader change, scheduled jobs are started again and resumable jobs continue.
 """
 
 from __future__ import annotations
@@ -36,15 +35,15 @@ TELL_EVERY_S: Final = 0.2
 LOST_LEAD: Final = "This server does not lead any more."
 GONE: Final = "The job was deleted before it was done."
 ORPHANED: Final = "The server that led stopped before it was done, or lost the lead."
-MAX_ATTEMPTS: Final = 3  # of a schedule's job: it may be what ends the servers
+MAX_ATTEMPTS: Final = 3  # for scheduled and resumable jobs, which may themselves be what crashes the server
 
 
 class JobGone(RewindError):
-    """The row of a job was deleted before it was done, so it will not be."""
+    """A job's row was deleted before it finished."""
 
 
 class Job:
-    """One job that is running. `row` is what the table shows; work changes it through `update`."""
+    """A running job. `row` is what the table shows; the work changes it through `update`."""
 
     def __init__(self, row: Row, job_queue: JobQueue, began_s: float) -> None:
         self.row = row
@@ -64,7 +63,7 @@ class Job:
         return self._job_queue.is_forgotten(self.id)
 
     def update(self, **fields: Any) -> None:
-        """Shows the progress. A row is never changed in place, since a reader may keep it."""
+        """Updates the visible row. It is replaced, not mutated, since a reader may hold the old one."""
         self.row = {**self.row, **fields}
         self._job_queue.wake_feeds()
 
@@ -73,8 +72,10 @@ class Job:
         self.update(percent=round(min(percent, 99.9), 1), rows=rows, bytes=size, rows_per_s=round(rows / seconds))
 
     def decide(self) -> None:
-        """The next step cannot be taken back: from now on nobody can cancel the job. Raises RewindError if somebody
-        has."""
+        """Marks the point of no return, after which the job cannot be cancelled.
+
+        Raises RewindError if it already was.
+        """
         if self.cancelled:
             raise RewindError(self.cancelled)
         self._is_decided = True
@@ -88,15 +89,20 @@ class Job:
 
 
 Work = Callable[[Job], Coroutine[Any, Any, Row]]
-"""Does a job and gives the fields of its row that are then known; raises RewindError if it was not done."""
+"""Runs a job and returns the final fields of its row. Raises RewindError on failure."""
 
 Told = Callable[[Row], tuple[str, str, Row]]
-"""From a finished row to (event, message, fields) of its row in `backup_log`."""
+"""Maps a finished job's row to the (event, message, fields) of its row in `backup_log`."""
 
 
 class JobQueue:
-    """collection: of the documents. seconds: a monotonic clock. can_go_on: whether the work goes on where it stopped
-    when it gets what the log has of the job."""
+    """The queue of one job table.
+
+    Args:
+        collection: the system documents that hold the jobs.
+        seconds: a monotonic clock.
+        can_go_on: whether `work` can resume from a job's committed state.
+    """
 
     def __init__(
         self,
@@ -125,13 +131,13 @@ class JobQueue:
         return self._job
 
     def rows(self) -> list[Row]:
-        """All jobs in their present state."""
+        """Returns all jobs, with the live progress of the running one."""
         documents = self._records.documents(self.collection)
         job = self._job
         return [job.row if job is not None and key == job.id else row for key, row in documents.items()]
 
     def when_done(self, job_id: str, done: Done) -> None:
-        """Calls `done(None, row)` when the job is finished, at once if it is."""
+        """Calls `done(None, row)` when the job has finished, immediately if it already has."""
         document = self._records.documents(self.collection).get(job_id)
         if document is not None and document["state"] not in ACTIVE:
             done(None, document)
@@ -142,11 +148,11 @@ class JobQueue:
             self.tick()
 
     def tick(self) -> None:
-        """Starts the oldest job that waits, if none is running."""
+        """Starts the oldest queued job, if none is running."""
         self._answer_waiting()
         if self._is_stopped or not self._records.is_leader():
             self._has_looked_back = False
-            self._forgotten.clear()  # whether the rows were deleted is in the log
+            self._forgotten.clear()  # the log decides whether the rows were deleted
             if self._job is not None and not self._job.cancelled:
                 self._job.cancel(LOST_LEAD)
             return
@@ -160,7 +166,7 @@ class JobQueue:
                 self._start(min(queued, key=lambda row: (row["requested"]["epoch_time"], row["id"])))
 
     def forget(self, job_id: str) -> None:
-        """To be called before the row of a job is deleted: what the job says from now on would bring the row back."""
+        """Must be called before a job's row is deleted, or a later update would recreate it."""
         self._forgotten.add(job_id)
 
     def is_forgotten(self, job_id: str) -> bool:
@@ -168,7 +174,7 @@ class JobQueue:
         return job_id in self._forgotten
 
     def cancel(self, job_id: str, why: str) -> bool:
-        """Ends the job if it is running; gives whether it was. Who waits for a queued job is told that it has ended."""
+        """Cancels a job and returns whether it was running. Waiters for a queued job get JobGone."""
         if self._job is None or self._job.id != job_id:
             self._forgotten.discard(job_id)
             self._answer_all(job_id, JobGone(why), None)
@@ -177,22 +183,22 @@ class JobQueue:
         return True
 
     def stop(self) -> None:
-        """To be called when the server stops. What runs counts as failed after the next start."""
+        """Called at shutdown. A running job is treated as interrupted after the next startup."""
         self._is_stopped = True
         if self._job is not None:
             self._job.cancel("The server was stopped.")
 
     def wake_feeds(self) -> None:
-        """Sends a job's changed row to changefeeds, but not too often."""
+        """Wakes changefeeds for a job's updated row, at most once per TELL_EVERY_S."""
         now_s = self.seconds()
         if now_s - self._reported_s >= TELL_EVERY_S:
             self._reported_s = now_s
             self._records.changed()
 
-    # -- inside
+    # -- internals
 
     def _answer_waiting(self) -> None:
-        """Answers those who wait for jobs that have ended. The log says which: another server may have led then."""
+        """Notifies the waiters of jobs that the log shows as ended, possibly under another leader."""
         documents = self._records.documents(self.collection)
         for job_id in [job_id for job_id in self._waiting if self._job is None or self._job.id != job_id]:
             row = documents.get(job_id)
@@ -202,7 +208,7 @@ class JobQueue:
                 self._answer_all(job_id, None, row)
 
     def _fail_orphans(self) -> None:
-        """Jobs that ran when the server, or the leader before, ended."""
+        """Ends the jobs that were running when the previous leader or process stopped."""
         for row in list(self._records.documents(self.collection).values()):
             if row["state"] == RUNNING and (self._job is None or self._job.id != row["id"]):
                 over = {"state": FAILED, "finished": time_at(self._records.now_ms())}
@@ -246,7 +252,7 @@ class JobQueue:
         if self._can_go_on and row["error"] in (ORPHANED, LOST_LEAD) and row["attempt"] < MAX_ATTEMPTS:
             await self._go_on(row)
             return
-        if row.get("dry_run") and row["id"] in self._forgotten:  # a preview that nobody waits for is no event
+        if row.get("dry_run") and row["id"] in self._forgotten:  # a cancelled preview is not logged
             self._answer_all(row["id"], None, row)
             return
         event, message, fields = self._describe(row)
@@ -264,19 +270,19 @@ class JobQueue:
         try:
             await self._records.change(make_effects)
         except RewindError as error:
-            self._has_looked_back = False  # it still counts as running: to be looked at again
+            self._has_looked_back = False  # it still appears to be running; check again
             self._answer_all(row["id"], error, None)
         else:
             self._answer_all(row["id"], None, row)
 
     async def _go_on(self, row: Row) -> None:
-        """Puts a job that ended with its leader back into the queue, as far as it came."""
+        """Requeues a job that a leader change interrupted, keeping its progress."""
         if row["id"] not in self._records.documents(self.collection) or self.is_forgotten(row["id"]):
             return
         try:
             await self._records.update(self.collection, row["id"], {"state": QUEUED, "attempt": row["attempt"] + 1})
         except RewindError:
-            self._has_looked_back = False  # the next leader will
+            self._has_looked_back = False  # retried here or by the next leader
         else:
             log.info("%s goes on: %s", row["name"], row["error"])
 
@@ -292,7 +298,7 @@ class JobQueue:
 
 
 def next_attempt(row: Row, now_ms: int) -> Row | None:
-    """The job that repeats one whose leader was lost. None if no schedule made it, or it was tried often enough."""
+    """Returns the retry of an interrupted job, or None if it was not scheduled or has used MAX_ATTEMPTS."""
     attempt = row.get("attempt", 1) + 1
     if row.get("schedule") is None or attempt > MAX_ATTEMPTS:
         return None

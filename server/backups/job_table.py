@@ -1,6 +1,6 @@
-"""System tables of jobs: insert a row to start one, watch it with `changes()`, delete it to cancel or forget it.
+"""Exposes a job queue as a system table: insert a row to start a job, and delete it to cancel or forget the job.
 
-One rule: an insert with `wait: true` is answered when its job is finished, and fails if the job failed.
+`changes()` reports progress. An insert with `wait: true` returns when the job has finished, and fails if the job did.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.server.system_tables import Change, SystemTable
 from rewinddb.server.system_tables.table import RowsOf
 
 MakeJob = Callable[[Change], tuple[Row, bool]]
-"""The document of a requested job, and whether the insert waits for its end."""
+"""Returns a requested job's document, and whether the insert waits for it."""
 
 
 def job_table(
@@ -26,8 +26,13 @@ def job_table(
     rows: RowsOf | None = None,
     is_open: bool = False,
 ) -> SystemTable:
-    """failed: what an insert that waits says of a job that failed. rows: of the table, if they are not the queue's.
-    is_open: see `SystemTable`."""
+    """Builds the system table of a job queue.
+
+    Args:
+        failed: prefix of the error that a waiting insert gets if its job fails.
+        rows: overrides the queue's rows.
+        is_open: see `SystemTable`.
+    """
     collection = job_queue.collection
 
     def write(change: Change) -> Row | None:

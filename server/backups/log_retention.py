@@ -1,4 +1,4 @@
-"""How much of the log is kept although the stored rows cover it: for queries of the past, and for later archives."""
+"""Decides how much already applied WAL to retain, for time-travel queries, log archiving and lagging members."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from rewinddb.consensus.logstore import LogStore
 
 
 class KeptLog:
-    """Keeps whole segments from the newest back, up to `retain_bytes` of records, and what `needs` ask for.
+    """Retains the newest WAL segments up to `retain_bytes`, and whatever `needs` requests.
 
-    Never more than `limit` gives, whoever asks: the disk needs space for the log that is to come.
+    It never retains more than `limit()` bytes, because new log needs disk space too.
     """
 
     def __init__(self, store: LogStore, retain_bytes: int, limit: Callable[[], int] = lambda: sys.maxsize) -> None:
         self._store = store
         self._limit = limit
         self._retain_bytes = retain_bytes
-        self.needs: list[Callable[[], int | None]] = []  # each gives the first entry that somebody needs, or None
+        self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
 
     def newest(self, size: int) -> int | None:
-        """The first entry of the newest segments that have at most `size` bytes together, or of the open one."""
+        """Returns the first index of the newest segments that total at most `size` bytes, or of the open segment."""
         total = 0
         first = None
         for segment in reversed(self._store.segments):
@@ -32,7 +32,7 @@ class KeptLog:
         return first
 
     def first_index(self) -> int | None:
-        """The first entry to keep; None if the rest may decide."""
+        """Returns the first entry to retain, or None if nothing is needed."""
         wanted = (self._retained(), *(need() for need in self.needs))
         first = min((index for index in wanted if index is not None), default=None)
         return None if first is None else max(first, self.newest(self._limit()) or 0)
@@ -42,9 +42,9 @@ class KeptLog:
 
 
 class CatchUp:
-    """What members that lag still need of the log, up to `size` bytes; who lags more gets a snapshot.
+    """Retains up to `size` bytes of log for lagging members. One that lags further gets a snapshot.
 
-    slowest: the last entry that every other member has; None where this server does not lead, or is alone.
+    `slowest` returns the last entry that all other members have, or None if this server is alone or not the leader.
     """
 
     def __init__(self, kept: KeptLog, size: int, slowest: Callable[[], int | None]) -> None:
@@ -53,7 +53,7 @@ class CatchUp:
         self._slowest = slowest
 
     def first_index(self) -> int | None:
-        """The first entry to keep, or None."""
+        """Returns the first entry to retain, or None."""
         slowest = self._slowest()
         if slowest is None:
             return None

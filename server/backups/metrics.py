@@ -1,4 +1,4 @@
-"""Figures of backups for Prometheus. One rule: they are read on request, from what is known anyway."""
+"""Prometheus metrics for backups, computed at scrape time from existing state."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from rewinddb.server.backups.summary import VaultSummary
 
 
 class BackupCollector(Collector):
-    """Gaps and states of vaults, ages and counts of backups, the last drill."""
+    """Collects archive lag and vault state, backup ages and counts, and the last drill's result."""
 
     def __init__(self, service: BackupService) -> None:
         self._service = service
@@ -21,7 +21,7 @@ class BackupCollector(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         service = self._service
         summary = service.summary()
-        if summary is not None:  # else nobody leads, and nobody knows
+        if summary is not None:  # unknown while there is no leader
             yield _gauge("backup_alarms", "Issues that concern backups.", len(summary.issues))
             if summary.age_s is not None:
                 text = "How old the newest backup of the whole server is that a vault has."

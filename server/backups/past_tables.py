@@ -1,13 +1,13 @@
-"""Questions about the past as system tables, whose rows are computed when they are read:
+"""System tables that query history, with rows computed on request.
 
     history       get([db, table, key])                         the versions of a document
-    differences   get([from, to]) or get([from, to, [names]])   what changed between two moments
+    differences   get([from, to]) or get([from, to, [names]])   what changed between two recovery targets
                   get([from, to, [names], {rows, skip, limit}]) the same with the rows, page by page
-    activity      get([from, to]) or get([from, to, seconds])   writes and drops in the log's past
+    activity      get([from, to]) or get([from, to, seconds])   writes and drops over time
     writes        get([since, until, {...}])                    who wrote what, by query (writes_table)
     vault_contents   get(name)                                  what a vault holds now
 
-One rule: a row is read from a vault, in a child process. So there is a row for every key, and none without a key.
+A child process computes each row from its key, so these tables support `get` but are empty when scanned.
 """
 
 from __future__ import annotations
@@ -25,14 +25,13 @@ from rewinddb.server.backups.writes_table import writes_table
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.site import Row
 
-MAX_KEYS: Final = 1000  # listed per table; the counts are of all
-MAX_ROWS: Final = 200  # the same with the rows
+MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
+MAX_ROWS: Final = 200  # the same limit when rows are included
 MAX_STEPS: Final = 2000
-CLOSE_MS: Final = 15 * 60_000  # a span up to which `activity` can be asked for seconds
+CLOSE_MS: Final = 15 * 60_000  # the longest range for which `activity` allows steps below a minute
 
 
 def past_tables(past: Past) -> list[SystemTable]:
-    """The tables of a server."""
 
     def history(env: Env, key: Any, form: str) -> Row:
         if not isinstance(key, list) or len(key) != 3 or not all(isinstance(name, str) for name in key[:2]):
@@ -62,7 +61,7 @@ def past_tables(past: Past) -> list[SystemTable]:
 
 
 def _comparison(key: Any) -> tuple[str, str, list[str], tuple[int, int, bool]]:
-    """(from, to, names, (limit, skip, rows)) of a key of `differences`."""
+    """Parses a key of `differences` into (from, to, names, (limit, skip, rows))."""
     parts: list[Any] = key if isinstance(key, list) and 2 <= len(key) <= 4 else [None, None]
     usual: list[Any] = [[], {}]
     first, second, names, page = [*map(in_words, parts[:2]), *parts[2:], *usual[len(parts) - 2 :]]
@@ -76,7 +75,7 @@ def _comparison(key: Any) -> tuple[str, str, list[str], tuple[int, int, bool]]:
 
 
 def _page(page: dict[str, Any]) -> tuple[int, int, bool]:
-    """(limit, skip, rows) of the page of a comparison."""
+    """Parses the page options of `differences` into (limit, skip, rows)."""
     has_rows = page.get("rows", False)
     skip, limit = (
         page.get(name, usual) for name, usual in (("skip", 0), ("limit", MAX_ROWS if has_rows else MAX_KEYS))
@@ -90,7 +89,7 @@ def _page(page: dict[str, Any]) -> tuple[int, int, bool]:
 
 
 def _span(key: Any, now_ms: int) -> tuple[int, int, int]:
-    """(from, to, step) in milliseconds of a key of `activity`."""
+    """Parses a key of `activity` into (from, to, step) in milliseconds."""
     ends = list(map(in_words, key[:2])) if isinstance(key, list) else []
     is_fit = isinstance(key, list) and 2 <= len(key) <= 3 and all(isinstance(end, str) for end in ends)
     step_s = key[2] if is_fit and len(key) == 3 else 60

@@ -1,4 +1,4 @@
-"""Rests between two looks at what takes its time."""
+"""An awaitable sleep for polling loops."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from rewinddb.server.host.loop_timers import LoopTimers
 
 
 class Pauses:
-    """`pause` on the event loop."""
+    """Sleeps on the event loop's timers."""
 
     def __init__(self, timers: LoopTimers) -> None:
         self._timers = timers
 
     def pause(self, seconds: float) -> Deferred[None]:
-        """Fires after so many seconds."""
+        """Fires after `seconds`."""
         done: Deferred[None] = Deferred()
         self._timers.callLater(seconds, done.callback, None)
         return done

@@ -1,6 +1,6 @@
-"""How far back single queries, tables and everything can be taken back, told before anybody needs it.
+"""Computes the recovery window: how far back undo and restore can reach, for `rethinkdb.restorable` and issues.
 
-One rule: it is what a restore would find: this server's checkpoints, and what vaults held when they were last listed.
+It is based on what a restore would use: the local checkpoints and each vault's latest listing.
 """
 
 from __future__ import annotations
@@ -15,14 +15,18 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.reql.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 
-CLOSE_MS: Final = 2 * 3_600_000  # checkpoints are up to an hour apart, and the first one comes after the start
+CLOSE_MS: Final = 2 * 3_600_000  # tolerance: checkpoints are up to an hour apart, and the first follows startup
 UNITS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000))
-EVERYTHING: Final = "everything"  # the row of all tables
+EVERYTHING: Final = "everything"  # ID of the row for all tables
 
 
 class Reach(msgspec.Struct, frozen=True):
-    """since_ms: every moment from then on can be brought back; None if none can. less: the tables of which it is
-    later, or never (None)."""
+    """The recovery window.
+
+    Attributes:
+        since_ms: the oldest restorable time; None if nothing can be restored.
+        less: tables with a shorter window, and its start, or None if they have none.
+    """
 
     since_ms: int | None
     less: dict[str, int | None] = {}
@@ -31,7 +35,7 @@ class Reach(msgspec.Struct, frozen=True):
 def reach_of(
     kept_since_ms: int | None, inventories: Iterable[Mapping[str, Any]], tables: Iterable[tuple[str, str]]
 ) -> Reach:
-    """kept_since_ms: by the checkpoints. inventories: of vaults, as `backup.vaults.inventory` tells them."""
+    """Computes the window from the checkpoints' `kept_since_ms` and the results of `backup.vaults.inventory`."""
     found = [reached for inventory in inventories for reached in inventory.get("reaches", ())]
     whole = [reached["since_ms"] for reached in found if not reached["selection"]]
     if kept_since_ms is not None:
@@ -51,14 +55,14 @@ def reach_of(
 
 
 def span_in_words(span_ms: int) -> str:
-    """A time span in the largest unit of which it has two: `9 days`, `26 hours`."""
+    """Formats a duration in the largest unit of which it has at least two: `9 days`, `26 hours`."""
     unit, unit_ms = next((unit for unit in UNITS if span_ms >= 2 * unit[1]), UNITS[-1])
     count = span_ms // unit_ms
     return unit if count <= 1 else f"{count} {unit}s"
 
 
 def in_words(reach: Reach, now_ms: int) -> str:
-    """A sentence or two."""
+    """Describes the recovery window for users."""
     if reach.since_ms is None:
         return "Nothing can be taken back: no checkpoint and no backup in a vault has the log behind it up to now."
     told = f"Single queries of the last {span_in_words(now_ms - reach.since_ms)} can be taken back."
@@ -72,7 +76,7 @@ def _less_in_words(name: str, since_ms: int | None, now_ms: int) -> str:
 
 
 def issues_of(reach: Reach, now_ms: int, wanted_ms: int) -> Iterator[Issue]:
-    """Alarms where moments after `wanted_ms` cannot be brought back."""
+    """Yields issues where the recovery window does not reach back to `wanted_ms`."""
     advice = (
         "Give checkpoints more of the disk (`checkpoints.disk_percent`), or add a vault and take a backup: "
         "`rewinddb vault add`, `rewinddb backup`."
@@ -88,12 +92,12 @@ def issues_of(reach: Reach, now_ms: int, wanted_ms: int) -> Iterator[Issue]:
 
 
 def reach_table(reach: Callable[[], Reach | None], now_ms: Callable[[], int]) -> SystemTable:
-    """`restorable`: since when every moment can be brought back, and of which tables only later ones."""
+    """Builds `rethinkdb.restorable`: the overall recovery window, and the tables with a shorter one."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         known = reach()
         if known is None:
-            return  # nobody leads
+            return  # there is no leader
         yield {"id": EVERYTHING, "since": _time(known.since_ms), "description": in_words(known, now_ms())}
         for name, since_ms in known.less.items():
             yield {"id": name, "since": _time(since_ms), "description": _less_in_words(name, since_ms, now_ms())}

@@ -36,7 +36,7 @@ class Lock(Protocol):
 
 
 class BackupRecords:
-    """propose(effects): appends to the log, and fires when the entry is applied. is_leader(): whether it may."""
+    """Reads and writes the system documents. `propose(effects)` appends to the log and fires once applied."""
 
     def __init__(
         self,
@@ -113,18 +113,18 @@ class BackupRecords:
         self.update(collection, key, changes, expected).addErrback(ignore_logged_failure)
 
     def entry(self, event: str, message: str, fields: Row) -> list[Effect]:
-        """The effects that add a row to `backup_log` and let the oldest go."""
+        """Returns the effects that add a row to `backup_log` and trim its oldest rows."""
         now_ms = self.now_ms()
         key = f"{now_ms:015d}-{next(self._numbers) % 1_000_000:06d}"
         row = {"id": key, "time": time_at(now_ms), "event": event, "message": message, **fields}
         oldest_first = sorted(
             self.documents(LOG), key=lambda old: (old <= key, old)
-        )  # later ones are of a clock that was ahead
+        )  # keys after now come from a clock that was ahead
         surplus = oldest_first[: max(len(oldest_first) + 1 - KEPT_LOG_ROWS, 0)]
         return [put_effect(LOG, key, row), *(delete_effect(LOG, old) for old in surplus)]
 
     def old_jobs(self, collection: str) -> list[Effect]:
-        """The effects that let the oldest finished jobs go."""
+        """Returns the effects that delete the oldest finished jobs beyond KEPT_JOBS."""
         finished = [row for row in self.documents(collection).values() if row["state"] not in ACTIVE]
         now_s = self.now_ms() / 1000
         finished.sort(key=lambda row: (row["requested"]["epoch_time"] <= now_s, row["requested"]["epoch_time"]))

@@ -1,7 +1,6 @@
-"""The fields of rows in the backup tables: checks what a driver inserts, and makes the document that the log keeps.
+"""Validates rows written to the backup system tables and converts them to system documents.
 
-One rule: every field is checked, an unknown one is an error, and the message says what is allowed. Documents are
-plain JSON; times in them are ReQL's.
+Unknown fields are errors, and each message says what is allowed. Documents are plain JSON with ReQL times.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ SUCCESSFUL: Final = "successful"
 FAILED: Final = "failed"
 ACTIVE: Final = (QUEUED, RUNNING)
 UNBEGUN: Final[Mapping[str, Any]] = {"server": None, "images": [], "phase": None, "result": None}
-"""What is said of a job that did not begin, beside `job_fields`."""
+"""Initial values of a job's fields, in addition to `job_fields`."""
 
 BACKUPS: Final = "backups"
 RESTORES: Final = "restores"
@@ -39,7 +38,7 @@ SCHEDULES: Final = "backup_schedules"
 LOG: Final = "backup_log"
 
 SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "synthesise", "sync", "look")
-IMAGE_TASKS: Final = ("hold", "release", "delete")  # on images by name
+IMAGE_TASKS: Final = ("hold", "release", "delete")  # tasks on named base backups
 TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 DEPTHS: Final = ("manifest", "files", "rows")
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
@@ -57,7 +56,7 @@ def refuse(message: str) -> ReqlOpFailedError:
 
 
 class Fields:
-    """The fields of an inserted row, taken one by one; `end` refuses what is left."""
+    """Consumes and validates the fields of a row one by one. `end` rejects any that remain."""
 
     def __init__(self, table: str, row: Mapping[str, Any]) -> None:
         self._table = table
@@ -92,7 +91,7 @@ class Fields:
         return value
 
     def names(self, name: str, single: str) -> list[str]:
-        """A list of names; `single` is the field that may hold just one of them."""
+        """Reads a list of names from the field `name` and from its singular form `single`."""
         many, one = self._field(name), self._field(single)
         listed: list[Any] = (
             [many] if isinstance(many, str) else list(many or ()) if isinstance(many, list | None) else [None]
@@ -112,7 +111,7 @@ class Fields:
 
 
 def checked(check: Callable[[], Any]) -> Any:
-    """Runs a check of `backup/`; the driver gets its error."""
+    """Runs a check and converts its BadSetting to a ReQL error."""
     try:
         return check()
     except BadSetting as error:
@@ -126,7 +125,7 @@ VAULT_FIELDS: Final = (*ACCESS_FIELDS, "required", "retention", "pause")
 
 
 def vault_document(key: Any, row: Mapping[str, Any], since_index: int) -> Row:
-    """The document of a new vault, or of one that was changed."""
+    """Validates a vault's row and returns its document."""
     fields = Fields(VAULTS, row)
     fields.any("id")
     if not isinstance(key, str):
@@ -154,12 +153,12 @@ def vault_document(key: Any, row: Mapping[str, Any], since_index: int) -> Row:
 
 
 def place_of(vault: Row) -> Row:
-    """The fields of a child's job by which `backup.access.vault_of` opens a vault."""
+    """Returns the job fields with which `backup.vaults.access.vault_of` opens a vault."""
     return {"vault": stored_access(vault).as_plain(), "is_known": vault["claimed"]}
 
 
 def retention_document(retention: Any) -> Row:
-    """A vault's retention: `keep_images`, `keep_days`, `window_days`, `minimum_images`; any of them."""
+    """Validates a retention policy: any of `keep_images`, `keep_days`, `window_days` and `minimum_images`."""
     if not isinstance(retention, dict):
         raise refuse(f"`retention` is an object with any of: {', '.join(POLICY_FIELDS)}.")
     checked(lambda: policy_from(retention))
@@ -167,7 +166,7 @@ def retention_document(retention: Any) -> Row:
 
 
 def check_vault_names(catalog: Catalog, names: Iterable[str]) -> None:
-    """Refuses names of vaults that there are not."""
+    """Rejects unknown vault names, and any request if there is no vault."""
     known = {document["name"] for document in catalog.documents(VAULTS).values()}
     if not known:
         raise refuse(
@@ -184,7 +183,7 @@ def check_vault_names(catalog: Catalog, names: Iterable[str]) -> None:
 
 
 def backup_document(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, user: str) -> tuple[Row, bool]:
-    """(the document of a requested backup, whether the insert waits for its end)."""
+    """Returns a requested backup's document, and whether the insert waits for it."""
     fields = Fields(BACKUPS, row)
     fields.any("id")
     databases, tables = fields.names("databases", "database"), fields.names("tables", "table")
@@ -211,14 +210,14 @@ def backup_document(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: 
 
 
 def default_name(databases: Sequence[str], tables: Sequence[str], now_ms: int) -> str:
-    """`mydb-20260301T120000`, or `all-...`, `several-...`."""
+    """Returns a name such as `mydb-20260301T120000Z`, `all-...` or `several-...`."""
     named = [*databases, *(table.replace(".", "-") for table in tables)]
     stamp = datetime.fromtimestamp(now_ms / 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
     return f"{named[0] if len(named) == 1 else 'several' if named else 'all'}-{stamp}"
 
 
 def check_selection(catalog: Catalog, databases: Sequence[str], tables: Sequence[str]) -> None:
-    """Refuses databases and tables that there are not."""
+    """Rejects unknown databases and tables."""
     for name in databases:
         if name not in catalog.databases:
             raise refuse(f"Database `{name}` does not exist. {did_you_mean(name, catalog.databases)}".rstrip())
@@ -259,7 +258,7 @@ def job_fields(key: str, name: str, now_ms: int, user: str) -> Row:
     }
 
 
-# -- restores: what is asked is checked by the mechanism that does it
+# -- restores and undos
 
 
 def restore_document(
@@ -271,7 +270,7 @@ def restore_document(
     collection: str = RESTORES,
     name_of: Callable[[Row], str] | None = None,
 ) -> tuple[Row, bool]:
-    """(the document of a restore or an undo, whether the insert waits). `check` gives the mechanism's own fields."""
+    """Returns the document of a restore or undo, and whether the insert waits. `check` validates its own fields."""
     fields = Fields(collection, {name: row[name] for name in row if name in ("id", "wait", "name")})
     fields.any("id")
     wait = fields.flag("wait", False)
@@ -286,7 +285,7 @@ def restore_document(
 
 
 def task_document(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, user: str) -> tuple[Row, bool]:
-    """(the document of a task on a vault, whether the insert waits)."""
+    """Returns a vault task's document, and whether the insert waits for it."""
     fields = Fields(TASKS, row)
     fields.any("id")
     task = fields.text("task", "", TASK_KINDS)
@@ -318,14 +317,14 @@ def task_document(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: in
 
 
 def new_task(task: str, vaults: list[str], now_ms: int, user: str) -> Row:
-    """The document of a task that the server itself asks for."""
+    """Returns the document of a task that the server starts itself."""
     job = job_fields(str(uuid4()), f"{task}-{now_ms}", now_ms, user)
     asked = {"task": task, "vaults": vaults, "depth": "files", "part": None, "dry_run": False, "to": None, "images": []}
     return {**job, **asked, "phase": None, "result": None}
 
 
 def _part(part: Any) -> list[int] | None:
-    """[k, n]: the k-th of n parts of the data, k from 1."""
+    """Validates [k, n], the k-th of n parts of the data, counted from 1."""
     if part is None:
         return None
     is_pair = isinstance(part, list) and len(part) == 2 and all(type(number) is int for number in part)
@@ -338,7 +337,7 @@ def _part(part: Any) -> list[int] | None:
 
 
 def schedule_document(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int) -> Row:
-    """The document of a schedule. `last_due_ms` moves forward only: what was due is never run twice."""
+    """Validates a schedule's row and returns its document. For `last_due_ms`, see `schedules`."""
     fields = Fields(SCHEDULES, row)
     fields.any("id")
     name = fields.text("name") or key

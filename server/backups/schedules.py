@@ -1,8 +1,8 @@
-"""Makes jobs of what is due.
+"""Creates jobs for the backup schedules that are due.
 
-One rule: `last_due_ms` in the log only moves forward, in one entry with the job that it made. So nothing runs twice,
-whatever the clock or the leader do, and what was missed while nobody led runs once. There are two exceptions: it is
-moved along when the log's time is set back, and a clock that was ahead by more than a day is not waited for.
+Invariant: `last_due_ms` advances in the same log entry that creates the job. So no run is repeated, whatever the clock
+or leadership does, and runs missed without a leader are made up once. It moves backwards only when the log's clock is
+stepped back, or if it is more than a day in the future.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from rewinddb.server.backups.rows import (
 )
 
 SCHEDULER: Final = "schedule"
-MAX_AHEAD_MS: Final = 86_400_000  # a schedule that last ran so far ahead of the clock is taken to have run just now
+MAX_AHEAD_MS: Final = 86_400_000  # a last run further in the future than this is reset to now
 NEVER_MS: Final = 1 << 62
 
 
 class Schedules:
-    """All schedules. `tick` is called each second where this server leads."""
+    """Runs the schedules. The leader calls `tick` once per second."""
 
     def __init__(self, records: BackupRecords) -> None:
         self._records = records
-        self._next: dict[str, tuple[Row, int]] = {}  # id -> (the document it was worked out for, next due time)
+        self._next: dict[str, tuple[Row, int]] = {}  # cache: ID -> (document, next due time)
         self._under_way = False
 
     def tick(self) -> None:
@@ -55,7 +55,7 @@ class Schedules:
                 return
 
     def due_ms(self, schedule_id: str, document: Row) -> int:
-        """When a schedule is due next."""
+        """Returns a schedule's next due time."""
         known = self._next.get(schedule_id)
         if known is None or known[0] is not document:
             known = (document, _due(document))
@@ -63,7 +63,7 @@ class Schedules:
         return known[1]
 
     def _run(self, schedule_id: str, document: Row, now_ms: int) -> None:
-        # What was missed several times is made up for once: the next one is after now.
+        # Several missed runs are made up only once: the next one is after now.
         later = {**document, "last_due_ms": max(now_ms, document["last_due_ms"])}
         if not self._is_still_running(document):
             collection, job = self.job_of(document, now_ms)
@@ -75,7 +75,7 @@ class Schedules:
         self._commit([put_effect(SCHEDULES, schedule_id, later), *effects])
 
     def _set_back(self, schedule_id: str, document: Row, now_ms: int) -> None:
-        """The clock was wrong when it last ran: else it would rest until the true time gets there."""
+        """Resets a last run that a wrong clock dated in the future, which would suspend the schedule until then."""
         message = (
             f"schedule {document['name']} last ran on {format_time(document['last_due_ms'])}, which is yet to come"
         )
@@ -98,7 +98,7 @@ class Schedules:
         return any(row["state"] in ACTIVE and row.get("schedule") == document["name"] for row in rows)
 
     def job_of(self, document: Row, now_ms: int) -> tuple[str, Row]:
-        """(collection, document) of the job that a schedule makes."""
+        """Returns (collection, document) of a schedule's next job."""
         vaults = document["vaults"] or sorted(vault["name"] for vault in self._records.documents(VAULTS).values())
         action = document["action"]
         if action == "backup":
@@ -112,9 +112,9 @@ class Schedules:
         return TASKS, {**job, "depth": document["depth"], "to": document["to"]}
 
     def moved(self, by_ms: int) -> list[Effect]:
-        """The effects that go with a change of the log's time.
+        """Returns the effects that accompany a step of the log's clock.
 
-        What ran at a time that is yet to come ran by a clock that was ahead.
+        A last run that is now in the future was dated by a clock that was ahead, and is shifted too.
         """
         now_ms = self._records.now_ms()
         return [
@@ -137,5 +137,5 @@ class Schedules:
 def _due(document: Row) -> int:
     try:
         return next_due_ms(document["cron"], document["timezone"], document["last_due_ms"])
-    except BadSetting:  # a time zone that this machine does not know any more
+    except BadSetting:  # a time zone that this machine does not know
         return NEVER_MS

@@ -1,7 +1,7 @@
-"""The backup service: vaults, jobs, schedules, alarms, and their tables.
+"""The backup service, which coordinates vaults, jobs, schedules and issues.
 
-One rule: nothing here delays a query. What takes long is a child process or a thread, and what is kept goes through
-the log like any change. The leader runs all of it; other members may take images for it.
+It never blocks queries: slow work runs in child processes or threads, and state is committed through the log. It runs
+on the leader, which may delegate base backups to other members.
 
     rows in system tables ──► documents in the log ──► jobs ──► child processes, also on other members ──► vaults
                                                    └─► archiver (log) ──► a child process per vault ──► vault
@@ -63,12 +63,12 @@ log = logging.getLogger("rewinddb.backup")
 LOOK_EVERY_S: Final = 900.0
 LOOK_AGAIN_S: Final = 10.0
 CHECKING: Final = "checking"
-AFTER_BACKUP: Final = "retention"  # `requested_by` of a task that follows from a backup
+AFTER_BACKUP: Final = "retention"  # `requested_by` of the expiry task that follows a backup
 
 
 @dataclass(frozen=True, slots=True)
 class BackupSettings:
-    """Plain values of the settings' section `backup`."""
+    """The values of the settings section `backup`."""
 
     max_log_bytes: int
     max_bytes_per_s: int
@@ -78,7 +78,12 @@ class BackupSettings:
 
 
 class BackupService:
-    """The whole service. `tick` has to be called each second on the reactor's thread."""
+    """The backup service. Call `tick` once per second on the reactor thread.
+
+    Args:
+        data: the store that restores write to, in `fibers`, with `compactions` paused.
+        log_limit: returns how many bytes of log the disk has room for.
+    """
 
     def __init__(
         self,
@@ -101,10 +106,6 @@ class BackupService:
         kept: Checkpoints,
         log_limit: Callable[[], int],
     ) -> None:
-        """data: what restores write into, in fibers of that pool, while compactions wait.
-
-        log_limit: how much log the disk has room for.
-        """
         self._clock = clock
         self._kept = kept
         self._source = source
@@ -154,20 +155,20 @@ class BackupService:
         thresholds = Thresholds(settings.alarm_gap_s, settings.alarm_age_s)
         self.alarms = Alarms(self.archiver, records, self.vault_inventory, thresholds, self.others.seen_by)
         self.checks = VaultChecks(children, lambda: records.documents(VAULTS))
-        self._looked: dict[str, tuple[float, str]] = {}  # vault id -> when, and in what state it was
+        self._looked: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
         self.work.clean_up()
 
-    # -- life
+    # -- lifecycle
 
     def connect(self, cluster: Cluster, shared_status: SharedStatus) -> None:
-        """To be called before the server runs: from then on the other members are told, and heard."""
+        """Starts exchanging backup state with the other members. Must be called before the server runs."""
         self.others.connect(cluster, shared_status, self.own_summary, self.checks.found)
 
     def tick(self) -> None:
-        """Once per second."""
+        """Called once per second."""
         if not self.records.is_leader():
             self.archiver.stop()
-            self.work.inventories.clear()  # another server writes to the vaults
+            self.work.inventories.clear()  # another server writes to the vaults now
             self._looked.clear()
         else:
             self.archiver.tick()
@@ -180,18 +181,18 @@ class BackupService:
             job_queue.tick()
 
     def stop(self) -> None:
-        """To be called when the server stops, or has failed."""
+        """Called at shutdown or after a fatal error."""
         for job_queue in self.job_queues.values():
             job_queue.stop()
         self.archiver.stop()
         self.children.stop()
 
     def keep_from(self) -> int | None:
-        """The first entry of the log that backups still need; None if they need none."""
+        """Returns the first log entry that archiving still needs, or None."""
         return self.archiver.keep_from()
 
     def own_summary(self) -> Summary | None:
-        """The state of backups; None where this server does not lead."""
+        """Computes the backup summary. Returns None unless this server leads."""
         if not self.records.is_leader():
             return None
         vaults = [self._vault_summary(shipping) for shipping in self.archiver.shippings.values()]
@@ -207,16 +208,16 @@ class BackupService:
         return reach_of(self._kept.since_ms, [inventory for inventory in known if inventory is not None], tables)
 
     def reach(self) -> Reach | None:
-        """How far back single queries, tables and everything can be taken back; None if nobody leads."""
+        """Returns the recovery window, or None if there is no leader."""
         summary = self.summary()
         return None if summary is None else summary.reach
 
     def summary(self) -> Summary | None:
-        """The leader's summary of backups; None if nobody leads, or it was not received yet."""
+        """Returns the leader's backup summary, or None if there is no leader or it has not been received yet."""
         return self.own_summary() or self.others.summary_of_leader()
 
     def issues(self) -> list[Issue]:
-        """The alarms of backups for `current_issues`, on every member."""
+        """Returns the backup issues for `current_issues`, on any member."""
         summary = self.summary()
         return [] if summary is None else summary.issues
 
@@ -245,11 +246,11 @@ class BackupService:
         return [{**row, "servers": self._servers_of(row["id"])} for row in rows]
 
     def _servers_of(self, vault_id: str) -> Row:
-        """Whether the other servers could write to a vault, too: by name, `ok`, `checking` or what is wrong."""
+        """Maps each other server's name to `ok`, `checking`, or the reason why it cannot write to a vault."""
         seen = self.others.seen_by(vault_id).items()
         return {server: CHECKING if error is None else error or OK for server, error in seen}
 
-    # -- inside
+    # -- internals
 
     def _amend_vault(self, vault_id: str, changes: Row) -> None:
         """Stores what the archiver learned about a location, unless the vault has been pointed elsewhere since."""
@@ -261,14 +262,14 @@ class BackupService:
         await wait_for_turn(self.archiver, self.taker.pace, [self.work.vault(name)["id"] for name in job.row["vaults"]])
         try:
             return await self.images.back_up(job)
-        finally:  # one vault that fails for long is no reason for the others to fill up
+        finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
             for image in job.row["images"]:
                 self._after_new_image(self.work.vault(image["vault"]))
 
     async def _do_task(self, job: Job) -> Row:
         try:
             result = await self.work.do_task(job)
-        finally:  # what was done in one vault is done, whatever became of the others
+        finally:  # record the deletions in each vault, even if another failed
             for name, outcome in (job.row["result"] or {}).items():
                 if job.row["task"] in ("expire", "delete") and not outcome["dry_run"]:
                     self._note_expired(name, outcome["images"])
@@ -278,7 +279,7 @@ class BackupService:
         return result
 
     def _after_new_image(self, vault: Row) -> None:
-        """Starts the task that deletes what the retention does not keep. Without one the vault is only listed."""
+        """Queues an expiry task after a new base backup. A vault without a retention policy is only listed."""
         if not vault["retention"]:
             ensureDeferred(self.work.look(vault)).addErrback(_log_failure)
             return
@@ -286,7 +287,7 @@ class BackupService:
         self.records.put(TASKS, document["id"], document).addErrback(_log_failure)
 
     def _note_expired(self, name: str, deleted: list[str]) -> None:
-        """Marks, in rows of backups, the images that were deleted from a vault."""
+        """Marks the deleted base backups as expired in the rows of `backups`."""
         self.records.change(lambda: list(self._expiry_effects(name, deleted))).addErrback(ignore_logged_failure)
 
     def _expiry_effects(self, name: str, deleted: list[str]) -> Iterator[Effect]:
@@ -300,8 +301,7 @@ class BackupService:
                 yield put_effect(BACKUPS, key, {**row, "images": images})
 
     def _look_now_and_then(self) -> None:
-        """Lists each vault from time to time; at once when it was lost or is back, since it may have changed; and soon
-        when the log has arrived up to an image that was listed before it."""
+        """Lists each vault periodically, immediately when its state changes, and sooner if `_is_half_seen`."""
         now_s = self.children.seconds()
         for vault_id, document in self.records.documents(VAULTS).items():
             shipping = self.archiver.shippings.get(vault_id)
@@ -316,7 +316,7 @@ class BackupService:
                 ensureDeferred(self.work.look(document)).addErrback(_log_failure)
 
     def _is_half_seen(self, vault_id: str, shipping: Shipping) -> bool:
-        """Whether the last listing lacks the log before the newest image, which is there by now."""
+        """Whether the last listing lacks the log up to the newest base backup, which has since been archived."""
         seen = self.work.inventories.get(vault_id)
         if seen is None or not seen["images"]:
             return False

@@ -1,7 +1,7 @@
-"""What the servers of a cluster tell each other of backups.
+"""Shares backup state between the members of a cluster.
 
-All get what the leader knows. The leader gets which members could write to the vaults. And each hears of the leader's
-signs in vaults, so that the next leader can take over at once.
+The leader sends its summary, and its lease tokens so that the next leader can take over at once. Followers report which
+vaults they can write to.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from rewinddb.server.membership.shared_status import SharedStatus
 BACKUPS: Final = "backups"
 VAULTS: Final = "vaults"
 VOTER: Final = "voter"
-SIGN: Final = MARK + b"S"  # to the other members: the key of a vault's memory, and the newest sign given there
+SIGN: Final = MARK + b"S"  # message with a vault's `fence.Memory` key and its newest lease token
 
 
 class OtherServers:
-    """There are none until `connect`. data_dir: keeps what is told of vaults."""
+    """The other members; empty until `connect`. Received lease tokens are stored in `data_dir`."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
@@ -39,7 +39,7 @@ class OtherServers:
         own_summary: Callable[[], Summary | None],
         found: Callable[[], Mapping[str, Any]],
     ) -> None:
-        """To be called before the server runs. found: which vaults this server could write into."""
+        """Must be called before the server runs. `found` returns this server's results of `vault_checks`."""
         self._cluster = cluster
         self._shared_status = shared_status
         shared_status.publish(BACKUPS, lambda: encode_summary(own_summary()))
@@ -47,25 +47,24 @@ class OtherServers:
         cluster.add_handler(SIGN, self._hear_sign)
 
     def summary_of_leader(self) -> Summary | None:
-        """None if nobody leads, or it has not told yet."""
+        """Returns None if there is no leader or it has not reported yet."""
         leader = None if self._cluster is None else self._cluster.leader_id
         return None if leader is None else decode_summary(self._shared_status.of(leader, BACKUPS))
 
     def seen_by(self, vault_id: str) -> dict[str, str | None]:
-        """The servers that may lead next, each with the reason why it cannot write into a vault. "" if it can, None if
-        that is not known yet."""
+        """Maps each other voter's name to why it cannot write to a vault: "" if it can, None if not yet known."""
         cluster, found = self._cluster, {}
         if cluster is None:
             return {}
         for member_id, member in cluster.members.items():
             told = self._shared_status.of(member_id, VAULTS)
             may_lead = member_id != cluster.member_id and role_of(member_id, cluster.conf) == VOTER
-            if told is not None and may_lead:  # else it is silent, or of a version that does not tell
+            if told is not None and may_lead:  # otherwise unreachable, or a version that does not report
                 found[member.name] = told.get(vault_id)
         return found
 
     def tell_sign(self, key: str, sign: str) -> None:
-        """This server has given a sign in a vault (`backup.vaults.fence`)."""
+        """Sends this server's new lease token (`backup.vaults.fence`) to the other members."""
         if self._cluster is None:
             return
         for member_id in self._cluster.members:

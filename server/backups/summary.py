@@ -1,7 +1,4 @@
-"""The state of backups in a few figures, for alarms, metrics and pages, the same on every member.
-
-One rule: the leader computes it and sends it to the others every second.
-"""
+"""The backup summary for issues, metrics and the console. The leader computes it and broadcasts it every second."""
 
 from __future__ import annotations
 
@@ -14,9 +11,12 @@ from rewinddb.server.backups.reach import Reach
 
 
 class VaultSummary(msgspec.Struct, frozen=True):
-    """Fields are only ever added with a default, for members of earlier versions.
+    """The state of one vault. New fields must have defaults, for members of earlier versions.
 
-    label: its vault.json. images: of the whole server, as last seen; None if it was not looked at."""
+    Attributes:
+        images: number of full backups at the last listing; None if it has not been listed.
+        label: its vault.json.
+    """
 
     vault_id: str
     name: str
@@ -32,7 +32,7 @@ class VaultSummary(msgspec.Struct, frozen=True):
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """age_s: of the newest backup of the whole server that a vault has. reach: None from an earlier version."""
+    """The state of all backups. `age_s` is that of the newest full backup; `reach` is None from earlier versions."""
 
     issues: list[Issue]
     age_s: float | None
@@ -41,10 +41,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 def encode_summary(summary: Summary | None) -> Any:
-    """As MessagePack can hold it."""
+    """Converts a summary to values that MessagePack can encode."""
     return None if summary is None else msgspec.to_builtins(summary)
 
 
 def decode_summary(told: Any) -> Summary | None:
-    """What `encode_summary` gave. Raises msgspec.ValidationError."""
+    """Inverse of `encode_summary`. Raises msgspec.ValidationError."""
     return None if told is None else msgspec.convert(told, Summary)

@@ -1,6 +1,6 @@
-"""Checks on each follower, now and then, whether it could ship the log to the vaults.
+"""Periodically checks on each follower whether it could archive the log to the vaults after a failover.
 
-One rule: a vault is the same place for all members if each finds the `vault.json` that the leader finds.
+A follower passes if it can write to the location and finds the same `vault.json` as the leader.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ FINE: Final = ""
 
 @dataclass(slots=True)
 class _Check:
-    """of: what was checked. error: None as long as nothing is known."""
+    """The check of one vault. `of` is the settings and label checked; `error` is None until there is a result."""
 
     of: Any
     child: Child | None = None
@@ -31,7 +31,7 @@ class _Check:
 
 
 class VaultChecks:
-    """On the reactor's thread. documents: the vaults as configured, by id."""
+    """Runs the checks on the reactor thread. `documents` returns the configured vaults by ID."""
 
     def __init__(self, children: Children, documents: Callable[[], Mapping[str, Row]]) -> None:
         self._children = children
@@ -39,11 +39,11 @@ class VaultChecks:
         self._checks: dict[str, _Check] = {}
 
     def found(self) -> dict[str, str]:
-        """Vault id -> why this server could not write there, or FINE."""
+        """Maps each vault ID to the reason why this server cannot write there, or to FINE."""
         return {vault_id: check.error for vault_id, check in self._checks.items() if check.error is not None}
 
     def tick(self, vaults: Sequence[VaultSummary]) -> None:
-        """Once per second. vaults: those that the leader reports; none where this server leads."""
+        """Called once per second with the vaults that the leader reports; with none on the leader itself."""
         documents = self._documents()
         wanted = {vault.vault_id: vault.label for vault in vaults if vault.label and vault.vault_id in documents}
         for vault_id in [vault_id for vault_id in self._checks if vault_id not in wanted]:

@@ -1,6 +1,6 @@
-"""What vaults hold: their content when they were last listed, and the backups since.
+"""Tracks which base backups each vault holds, from its latest listing and the backups taken since.
 
-One rule: a backup counts as long as a vault has its image. That it was taken once does not prove that it is there.
+A backup counts only while a vault has it; a successful job does not prove that it still exists.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
 
 
 class VaultInventory:
-    """The contents of all vaults. inventories: by vault id, what it held, and when that was listed (`seen`)."""
+    """The contents of all vaults. `inventories` maps vault IDs to their latest listing, with its time in `seen`."""
 
     def __init__(self, records: BackupRecords, inventories: Mapping[str, Row]) -> None:
         self._records = records
         self._inventories = inventories
 
     def inventory(self, vault: Row) -> Row | None:
-        """What a vault held when it was last listed; None if it was not listed since it is in this place."""
+        """Returns a vault's latest listing, or None if it has not been listed at its current location."""
         found = self._inventories.get(vault["id"])
         return found if found is not None and epoch_s(found["seen"]) >= added_s(vault) else None
 
     def newest_s(self, vault: Row) -> float | None:
-        """When the newest image of the whole server in a vault was taken; None if it has none."""
+        """Returns the time of a vault's newest full backup, or None."""
         inventory = self.inventory(vault)
         since_s = added_s(vault)
         times: list[float] = []
@@ -40,14 +40,13 @@ class VaultInventory:
         return max((time_s for time_s in times if time_s <= latest_s), default=None)
 
     def age_s(self) -> float | None:
-        """How old the newest backup of the whole server is that any vault has; None if none has one."""
+        """Returns the age of the newest full backup in any vault, or None."""
         times = [self.newest_s(vault) for vault in self._records.documents(VAULTS).values()]
         newest_s = max((time_s for time_s in times if time_s is not None), default=None)
         return None if newest_s is None else max(self._records.now_ms() / 1000 - newest_s, 0.0)
 
     def lost(self, vault: Row) -> list[tuple[Row, Row]]:
-        """(row of `backups`, image) of the images that a vault should have and lacks, though this server did not delete
-        them."""
+        """Returns (row of `backups`, image) for each backup that is missing from a vault but was not expired."""
         inventory = self.inventory(vault)
         if inventory is None:
             return []
@@ -59,11 +58,11 @@ class VaultInventory:
         ]
 
     def has_lost_all(self, vault: Row) -> bool:
-        """Whether a vault held images of the whole server, and has none now."""
+        """Whether a vault had full backups and has none now."""
         return self.newest_s(vault) is None and any(_is_whole(row) for row, _ in self.lost(vault))
 
     def backup_rows(self, rows: Iterable[Row]) -> Iterator[Row]:
-        """Rows of `backups`, whose images say `lost` where the vault has them no more."""
+        """Yields the rows of `backups`, with `lost` set on images that are missing from their vault."""
         lost = {
             (vault["name"], image["image"])
             for vault in self._records.documents(VAULTS).values()
@@ -80,7 +79,7 @@ class VaultInventory:
                 yield row
 
     def _taken(self, vault: Row) -> Iterator[tuple[Row, Row]]:
-        """(row of `backups`, image) of what went to this place and was not deleted by this server since."""
+        """Yields (row of `backups`, image) for each backup stored at this location and not expired since."""
         for row in self._records.documents(BACKUPS).values():
             for image in row["images"] if row["finished"] else ():
                 is_here = image["vault"] == vault["name"] and image["url"] == vault["url"]
@@ -89,7 +88,7 @@ class VaultInventory:
 
 
 def _is_whole(row: Row) -> bool:
-    """Whether a backup is of the whole server."""
+    """Whether a row of `backups` is a full backup."""
     return not row["databases"] and not row["tables"]
 
 
@@ -99,5 +98,5 @@ def epoch_s(time: Mapping[str, Any]) -> float:
 
 
 def added_s(vault: Row) -> float:
-    """Since when a vault is in its place; 0 where an earlier version did not keep it."""
+    """Returns when a vault got its current location, or 0 if an earlier version did not record it."""
     return epoch_s(vault["added"]) if vault.get("added") else 0.0

@@ -1,6 +1,6 @@
-"""The tables of a moment from a vault, without its server, for writing them back into another one.
+"""Reads tables at a recovery target directly from a vault, for restoring them into another server.
 
-One rule: they are brought back into a scratch folder first, where every row is looked at.
+They are first rebuilt in a scratch directory, where every row is validated.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from rewinddb.storage.image import Image
 
 
 class VaultSide:
-    """The rows of one table in a folder (the port `changes.Past`)."""
+    """The rows of one table in a rebuilt directory. Implements `changes.Past`."""
 
     def __init__(self, image: Image, table_id: int) -> None:
         self._image = image
@@ -59,7 +59,7 @@ class VaultSide:
 
 @contextmanager
 def tables_in(planned: Planned, wanted: Collection[TableName], progress: Progress) -> Iterator[list[PastTable]]:
-    """The chosen tables of a planned moment, for as long as they are needed. Raises RewindError."""
+    """Provides the selected tables at a planned target for the duration of the block. Raises RewindError."""
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
     surveyed = survey(source)

@@ -1,7 +1,6 @@
-"""The tasks on vaults: verify, drill, expire, copy. A child process does the heavy part of each.
+"""Runs vault tasks (verify, drill, expire, copy and others) in child processes.
 
-One rule: scratch folders on this server's disk are removed when the task ends, and those of an earlier process when
-the server starts.
+Scratch directories are removed when a task ends, and those of an earlier process at startup.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ log = logging.getLogger("rewinddb.backup")
 
 
 class BackupWork:
-    """Does the jobs of the table `backup_tasks`, and knows the vaults. aged_ms: for what is deleted when it is old."""
+    """Runs the jobs of `backup_tasks` and caches vault listings. `aged_ms` is the clock used for retention."""
 
     def __init__(
         self,
@@ -51,14 +50,14 @@ class BackupWork:
         self._version = version
         self._stall_s = stall_s
         self._aged_ms = aged_ms
-        self.inventories: dict[str, Row] = {}  # vault id -> what it was last seen to hold, and when: `seen`
+        self.inventories: dict[str, Row] = {}  # vault ID -> latest listing, with its time in `seen`
 
     def clean_up(self) -> None:
-        """Removes what an earlier process left. Blocks."""
+        """Removes the scratch directories of an earlier process. Blocks."""
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def vault(self, name: str) -> Row:
-        """A vault's document by name."""
+        """Returns a vault's document by name."""
         for document in self._records.documents(VAULTS).values():
             if document["name"] == name:
                 return document
@@ -67,7 +66,7 @@ class BackupWork:
     # -- tasks
 
     async def do_task(self, job: Job) -> Row:
-        """A task on each of its vaults, one after the other. A failure in one is reported when the others are done."""
+        """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
         results: Row = {}
         failures: list[str] = []
         for name in job.row["vaults"]:
@@ -96,7 +95,7 @@ class BackupWork:
         }
 
     async def _on_vault(self, job: Job, vault: Row) -> Row:
-        """The outcome of the task in one vault. Raises RewindError."""
+        """Runs the task on one vault and returns its result. Raises RewindError."""
         task, began_ms = job.row["task"], self._records.now_ms()
         scratch = self._folder / f"scratch-{secrets.token_hex(6)}"
         try:
@@ -126,8 +125,7 @@ class BackupWork:
         return plain
 
     async def look(self, vault: Row) -> None:
-        """Lists a vault. If it cannot be reached, the last listing stays. If it is not in its place, nothing is known
-        of it."""
+        """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
         began_ms = self._records.now_ms()
         order = {"job": "look", "cluster_id": self._cluster_id, **place_of(vault)}
         child = self._children.start(order, lambda event: None)
@@ -141,7 +139,7 @@ class BackupWork:
         self._records.changed()
 
     def _note(self, vault: Row, found: Row, began_ms: int) -> None:
-        """Keeps a listing, unless one that began later has ended before."""
+        """Caches a listing, unless one that started later is already cached."""
         seen, known = time_at(began_ms), self.inventories.get(vault["id"])
         if known is None or known["seen"]["epoch_time"] <= seen["epoch_time"]:
             self.inventories[vault["id"]] = {**found, "seen": seen}
@@ -149,7 +147,7 @@ class BackupWork:
     # -- children
 
     async def _in_child(self, job: Job, vault: Row, plain: Row) -> Row | RewindError:
-        """Runs a child on a vault; its result or its error."""
+        """Runs a child on a vault and returns its result or error."""
         self._folder.mkdir(parents=True, exist_ok=True)
 
         def on_event(event: Row) -> None:
@@ -167,7 +165,7 @@ class BackupWork:
         return outcome
 
     async def _end_of(self, child: Child) -> Row | RewindError:
-        """Waits for a child, but not for one that hangs; its result or its error."""
+        """Waits for a child, killing it if it stalls. Returns its result or error."""
         finished: Any = DeferredList([child.done], consumeErrors=True)
         while not finished.called:
             await self._pace.pause(LOOK_AGAIN_S)
@@ -184,7 +182,7 @@ def _outcome(done: bool, value: Any) -> Row | RewindError:
 
 
 def told_task(row: Row) -> tuple[str, str, Row]:
-    """The row of `backup_log` for a finished task."""
+    """Describes a finished task for `backup_log`."""
     fields = {name: row[name] for name in ("name", "task", "vaults", "seconds", "result", "error")}
     event = f"{row['task']} {'successful' if row['state'] == SUCCESSFUL else 'failed'}"
     why = "" if row["error"] is None else f": {row['error']}"

@@ -1,7 +1,6 @@
-"""Whether this server may write into a vault, as the leader sees it (`backup/vaults/fence.py` has the rules).
+"""Makes a backup job wait for the writer lease of its vaults (see `backup/vaults/fence.py`).
 
-One rule: a job on a vault that another server writes into fails at once, with the reason. While that is not known
-yet, the job waits.
+The job fails at once if another server is known to write to all of them, and waits while that is uncertain.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ LOOK_AGAIN_S: Final = 0.2
 
 
 async def wait_for_turn(archiver: Archiver, pace: Pauses, vault_ids: Sequence[str]) -> None:
-    """Returns when this server writes into one of the vaults, or may do so. Raises RewindError."""
+    """Returns once at least one of the vaults is not leased to another server. Raises RewindError."""
     while True:
         shippings = [archiver.shippings[vault_id] for vault_id in vault_ids if vault_id in archiver.shippings]
         if not shippings or not all(shipping.others_write for shipping in shippings):

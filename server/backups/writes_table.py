@@ -1,10 +1,10 @@
-"""`writes`: who wrote what, by query. A row is computed when it is asked for:
+"""The system table `writes`, which lists who wrote what, by query. Rows are computed on request.
 
-    get([since, until])              times or words for them, such as "-1h" and "latest"
+    get([since, until])              times or recovery targets, such as "-1h" and "latest"
     get([since, until, {...}])       tables, user, address, key, each, largest, limit, drops
 
-One rule: whoever may read a table sees the writes to it, and `admin` also who changed what else. No values of rows are
-told, not even keys.
+A user sees the writes to the tables that they may read, and `admin` also sees catalog changes. No row values are shown,
+not even keys.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ HOW: Final = (
 )
 
 Ask = Callable[[Row], Deferred[Row]]
-"""Has a child process find the writes, as backup/past/written.find_writes says them."""
+"""Runs `backup.past.written.find_writes` in a child process."""
 
 
 def writes_table(ask: Ask, now_ms: Callable[[], int], answer: Callable[[Any, Any, Any], Row]) -> SystemTable:
-    """answer(env, key, ask): waits for a child's answer, as the other tables of the past do."""
+    """Builds the table. `answer(env, key, ask)` waits for the child's result, as for the other history tables."""
 
     def row(env: Env, key: Any, form: str) -> Row:
         order = _order(key, now_ms())
@@ -60,7 +60,7 @@ def _readable(catalog: Catalog, user: str) -> list[str]:
 
 
 def _order(key: Any, now_ms: int) -> Row:
-    """The fields of a child's job. Raises ReqlOpFailedError."""
+    """Parses a key into the fields of the child's job. Raises ReqlOpFailedError."""
     ends = list(map(in_words, key[:2])) if isinstance(key, list) else []
     if not isinstance(key, list) or not 2 <= len(key) <= 3 or not all(isinstance(end, str) for end in ends):
         raise ReqlOpFailedError(HOW)
@@ -97,7 +97,7 @@ def _order(key: Any, now_ms: int) -> Row:
 
 
 def _with_ways_back(written: Row) -> Row:
-    """With what brings back what was dropped: a command, or for an index a query."""
+    """Adds to each drop the command that reverses it, or for an index the query."""
     changes = []
     for change in written["changes"]:
         definition = change.pop("definition")
