@@ -29,7 +29,7 @@ The writer retries after checking its lease.
 
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[Store, str]:
     """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
-    from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms: not where no vault is opened
+    from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms to import
 
     from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
 

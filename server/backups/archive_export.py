@@ -28,7 +28,7 @@ from rewinddb.backup.progress import Bar
 from rewinddb.backup.selection import TableName
 from rewinddb.backup.vaults.copy_gaps import Told
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (the terms come before what prints them
+from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.proxy.reql.terms.indexes import index_status_row, write_hook_row
 from rewinddb.server import VERSION
 from rewinddb.server.backups.restores.request import check_definitions

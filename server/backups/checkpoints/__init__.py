@@ -1,7 +1,9 @@
-"""The moments that this server keeps by itself, to go back in time without a vault.
+"""Local checkpoints, which allow point-in-time recovery without a vault.
 
-    keeper   takes a checkpoint now and then, and lets old ones go       folder   their files, and what they take
-    policy   when one is due, and which ones go                          wiring   connects it to a server
+    keeper              takes checkpoints periodically and deletes old ones
+    policy              when one is due, and which to delete
+    folder              their files and disk usage
+    checkpoint_wiring   assembly into a server
 
-One rule: checkpoints never take space that others need. The fuller the disk, the fewer there are.
+Checkpoints are deleted first when disk space runs low.
 """

@@ -26,7 +26,7 @@ def wire_checkpoints(
     store: LogStore,
     log_time: LogTime,
 ) -> Checkpoints:
-    """`tick` of what is returned is to be called each second."""
+    """Builds the checkpoint keeper. Call its `tick` once per second."""
     began_ms = round(datetime.fromisoformat(data.identity.created).timestamp() * 1000)
     return Checkpoints(
         folder,

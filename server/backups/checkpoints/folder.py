@@ -1,10 +1,10 @@
-"""The files of this server's checkpoints, and how much of the disk they take.
+"""Manages the files of the local checkpoints and their WAL segments, and measures their disk usage.
 
-One rule: what a checkpoint shares with the server's rows costs nothing. Only files that the rows have no more are
-counted, each once, however many checkpoints have it.
+Files that a checkpoint shares with the live data cost nothing. The others are counted once, however many checkpoints
+link them.
 
-`take` is called on the thread that writes the log, everything else on one other thread at a time; only
-`begin` and `add` may overlap with a deletion.
+`take` is called on the WAL writer's thread, and everything else on one other thread at a time. Only `begin` and `add`
+may overlap with a deletion.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ log = logging.getLogger("rewinddb.backup")
 NEW: Final = "new"
 GONE: Final = "gone-"
 TERMS: Final = "terms"
-BLOCK_BYTES: Final = 512  # of `st_blocks`
+BLOCK_BYTES: Final = 512  # unit of `st_blocks`
 
 Terms = list[tuple[int, int]]
-"""(first entry, raft_term), by ascending entry."""
+"""(first entry, raft_term) runs in log order."""
 
 
 class LogFile(NamedTuple):
-    """A file of the log that is kept for checkpoints."""
+    """A WAL segment that is retained for checkpoints."""
 
     number: int
     first_index: int
@@ -50,15 +50,15 @@ class LogFile(NamedTuple):
 
 
 class CheckpointFolder:
-    """The folder `checkpoints` of a server's data. What an earlier process left half-done is removed."""
+    """The `checkpoints` directory. Opening it removes what an earlier process left incomplete."""
 
     def __init__(self, data: DataFolder) -> None:
         self._data = data
         self.path = data.path / FOLDER
         self._log_folder = self.path / LOG
         self._lock = threading.Lock()
-        self.wants_log = False  # whether files of the log are kept that the log itself needs no more
-        self.refused_number = 0  # those up to this one hold another history, too
+        self.wants_log = False  # whether to keep the segments that the WAL releases
+        self.refused_number = 0  # segments up to this number also hold another history
         for entry in _entries(self.path):
             if entry.name == NEW or entry.name.startswith(GONE):
                 shutil.rmtree(entry)
@@ -71,7 +71,7 @@ class CheckpointFolder:
         self._stored_terms = self.terms
 
     def _make(self, folder: Path) -> None:
-        """Makes a folder if it is not there; what is in it is lost in a power cut before its own name is synced."""
+        """Creates a missing directory and syncs its parents, so that its contents survive a power loss."""
         if not folder.exists():
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)
             for above in (self.path, self._data.path):
@@ -80,11 +80,11 @@ class CheckpointFolder:
     # -- checkpoints
 
     def checkpoints(self) -> list[Checkpoint]:
-        """The oldest first."""
+        """Lists the checkpoints, oldest first."""
         return sorted(self._files)
 
     def begin(self) -> Path:
-        """Where the next checkpoint is to be made. Raises RewindError where that would copy all rows."""
+        """Returns the directory for the next checkpoint. Raises RewindError if hard links do not work."""
         new = self.path / NEW
         self._make(self.path)
         shutil.rmtree(new, ignore_errors=True)
@@ -92,9 +92,9 @@ class CheckpointFolder:
         return new
 
     def check_links(self, folder: Path) -> None:
-        """Raises RewindError if files of the rows cannot be linked into a folder.
+        """Raises RewindError if the storage files cannot be hard-linked into `folder`.
 
-        The engine would copy all of them, and the server would wait for that.
+        The engine would otherwise copy them all while the server waits.
         """
         rows, link = self._data.rows, folder / f"link-{secrets.token_hex(4)}"
         try:
@@ -107,7 +107,7 @@ class CheckpointFolder:
             ) from error
 
     def add(self, checkpoint: Checkpoint) -> None:
-        """It was made where `begin` said."""
+        """Publishes the checkpoint that was created in the directory from `begin`."""
         folder = self.path / checkpoint.name
         (self.path / NEW).rename(folder)
         sync_path(self.path)
@@ -123,7 +123,7 @@ class CheckpointFolder:
         return True
 
     def measure(self, checkpoints: Iterable[Checkpoint]) -> Held:
-        """What these take, and the log behind the oldest of them."""
+        """Returns the disk usage of these checkpoints and of the log since the oldest."""
         chosen = sorted(checkpoints)
         files: dict[int, int] = {}
         for checkpoint in chosen:
@@ -137,13 +137,13 @@ class CheckpointFolder:
     # -- the log
 
     def note_terms(self, terms: Terms) -> None:
-        """The raft_terms from some entry on. Without them, files of the log cannot be read for sure."""
+        """Records the raft_terms from some entry on. They are needed to read retained segments reliably."""
         before = [run for run in self.terms if run[0] < terms[0][0]]
         goes_on = bool(before) and before[-1][1] == terms[0][1]
         self.terms = [*before, *terms[goes_on:]]
 
     def forget_terms(self, log_index: int) -> None:
-        """Those of entries before this one are not needed any more."""
+        """Discards the raft_terms of entries before `log_index`."""
         self.terms = self.terms[max(bisect_right(self.terms, log_index, key=itemgetter(0)) - 1, 0) :]
 
     def _save_terms(self) -> None:
@@ -156,7 +156,7 @@ class CheckpointFolder:
             self._stored_terms = terms
 
     def take(self, segment: Segment) -> bool:
-        """Takes over a file that the log needs no more (`wal.released.TakeFile`)."""
+        """Takes over a segment that the WAL releases (`wal.released.TakeFile`)."""
         if not self.wants_log or segment.number <= self.refused_number:
             return False
         path = self._log_folder / segment.path.name
@@ -173,12 +173,12 @@ class CheckpointFolder:
         return True
 
     def log_files(self) -> tuple[LogFile, ...]:
-        """The oldest first."""
+        """Lists the retained segments, oldest first."""
         with self._lock:
             return tuple(self._log)
 
     def release_log(self, log_index: int | None) -> bool:
-        """Deletes the files that hold nothing after the entry `log_index`, or all for None. False if there are none."""
+        """Deletes the segments with no entries after `log_index`, or all for None. Returns whether there were any."""
         files = self.log_files()
         if log_index is not None:
             needed = self._needed(log_index)  # may include a file that was taken over just now
@@ -190,7 +190,7 @@ class CheckpointFolder:
         return bool(files)
 
     def _needed(self, log_index: int) -> tuple[LogFile, ...]:
-        """The files with entries behind that one. Where the last one ends is known to the log alone."""
+        """Returns the segments with entries after `log_index`. The last always counts: only the WAL knows its end."""
         files = self.log_files()
         begin = max((at for at, file in enumerate(files) if file.first_index <= log_index + 1), default=0)
         return files[begin:]
@@ -201,7 +201,7 @@ def _entries(folder: Path) -> list[Path]:
 
 
 def _terms_in(file: Path) -> Terms:
-    """Those that were stored. None, if they cannot be read: then the files beside them are of no use any more."""
+    """Reads the stored raft_terms. Returns [] if they are unreadable, which makes the retained segments unusable."""
     try:
         return [(int(first), int(raft_term)) for first, raft_term in json.loads(file.read_text(encoding="ascii"))]
     except FileNotFoundError:
@@ -212,13 +212,13 @@ def _terms_in(file: Path) -> Terms:
 
 
 def _files_in(folder: Path) -> dict[int, int]:
-    """The files of a folder by inode, with what they take on the disk."""
+    """Maps the inode of each file in a directory to its disk usage."""
     with os.scandir(folder) as entries:
         found = {}
         for entry in entries:
             try:
                 stat = entry.stat(follow_symlinks=False)
-            except FileNotFoundError:  # the engine deletes files while it merges them
+            except FileNotFoundError:  # deleted by a compaction
                 continue
             found[stat.st_ino] = stat.st_blocks * BLOCK_BYTES
     return found

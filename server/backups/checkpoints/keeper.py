@@ -1,7 +1,7 @@
-"""Takes a checkpoint of this server's rows now and then, and lets the old ones go.
+"""Takes local checkpoints periodically and deletes old ones.
 
-One rule: the log leads from each checkpoint to the present without a gap. One from which it does not is deleted: it is
-of another history, as after a snapshot came from another server, or the log behind it had to go.
+Invariant: the log is complete from each checkpoint to the present. A checkpoint for which it is not, as after a
+snapshot was installed or the log was released, is deleted.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from rewinddb.storage.machine import Machine
 log = logging.getLogger("rewinddb.backup")
 
 DAY_MS: Final = 86_400_000
-LOOK_S: Final = 30.0  # how often what they take is measured
+LOOK_S: Final = 30.0  # interval between disk usage measurements
 RETRY_S: Final = 300.0  # after a failure
-FREE_SHARE: Final = 20  # one byte in so many of the disk is left free for others,
-MOST_FREE_BYTES: Final = 4 << 30  # but not more than that,
+FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
+MOST_FREE_BYTES: Final = 4 << 30  # but at most this much,
 RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
 RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engine may need this long to write again
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """disk_percent: how much of the disk checkpoints may take; 0: there are none. keep_ms: how far back they lead."""
+    """`disk_percent` is the checkpoints' share of the disk (0 disables them), `keep_ms` how far back they reach."""
 
     disk_percent: int
     keep_ms: int
@@ -45,8 +45,14 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """seconds: a monotonic clock. aged_ms: the time by which something is old enough to go. written_ms: when the
-    newest entry up to a log index was written; 0 if the log does not tell. began_ms: when the data began."""
+    """The keeper's clocks.
+
+    Attributes:
+        seconds: a monotonic clock.
+        aged_ms: the time used for retention.
+        written_ms: returns the newest timestamp up to a log index, or 0 if unknown.
+        began_ms: when the data directory was created.
+    """
 
     seconds: Callable[[], float]
     aged_ms: Callable[[], int]
@@ -55,9 +61,9 @@ class Clocks:
 
 
 class Checkpoints:
-    """The checkpoints of one server. `tick` is to be called each second, on the reactor's thread.
+    """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
-    disk: (free bytes, all bytes). in_thread: runs what blocks.
+    `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls.
     """
 
     def __init__(
@@ -78,24 +84,25 @@ class Checkpoints:
         self._disk = disk
         self._in_thread = in_thread
         self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
-        self._row_bytes = 0  # of files that only checkpoints have, as last measured
+        self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._freed_s = float("-inf")
-        self._replaced = 0  # how often another server's snapshot took the place of the rows
-        self._since = 1  # entries before it are of another history, though files of the log still have them
+        self._replaced = 0  # number of snapshots installed
+        self._since = 1  # earlier entries belong to another history, even if WAL segments still have them
         if store.segments and store.first_index() > store.segments[0].first_index:
             self._begin_anew(store.first_index())
-        self.kept: tuple[Checkpoint, ...] = ()  # the oldest first; `BEGINNING`, where the log begins with the data
+        self.kept: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
         self._see()
         self._looked_s = clocks.seconds()
         self._taken_s = self._looked_s if self.kept else self._looked_s - MOST_APART_S
         self._failed_s = self._looked_s - RETRY_S
 
-    # -- for others
+    # -- public interface
 
     def link_rows(self, folder: Path) -> Deferred[Checkpoint]:
-        """Makes `folder`, which must not exist, hold all rows and indexes of now, in the form of a server's own.
+        """Creates `folder` as a hard-linked copy of the current rows and indexes.
 
-        They are hard links. Fails with Overloaded while the storage engine is behind: try again."""
+        Fails with Overloaded while the storage engine is behind; the caller should retry.
+        """
 
         async def link() -> Checkpoint:
             def checkpoint() -> int:
@@ -108,24 +115,24 @@ class Checkpoints:
 
     @property
     def oldest(self) -> Checkpoint | None:
-        """From which on every moment can be brought back; None if there is none, or none are to be kept."""
+        """The oldest usable checkpoint; None if there is none or checkpoints are disabled."""
         return self.kept[0] if self.kept and self._limits.disk_percent else None
 
     @property
     def since_ms(self) -> int | None:
-        """Since when every moment can be brought back."""
+        """The start of the local recovery window."""
         oldest = self.oldest
         return None if oldest is None else oldest.time_ms or self._clocks.began_ms
 
     @property
     def wanted_ms(self) -> int | None:
-        """Since when it should be so, by the settings and the data; None if there are to be no checkpoints."""
+        """The start of the recovery window that should be available; None if checkpoints are disabled."""
         if not self._limits.disk_percent:
             return None
         return max(self._clocks.began_ms, self._clocks.aged_ms() - min(self._limits.keep_ms, DAY_MS))
 
     def as_plain(self) -> dict[str, Any]:
-        """What child processes need to read checkpoints and the log behind them: see `own_log.LogPlace.parse`."""
+        """Describes the checkpoints and their log for child processes; see `own_log.LogPlace.parse`."""
         self._note_terms()
         names = [checkpoint.name for checkpoint in self.kept if checkpoint != BEGINNING]
         return {
@@ -135,7 +142,7 @@ class Checkpoints:
         }
 
     def replaced(self) -> None:
-        """Another server's snapshot has taken the place of the rows, and the log goes on from there."""
+        """Called after a snapshot has replaced the applied state."""
         self._replaced += 1
         self._begin_anew(self._rows.applied_index + 1)
         self._see()
@@ -156,10 +163,10 @@ class Checkpoints:
         return self._clocks.seconds() - self._freed_s < RECOVERY_S
 
     def stop(self) -> None:
-        """The server stops: what is under way may fail."""
+        """Called at shutdown. Failures of work in progress are ignored from then on."""
         self._is_stopped = True
 
-    # -- now and then
+    # -- periodic work
 
     def tick(self) -> None:
         now_s = self._clocks.seconds()
@@ -210,12 +217,12 @@ class Checkpoints:
             return False
         applied = self._rows.applied_index
         if applied > self._store.last_index():
-            return False  # the rows are those of a snapshot, and the log is not yet
+            return False  # a snapshot is installed, but the log has not been reset yet
         newest = self._placed(self.kept[-1]) if self.kept else None
         return is_due(newest, self._position(applied), now_s - self._taken_s)
 
     async def _take(self) -> None:
-        """Takes a checkpoint; none while the engine is behind."""
+        """Takes a checkpoint, unless the storage engine is behind."""
         replaced = self._replaced
 
         def checkpoint() -> int:
@@ -231,8 +238,8 @@ class Checkpoints:
             self._see()
 
     async def _let_go(self, everything: bool) -> None:
-        """Deletes what is too old, too much, or of another history; or everything, even what is being read."""
-        existing = self._folder.checkpoints()  # not one that is completed meanwhile
+        """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
+        existing = self._folder.checkpoints()  # excludes any that is completed meanwhile
         self._see()
         placed = [] if everything else [self._placed(checkpoint) for checkpoint in self.kept]
         now_ms, keep_ms, spare_bytes = self._clocks.aged_ms(), self._limits.keep_ms, self._spare_bytes()
@@ -247,7 +254,7 @@ class Checkpoints:
             stay = {one.checkpoint for one in remaining(placed, now_ms, keep_ms, room, measure)}
             for checkpoint in existing:
                 if checkpoint not in stay and not self._folder.remove(checkpoint, force=everything):
-                    stay.add(checkpoint)  # somebody reads it
+                    stay.add(checkpoint)  # locked by a reader
             has_released = self._folder.release_log(min(stay).log_index if stay else None)
             self._row_bytes = self._folder.measure(stay).row_bytes
             return has_released or not stay.issuperset(existing)
@@ -258,14 +265,14 @@ class Checkpoints:
                 log.warning("all checkpoints were deleted, because the disk is full")
         self._see()
 
-    # -- what there is
+    # -- state
 
     def _note_terms(self) -> None:
         first = self._store.first_index()
         self._folder.note_terms(self._store.term_runs(first - 1, self._store.last_index()))
 
     def _see(self) -> None:
-        """Notes those from which the log leads to the present."""
+        """Updates `kept`, the checkpoints from which the log is complete."""
         self._note_terms()
         first = self._first_index()
         self._folder.forget_terms(first - 1)
@@ -274,12 +281,12 @@ class Checkpoints:
         self._folder.wants_log = bool(self.kept and self._limits.disk_percent and self._spare_bytes() > 0)
 
     def _begin_anew(self, log_index: int) -> None:
-        """The log begins anew with this entry, somewhere in the files that it has now."""
+        """Records that the log restarts at `log_index`, within its current segments."""
         self._since = log_index
         self._folder.refused_number = self._store.segments[-1].number
 
     def _first_index(self) -> int:
-        """The first entry from which on the log has all, with the files that are kept for checkpoints."""
+        """Returns the first index from which the log is complete, including the retained segments."""
         if not self._store.segments:
             return self._store.first_index()
         first, number = self._store.segments[0].first_index, self._store.segments[0].number
@@ -304,7 +311,7 @@ class Checkpoints:
         return Kept(checkpoint, self._position(checkpoint.log_index))
 
     def _position(self, log_index: int) -> Position:
-        """Where an entry is in the log. Within a file, entries count as equally large."""
+        """Estimates an entry's position in the log, assuming that a segment's entries have equal sizes."""
         files = [(file.first_index, file.size) for file in self._folder.log_files()]
         files += [(segment.first_index, segment.end) for segment in self._store.segments]
         files.append((self._store.last_index() + 1, 0))
@@ -317,6 +324,6 @@ class Checkpoints:
         return Position(log_index, int(size))
 
     def _spare_bytes(self) -> int:
-        """How much more they may take; negative if others need space."""
+        """Returns how many more bytes checkpoints may use; negative if they must free space."""
         free, disk_bytes = self._disk()
         return free - max(min(disk_bytes // FREE_SHARE, MOST_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))

@@ -1,10 +1,8 @@
-"""When a checkpoint is due, and which ones go when they take too much. Pure.
+"""Decides when a checkpoint is due and which to delete. Does no I/O.
 
-A moment between two checkpoints is the earlier one with the log applied to it. So what counts is not the time between
-them but the work: it is to take a few seconds, whatever was written.
-
-One rule: what is given up first is what costs least: a checkpoint between two others that are close together. The older
-they are, the further apart they may be. The oldest one goes last, since with it goes a part of the past.
+A recovery target is reached by replaying the log from the previous checkpoint, so checkpoints are spaced by replay
+time, which should be a few seconds. The first to be deleted is one between two close neighbors, with wider gaps allowed
+further back. The oldest goes last, since that shortens the recovery window.
 """
 
 from __future__ import annotations
@@ -16,38 +14,41 @@ from typing import Final, NamedTuple
 from rewinddb.backup.past.checkpoints import Checkpoint
 
 MOST_APART_S: Final = 3600.0
-LEAST_APART_S: Final = 20.0  # more often, their flushes would cost others too much
-ENTRY_S: Final = 8e-6  # to apply an entry of the log takes so long,
-BYTE_S: Final = 20e-9  # and so much more for each of its bytes
-MOST_LINKS: Final = 100_000  # more files are too many to look through now and then
-WORK_S: Final = 2.0  # of applying, from which on another one is worth it
-MOST_WORK_S: Final = 120.0  # rather than having so much between two, the past gets shorter
+LEAST_APART_S: Final = 20.0  # more frequent flushes would cost too much
+ENTRY_S: Final = 8e-6  # estimated replay time per log entry
+BYTE_S: Final = 20e-9  # and per byte
+MOST_LINKS: Final = 100_000  # more files would make the periodic measurement too slow
+WORK_S: Final = 2.0  # replay time that justifies a new checkpoint
+MOST_WORK_S: Final = 120.0  # the window is shortened rather than allowing a longer replay between checkpoints
 LEAST_AGE_MS: Final = 60_000
 
 
 class Position(NamedTuple):
-    """A place in the log: the entries and the bytes before it."""
+    """A position in the log, in entries and in bytes."""
 
     entries: int
     size: int
 
     def work_until(self, other: Position) -> float:
-        """Seconds that applying the log from here to there takes."""
+        """Estimates the seconds needed to replay the log from here to `other`."""
         return ENTRY_S * (other.entries - self.entries) + BYTE_S * (other.size - self.size)
 
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """A checkpoint, and where in the log it is."""
+    """A checkpoint and its position in the log."""
 
     checkpoint: Checkpoint
     position: Position
 
 
 class Held(NamedTuple):
-    """What checkpoints take on the disk: files that only they have, and the log that is kept for them.
+    """The disk usage of checkpoints.
 
-    links: files of rows in all of them, shared or not.
+    Attributes:
+        row_bytes: files that only checkpoints link.
+        log_bytes: the log retained for them.
+        links: number of storage files in all checkpoints, shared or not.
     """
 
     row_bytes: int
@@ -60,7 +61,7 @@ class Held(NamedTuple):
 
 
 def is_due(newest: Kept | None, now: Position, apart_s: float) -> bool:
-    """Whether to take a checkpoint now. apart_s: since the last one was taken."""
+    """Whether to take a checkpoint now, `apart_s` after the last one."""
     if newest is None:
         return apart_s >= LEAST_APART_S
     if now.entries <= newest.position.entries:
@@ -71,9 +72,9 @@ def is_due(newest: Kept | None, now: Position, apart_s: float) -> bool:
 def remaining(
     kept: Sequence[Kept], now_ms: int, keep_ms: int, most_bytes: int, measure: Callable[[Sequence[Kept]], Held]
 ) -> list[Kept]:
-    """Which checkpoints stay, the oldest first, as they are given.
+    """Returns the checkpoints to keep. Both `kept` and the result are oldest first.
 
-    keep_ms: how far back they are to lead at most. measure: what some of them would take.
+    `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset.
     """
     left = list(kept)
     while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
@@ -84,9 +85,9 @@ def remaining(
 
 
 def _least(kept: Sequence[Kept], now_ms: int, held: Held) -> int:
-    """The place of the one that is given up next."""
+    """Returns the position of the checkpoint to delete next."""
     if held.log_bytes > held.row_bytes:
-        return 0  # only this lets log go
+        return 0  # only deleting the oldest releases log
 
     def work(at: int) -> float:
         return kept[at - 1].position.work_until(kept[at + 1].position)

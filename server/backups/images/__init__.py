@@ -1,10 +1,12 @@
-"""Images: which member takes them, and how the leader and that member work together.
+"""Takes base backups (images) in a cluster, preferably on a follower.
 
-    work           the jobs of the table `backups`     server_choice    which server takes one
-    image_servers  this server, or another member      messages         what the two send each other
-    taker          a checkpoint, and a child process per vault
-    remote_requests  what a member does for the leader
-    wiring         connects it to a server
+    image_work        runs the jobs of the table `backups`
+    server_choice     ranks the members
+    image_servers     the leader's view of the server that takes a backup
+    remote_requests   the follower's side
+    messages          the protocol between the two
+    taker             takes a checkpoint and runs a child process per vault
+    image_wiring      assembly into a server
 
-One rule: an image that the leader has lost sight of never counts as successful.
+A backup counts as successful only if the leader has received its result.
 """

@@ -1,7 +1,7 @@
-"""The servers that can take an image, as the leader sees them: itself, or another member over the links.
+"""The leader's interface to the server that takes a base backup: itself, or another member.
 
-One rule: a server that cannot take it, or is lost, raises ImageServerLost. Nothing it did counts, and the next one
-begins anew. This server itself is never lost: what fails here fails the backup.
+A member that cannot take it or stops responding raises ImageServerLost, and the next server starts over. A failure on
+the leader itself fails the backup.
 """
 
 from __future__ import annotations
@@ -28,38 +28,38 @@ log = logging.getLogger("rewinddb.backup")
 
 ORDER_EVERY_S: Final = 1.0
 LOST_S: Final = 12.0
-"""Longer than `orders.PATIENCE_S`: a member that is only cut off has given up before another one begins."""
+"""Longer than `remote_requests.PATIENCE_S`, so that a partitioned member gives up before another starts."""
 
 Progress = Callable[[int, int, int], None]
-"""Called with the rows of all vaults together, and with the rows and bytes of the one that is furthest"""
+"""Called with the total rows over all vaults, and the rows and bytes of the vault that is furthest ahead."""
 
 
 class ImageServerLost(RewindError):
-    """This server cannot take the image. The message says why. Another one may be able to."""
+    """A member cannot take the backup. Another one may be able to."""
 
 
 class ImageServer(Protocol):
-    """Used once, for one image; `end` is to be called whatever happens."""
+    """Takes one base backup. `end` must always be called."""
 
     name: str
 
     async def prepare(self, asked: ImageVault) -> int:
-        """Takes a checkpoint; the log index in it. Raises ImageServerLost, or RewindError if that is the end of it."""
+        """Takes a checkpoint and returns its log index. Raises ImageServerLost, or RewindError to fail the backup."""
 
     async def take_image(self, image: str, time_ms: int, progress: Progress) -> list[Outcome]:
-        """Writes the image. Gives the outcome for each vault. Raises ImageServerLost."""
+        """Writes the backup and returns the outcome for each vault. Raises ImageServerLost."""
 
     def cancel(self, why: str) -> None:
-        """What is under way ends soon."""
+        """Aborts the work in progress."""
 
     async def end(self) -> None: ...
 
 
 class LocalImageServer:
-    """This server."""
+    """Takes the backup on this server."""
 
     def __init__(self, name: str, taker: ImageTaker, on_label: Callable[[str, dict[str, object]], None]) -> None:
-        """on_label(vault name, what its vault.json says): called for each vault that was entered."""
+        """`on_label(vault name, vault.json)` is called for each vault that was opened."""
         self.name = name
         self._taker = taker
         self._on_label = on_label
@@ -92,7 +92,7 @@ class LocalImageServer:
 
 
 class RemoteImageServer:
-    """Another member. send(order): it may be lost. `heard` has to be called with each of its reports."""
+    """Has another member take the backup. `send` may lose requests; pass each report to `on_progress`."""
 
     def __init__(
         self, name: str, send: Callable[[ImageRequest], object], pace: Pauses, seconds: Callable[[], float]
@@ -109,13 +109,13 @@ class RemoteImageServer:
         self._cancelled = ""
 
     def on_progress(self, report: ImageProgress) -> None:
-        """It says how far it is."""
+        """Records a progress report."""
         if report.attempt == self.attempt:
             self._report = report
             self._heard_s = self._seconds()
 
     async def prepare(self, asked: ImageVault) -> int:
-        self._heard_s = self._seconds()  # it may have waited for its turn
+        self._heard_s = self._seconds()  # restart the timeout: other members may have been tried first
         report = await self._until(ImageRequest(self.attempt, asked), (READY,), lambda report: None)
         return report.log_index
 
@@ -136,7 +136,7 @@ class RemoteImageServer:
     async def _until(
         self, order: ImageRequest, states: tuple[str, ...], tell: Callable[[ImageProgress], None]
     ) -> ImageProgress:
-        """Repeats an order until the member reports one of the states."""
+        """Repeats a request until the member reports one of `states`."""
         self._sent_s = float("-inf")
         while True:
             if self._cancelled:

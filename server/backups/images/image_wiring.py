@@ -1,4 +1,4 @@
-"""Connects images to a server: whom the leader may ask, and how the two reach each other."""
+"""Connects base backups to the cluster: which members the leader may use, and the messages between them."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from rewinddb.server.backups.service import BackupService
 from rewinddb.server.membership.cluster import Cluster
 from rewinddb.server.membership.members import LEARNER, role_of
 
-HEALTHY: Final = ("ok", "building indexes")  # of server.membership.health
+HEALTHY: Final = ("ok", "building indexes")  # values of server.membership.health
 
 
 def wire_images(service: BackupService, cluster: Cluster, reactor: Any) -> ImageRequests:
-    """Lets the leader ask other members for images, and lets this server take them for the leader.
+    """Lets the leader delegate base backups, and this server take them for the leader.
 
-    `tick` of the result has to be called each second, and `stop` when the server stops.
+    Call the result's `tick` once per second, and its `stop` at shutdown.
     """
     pace = Pauses(reactor)
     asked: WeakValueDictionary[str, RemoteImageServer] = (
         WeakValueDictionary()
-    )  # by attempt: as long as somebody waits for it
+    )  # by attempt ID, for as long as a job waits for it
 
     def others() -> list[RemoteImageServer]:
         servers = []
@@ -51,7 +51,7 @@ def wire_images(service: BackupService, cluster: Cluster, reactor: Any) -> Image
 
 
 def candidates(cluster: Cluster) -> Iterator[Candidate]:
-    """The other members; on the leader."""
+    """Yields the other responsive members. Meaningful only on the leader."""
     for member_id, member in cluster.members.items():
         stats = cluster.status_of(member_id)
         if member_id == cluster.member_id or member.is_removed or stats is None:

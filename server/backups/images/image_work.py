@@ -1,7 +1,7 @@
-"""The jobs of the table `backups`: an image in each vault, taken by the first server that can.
+"""Runs the jobs of the table `backups`: one base backup in each vault, taken by the first server that can.
 
-One rule: the leader answers for the job. The server that takes the image only reports to it. If that server is lost,
-its work does not count, and the next one begins anew under another name.
+The leader owns the job. If the server that takes the backup is lost, its work is discarded and the next one starts over
+under a new name.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from rewinddb.server.backups.rows import SUCCESSFUL, VAULTS, Row
 
 log = logging.getLogger("rewinddb.backup")
 
-LABEL_PATIENCE_S: Final = 5.0  # for a vault that was added just now
+LABEL_PATIENCE_S: Final = 5.0  # how long to wait for the label of a new vault
 
 
 class Labels(Protocol):
-    """The vault.json of each vault, by its id, as far as this server has read them."""
+    """The vault.json and lease token of each vault, by ID, as far as this server knows them."""
 
     def label(self, vault_id: str) -> dict[str, Any] | None: ...
     def sign(self, vault_id: str) -> str: ...
@@ -34,10 +34,10 @@ class Labels(Protocol):
 
 
 class ImageWork:
-    """Takes images. Of other members nothing is known before `wiring`: until then all are taken here."""
+    """Runs backup jobs. Until `set_servers` is called, all backups are taken locally."""
 
     def __init__(self, taker: ImageTaker, records: BackupRecords, labels: Labels, vault: Callable[[str], Row]) -> None:
-        """vault: its document by its name; raises RewindError."""
+        """`vault` returns a vault's document by name, or raises RewindError."""
         self._taker = taker
         self._records = records
         self._labels = labels
@@ -46,11 +46,11 @@ class ImageWork:
         self._others: Callable[[], Sequence[ImageServer]] = list
 
     def set_servers(self, own_name: Callable[[], str], others: Callable[[], Sequence[ImageServer]]) -> None:
-        """others: the members that may be asked before this server, the best first."""
+        """`others` returns the members to try before this server, best first."""
         self._own_name, self._others = own_name, others
 
     async def back_up(self, job: Job) -> Row:
-        """An image at one log index in each vault."""
+        """Takes a base backup at the same log index into each of the job's vaults."""
         vaults = [self._vault(name) for name in job.row["vaults"]]
         passed: list[str] = []
         for server in await self._servers(vaults):
@@ -64,10 +64,10 @@ class ImageWork:
                 return {**result, "warnings": [*passed, *result["warnings"]]}
         raise RewindError("No server could take the image: " + "; ".join(passed))
 
-    # -- inside
+    # -- internals
 
     async def _servers(self, vaults: Sequence[Row]) -> list[ImageServer]:
-        """The servers that may take it, this one last. Others only if they can tell that they see the same vaults."""
+        """Returns the servers to try, this one last. Others qualify only if they can verify the vaults' labels."""
         others = list(self._others())
         waited_s = 0.0
         while others and any(self._labels.label(vault["id"]) is None for vault in vaults):
@@ -93,7 +93,7 @@ class ImageWork:
             if job.cancelled:
                 raise RewindError(job.cancelled)
             log_index = await server.prepare(asked)
-            # The leader's clock, now: not before the time of any entry in the image, which this clock stamped.
+            # Use the leader's clock, which stamped the entries, so that the backup is not older than any of them.
             time_ms = self._records.now_ms()
             job.update(log_index=log_index)
             image = image_name(time_ms, log_index)
@@ -144,7 +144,7 @@ class ImageWork:
             missing = vault["missing"]
             if missing is not None and not outcome.selection and index >= missing[1]:
                 self._records.amend(VAULTS, vault["id"], {"missing": None}, {"url": vault["url"], "missing": missing})
-        job.update(images=images)  # also where the backup has failed: there it is whole, and has to expire some day
+        job.update(images=images)  # even if the job fails: these copies are complete and must expire eventually
         if errors or not images:
             good = f" (It is whole in vault {', '.join(image['vault'] for image in images)}.)" if images else ""
             raise RewindError("; ".join(errors or warnings) + good)
@@ -158,7 +158,7 @@ class ImageWork:
         }
 
     def _rows_of(self, selection: Sequence[str]) -> int:
-        """About how many rows are to be read."""
+        """Estimates the number of rows to read."""
         source = self._taker.source
         total = 0
         for table in source.catalog.tables.values():
@@ -174,7 +174,7 @@ def _subject(row: Row) -> str:
 
 
 def _by(row: Row) -> str:
-    """Which server took it; rows of an earlier version do not say."""
+    """Names the server that took a backup. Rows of earlier versions lack it."""
     return f" by server {row['server']}" if row.get("server") else ""
 
 
@@ -182,7 +182,7 @@ _TOLD_OF_BACKUPS: Final = ("name", "databases", "tables", "rows", "bytes", "log_
 
 
 def told_backup(row: Row) -> tuple[str, str, Row]:
-    """The row of `backup_log` for a finished backup."""
+    """Describes a finished backup for `backup_log`."""
     fields = {name: row[name] for name in _TOLD_OF_BACKUPS}
     fields |= {"backup": row["id"], "where": row["images"], "error": row["error"], "server": row.get("server")}
     if row["state"] != SUCCESSFUL:

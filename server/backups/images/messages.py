@@ -1,10 +1,10 @@
-"""The messages between the leader and the server that takes an image for it, over the links between members.
+"""The messages between the leader and the member that takes a base backup for it.
 
-    leader ──► Order: take this one (again every second, as long as it wants it)      name: once there is a checkpoint
-    leader ◄── Report: how far it is (after each order, and whenever that changes)
+    leader ──► ImageRequest    repeated every second; carries the backup's name once there is a checkpoint
+    leader ◄── ImageProgress   after each request, and on every change of state
 
-One rule: each message holds all that its sender knows, so a lost or repeated one changes nothing. If the leader is
-silent for a while, the other server gives up the image. If that server is silent, the leader asks another one.
+Each message carries its sender's whole state, so loss and duplication are harmless. If the requests stop, the member
+abandons the backup. If the reports stop, the leader tries another server.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from rewinddb.server.membership.member_status import MARK
 ORDER: Final = MARK + b"I"
 REPORT: Final = MARK + b"J"
 
-PREPARING: Final = "preparing"  # vaults are entered, the log is awaited, the checkpoint is taken
+PREPARING: Final = "preparing"  # opening the vaults, catching up with the log, taking the checkpoint
 READY: Final = "ready"  # there is a checkpoint
 TAKING: Final = "taking"
 DONE: Final = "done"  # with an outcome for each vault
@@ -26,17 +26,17 @@ FAILED: Final = "failed"  # the attempt failed
 
 
 class VaultAsked(msgspec.Struct, array_like=True, frozen=True):
-    """One vault that an image goes to. access: of backup.access. label: its vault.json where the leader looked."""
+    """A destination vault. `access` is a serialized `VaultAccess`, `label` its vault.json as the leader sees it."""
 
     access: dict[str, Any]
     is_known: bool
     label: dict[str, Any] | None = None
     sign: str = ""
-    """The newest sign (backup.fence) that the leader gave there."""
+    """The leader's newest lease token (`backup.vaults.fence`)."""
 
 
 class ImageVault(msgspec.Struct, array_like=True, frozen=True):
-    """What image is wanted. selection: as in a row of `backups`; from_index: what it has to hold at least."""
+    """The requested backup. `selection` is as in `backups`; `from_index` is the lowest acceptable log index."""
 
     vaults: list[VaultAsked]
     selection: list[str]
@@ -46,7 +46,7 @@ class ImageVault(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Outcome(msgspec.Struct, array_like=True, frozen=True):
-    """The outcome in one vault: an error, or the figures of the whole image there."""
+    """The result in one vault: an error, or the totals of the complete backup."""
 
     error: str = ""
     rows: int = 0
@@ -58,7 +58,10 @@ class Outcome(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ImageRequest(msgspec.Struct, array_like=True, frozen=True):
-    """attempt: of which all is. image, time_ms: its name and the leader's clock, given to a server that is READY."""
+    """A request for the attempt `attempt`.
+
+    `image` and `time_ms` (the leader's clock) follow once the member is READY.
+    """
 
     attempt: str
     asked: ImageVault | None = None
@@ -69,7 +72,7 @@ class ImageRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ImageProgress(msgspec.Struct, array_like=True, frozen=True):
-    """rows, bytes: of the vault that is furthest; rows_in_all: of all vaults."""
+    """A progress report. `rows` and `bytes` are those of the furthest vault, `rows_in_all` the sum over all vaults."""
 
     attempt: str
     state: str
@@ -95,10 +98,10 @@ def encode_progress(report: ImageProgress) -> bytes:
 
 
 def decode_request(message: bytes) -> ImageRequest:
-    """A message that begins with ORDER. Raises msgspec.DecodeError."""
+    """Decodes a message that starts with ORDER. Raises msgspec.DecodeError."""
     return _order_decoder.decode(message[len(ORDER) :])
 
 
 def decode_progress(message: bytes) -> ImageProgress:
-    """A message that begins with REPORT. Raises msgspec.DecodeError."""
+    """Decodes a message that starts with REPORT. Raises msgspec.DecodeError."""
     return _report_decoder.decode(message[len(REPORT) :])

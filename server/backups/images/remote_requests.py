@@ -1,7 +1,7 @@
-"""Takes an image for the leader, on another member.
+"""Takes a base backup on a follower at the leader's request.
 
-One rule: the work lasts as long as the present leader repeats its order. Otherwise it stops, and neither child
-processes nor a checkpoint stay.
+The work continues only while the current leader repeats its request. Otherwise the child processes and the checkpoint
+are removed.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ UNKNOWN_ATTEMPT: Final = "it was started anew, or had given the image up"
 
 
 class ImageRequests:
-    """All images that this server takes for a leader: mostly none or one. On the reactor's thread."""
+    """The backups that this server is taking for the leader, normally at most one. Runs on the reactor thread."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class ImageRequests:
         leader_id: Callable[[], int | None],
         seconds: Callable[[], float],
     ) -> None:
-        """send(member, message): the message may be lost. leader_id: the leader as known here."""
+        """`send(member, message)` may lose messages. `leader_id` returns the leader as known here."""
         self._taker = taker
         self._send = send
         self._leader_id = leader_id
@@ -52,10 +52,10 @@ class ImageRequests:
         self._served: dict[str, _Served] = {}
 
     def on_message(self, member: int, message: bytes) -> None:
-        """Handles an order. Raises msgspec.DecodeError."""
+        """Handles a request. Raises msgspec.DecodeError."""
         order = decode_request(message)
         if member != self._leader_id():
-            return  # it does not lead, and will notice; or it leads, and will repeat the order
+            return  # a deposed leader will notice, and a new one will repeat the request
         served = self._served.get(order.attempt)
         if order.is_over:
             if served is not None:
@@ -66,7 +66,7 @@ class ImageRequests:
             if order.asked is None:
                 self._send(member, encode_progress(ImageProgress(order.attempt, FAILED, error=UNKNOWN_ATTEMPT)))
                 return
-            for other in [*self._served]:  # of the same leader, which has lost its answer, or of the one before
+            for other in [*self._served]:  # abandoned by this leader or the previous one
                 self._served.pop(other).give_up("The leader wants another one.")
             served = _Served(self._taker, member, order.attempt, order.asked, lambda: self._tell(order.attempt))
             self._served[order.attempt] = served
@@ -76,7 +76,7 @@ class ImageRequests:
         self._tell(order.attempt)
 
     def tick(self) -> None:
-        """To be called each second: ends what the leader no longer orders."""
+        """Called once per second. Abandons backups that the leader no longer requests."""
         for attempt, served in [*self._served.items()]:
             if self._seconds() - served.ordered_s > PATIENCE_S or self._leader_id() not in (served.member, None):
                 log.warning("an image for member %d is given up: it has not asked for it lately", served.member)
@@ -84,7 +84,7 @@ class ImageRequests:
                 served.give_up("The leader was not heard of any more.")
 
     def stop(self) -> None:
-        """The server stops."""
+        """Abandons all backups at shutdown."""
         for served in self._served.values():
             served.give_up("The server was stopped.")
         self._served.clear()
@@ -96,17 +96,17 @@ class ImageRequests:
 
 
 class _Served:
-    """One of them."""
+    """One backup attempt for the leader."""
 
     def __init__(
         self, taker: ImageTaker, member: int, attempt: str, asked: ImageVault, changed: Callable[[], None]
     ) -> None:
-        self.member = member  # that leads, and wants it
+        self.member = member  # the requesting leader
         self.ordered_s = 0.0
         self._taker = taker
         self._attempt = attempt
         self._changed = changed
-        self._order: ImageRequest | None = None  # the one with the image's name
+        self._order: ImageRequest | None = None  # the request that carries the backup's name
         self._state = PREPARING
         self._error = ""
         self._outcomes: list[Outcome] = []

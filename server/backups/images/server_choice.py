@@ -1,7 +1,6 @@
-"""Which server takes an image: a follower if possible, since all writes need the leader.
+"""Ranks the members that could take a base backup. Followers are preferred, since all writes need the leader.
 
-One rule: pure, and only a preference. If the chosen server turns out to be unable, the next one is asked. The leader
-is always the last.
+The order is only a preference: if a member fails, the next is tried, and the leader last.
 """
 
 from __future__ import annotations
@@ -17,7 +16,9 @@ MAX_LAG_ENTRIES: Final = 10_000  # a member further behind is busy with catching
 class Candidate:
     """Another member, as the leader sees it.
 
-    is_able: it is up, holds the data, and its version can do it. lag_entries: of the log, not yet applied there.
+    Attributes:
+        is_able: it is up and holds the data.
+        lag_entries: log entries that it has not applied yet.
     """
 
     member_id: int
@@ -30,9 +31,9 @@ class Candidate:
 
 
 def in_order(candidates: Iterable[Candidate]) -> list[Candidate]:
-    """Those that may be asked, the best first: not busy with indexes, the least behind, a learner before a voter.
+    """Returns the eligible members, best first: not building indexes, least lag, learners before voters.
 
-    A member whose disk is nearly full is not asked at all: a checkpoint keeps files that would be deleted.
+    A member whose disk is nearly full is excluded, because a checkpoint pins files that would otherwise be deleted.
     """
     fit = [one for one in candidates if one.is_able and not one.is_disk_low and one.lag_entries <= MAX_LAG_ENTRIES]
     return sorted(fit, key=lambda one: (one.indexes_waiting > 0, one.lag_entries, not one.is_learner, one.member_id))

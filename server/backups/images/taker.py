@@ -1,6 +1,6 @@
-"""Takes images of this server's own data: a checkpoint, and a child process per vault.
+"""Takes a base backup of this server's data: one checkpoint, and one child process per vault.
 
-One rule: the checkpoint and the child processes are gone when the work has ended.
+The checkpoint and the children are removed when the work ends.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from rewinddb.server.backups.rows import Row
 
 CHECKPOINT_ATTEMPTS: Final = 100
 LOOK_AGAIN_S: Final = 0.05
-ENTER_S: Final = 20.0  # so long a vault may take to answer a server that is asked first
+ENTER_S: Final = 20.0  # timeout for opening the vaults on a follower
 CATCH_UP_S: Final = 15.0
 
 
 class Source(Protocol):
-    """What images are taken of: this server's data."""
+    """The data that base backups are taken of."""
 
     @property
     def catalog(self) -> Catalog: ...
@@ -35,13 +35,13 @@ class Source(Protocol):
     def applied_index(self) -> int: ...
     def count(self, table_id: int) -> int: ...
     def checkpoint(self, folder: Path) -> Deferred[int]:
-        """Writes a checkpoint in a thread; the log index in it."""
+        """Writes a checkpoint in a thread and returns its log index."""
 
     def term(self, log_index: int) -> int: ...
 
 
 class ImageTaker:
-    """What all images that this server takes share."""
+    """The settings and services shared by all backups that this server takes."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class ImageTaker:
         stall_s: float,
         max_bytes_per_s: int,
     ) -> None:
-        """folder: for checkpoints, on the disk of the data. max_bytes_per_s: where none was asked for; 0: no limit."""
+        """`folder` holds checkpoints, on the data's disk. `max_bytes_per_s` is the default limit; 0 for none."""
         self.source = source
         self.children = children
         self.pace = pace
@@ -67,13 +67,13 @@ class ImageTaker:
         self.max_bytes_per_s = max_bytes_per_s
 
     def begin(self, asked: ImageVault) -> Taking:
-        """Starts the children: they enter their vaults, and wait."""
+        """Starts the children, which open their vaults and wait."""
         self.folder.mkdir(parents=True, exist_ok=True)
         return Taking(self, asked)
 
 
 class Taking:
-    """An image that is being taken. `end` has to be called in any case."""
+    """A backup in progress. `end` must always be called."""
 
     def __init__(self, taker: ImageTaker, asked: ImageVault) -> None:
         self._taker = taker
@@ -83,7 +83,7 @@ class Taking:
         self.log_index = 0
         count = len(asked.vaults)
         self.rows, self.bytes = [0] * count, [0] * count  # per vault
-        self.labels: list[dict[str, Any] | None] = [None] * count  # vault.json of the vaults that were entered
+        self.labels: list[dict[str, Any] | None] = [None] * count  # vault.json of each opened vault
         self._entered = [False] * count
         self._outcomes: list[Outcome | None] = [None] * count
         self._children = [self._start(at) for at in range(count)]
@@ -106,10 +106,10 @@ class Taking:
         child.done.addBoth(on_done)
         return child
 
-    # -- one after the other
+    # -- steps, in order
 
     async def entered(self) -> None:
-        """Waits until all vaults were entered. Raises RewindError if one was not, or not soon."""
+        """Waits until all vaults are open. Raises RewindError on failure or timeout."""
         began_s = self._taker.children.seconds()
         while True:
             for vault, outcome in zip(self._asked.vaults, self._outcomes, strict=True):
@@ -122,7 +122,7 @@ class Taking:
             await self._taker.pace.pause(LOOK_AGAIN_S)
 
     async def checkpoint(self) -> int:
-        """Takes the checkpoint, once all that was asked for is applied here; the log index in it."""
+        """Takes the checkpoint once `from_index` has been applied, and returns its log index."""
         source, pace = self._taker.source, self._taker.pace
         began_s = self._taker.children.seconds()
         while source.applied_index < self._asked.from_index:
@@ -142,7 +142,7 @@ class Taking:
         return self.log_index
 
     async def capture(self, image: str, time_ms: int, tell: Callable[[Taking], None]) -> list[Outcome]:
-        """Has the image written into each vault; `tell` is called now and then meanwhile."""
+        """Writes the backup to each vault, calling `tell` periodically."""
         order = {
             "image": image,
             "cluster_id": self._taker.cluster_id,
@@ -166,25 +166,25 @@ class Taking:
     # -- at any time
 
     def cancel(self, why: str) -> None:
-        """Ends the children. Vaults that are not done fail with `why`."""
+        """Kills the children. Unfinished vaults fail with `why`."""
         for child in self._children:
             child.kill(why)
 
     async def end(self) -> None:
-        """Deletes the checkpoint."""
+        """Kills any remaining children and deletes the checkpoint."""
         self.cancel("It is not wanted any more.")
         await self._taker.in_thread(shutil.rmtree, self._checkpoint, True)
 
 
 def end_stalled(children: list[Child], now_s: float, stall_s: float) -> None:
-    """Kills child processes that were silent for so long."""
+    """Kills the children that have sent nothing for `stall_s`."""
     for child in children:
         if child.heard_s < now_s - stall_s:
             child.kill(f"Nothing was heard for {stall_s:.0f} seconds: the vault seems to hang.", is_of_source=True)
 
 
 def outcome_of(result: Any) -> Outcome:
-    """From what a child's `done` fires with: a manifest as plain JSON, or a Failure."""
+    """Converts a child's result, a manifest summary or a Failure, to an Outcome."""
     if not isinstance(result, Mapping):
         error = result.value
         return Outcome(str(error) if isinstance(error, RewindError) else f"{type(error).__name__}: {error}")

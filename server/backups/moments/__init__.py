@@ -1,11 +1,11 @@
-"""Queries of the past inside the running server: the run option `at`.
+"""Time-travel queries in the running server: the run option `at`.
 
     r.table("orders").run(conn, at="-10m")
 
-    jobs     what a child process does: the catalog of a moment, and single tables with their indexes
-    rows     a moment's rows, each table brought back when it is first read
-    moments  the open moments, and their limit
+    moments                the cache of open recovery targets ("moments")
+    rows                   a target's rows, with each table rebuilt on first read
+    moment_jobs, indexes   the child process jobs that rebuild tables and their indexes
+    moment_wiring          assembly into a server
 
-One rule: a moment costs only its catalog until a query reads one of its tables. It is closed when nobody has read
-from it for a while.
+An open target costs only its catalog until a query reads one of its tables. It is closed when idle.
 """

@@ -1,6 +1,6 @@
-"""Secondary indexes of rows that were brought back into a folder which nobody serves yet.
+"""Builds the secondary indexes of a rebuilt storage directory that is not being served yet.
 
-One rule: whoever has no indexes to build does not import this, since it brings the terms of ReQL along.
+Import this only when there are indexes to build, because it loads all ReQL terms.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.past.rebuild import Chosen, Rebuilt, rebuild
 from rewinddb.backup.past.sources import Source
 from rewinddb.model.catalog import Index
-from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (the terms come before what compiles them
+from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.proxy.reql.index_functions import index_function
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
-BUILD_S: Final = 0.25  # between two looks at how far the indexes are
+BUILD_S: Final = 0.25  # time between progress reports
 
 
 def rebuild_with_indexes(source: Source, folder: Path, progress: Progress, chosen: Chosen | None = None) -> Rebuilt:
-    """As `rebuild`, with the indexes of the moment, or of the chosen tables."""
+    """Like `rebuild`, and also builds the indexes of all tables or of the chosen ones."""
     rebuilt = rebuild(source, folder, progress, chosen, index_functions=index_function)
     tables = rebuilt.catalog.tables.values() if chosen is None else chosen.tables
     build_indexes(folder, progress, [index for table in tables for index in table.indexes.values()])
@@ -31,10 +31,7 @@ def rebuild_with_indexes(source: Source, folder: Path, progress: Progress, chose
 
 
 def build_indexes(rows: Path, progress: Progress, wanted: Iterable[Index] | None = None) -> int:
-    """Builds the secondary indexes of a folder of rows that nobody serves, as far as they are not; how many there were.
-
-    wanted: just these. None: all.
-    """
+    """Builds the missing indexes among `wanted` (None for all) and returns their number."""
     engine = RocksEngine(rows, RocksSettings(cache_bytes=64 << 20))
     try:
         machine = Machine(engine, index_function)

@@ -1,6 +1,6 @@
-"""Brings back rows of a moment with their indexes, in a child process: one table for queries of the past, or all.
+"""Child process jobs that rebuild one table, or all, at a recovery target, with indexes.
 
-One rule: a folder gets its name only once its indexes are built.
+The directory gets its final name only after its indexes are built.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from rewinddb.backup.server_pipe import ServerPipe
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import NoSpace
 
-UNPACKED: Final = 4  # times as large as the log is in a vault
+UNPACKED: Final = 4  # assumed compression ratio of the archived log
 
 
 def open_table(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Makes `folder` hold one table of a moment with its indexes.
+    """Job: rebuilds one table with its indexes in `folder`, and returns {"rows"}.
 
-    Fields: to, table_id, folder, now_ms, vault or log. -> {"rows"}
+    Fields: to, table_id, folder, now_ms, vault or log.
     """
     planned, source = find_source({**job, "names": []})
     folder = Path(job["folder"])
@@ -39,7 +39,7 @@ def open_table(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         building = folder.with_name(f"{folder.name}.building")
         chosen = Chosen(found, [table])
         if table.indexes:
-            from rewinddb.server.backups.moments.indexes import rebuild_with_indexes  # which takes a third of a second
+            from rewinddb.server.backups.moments.indexes import rebuild_with_indexes  # the import takes 0.3 s
 
             rebuilt = rebuild_with_indexes(source, building, progress_events(line), chosen)
         else:
@@ -49,11 +49,11 @@ def open_table(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def rebuild_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Makes `folder` hold all rows of a moment with their indexes, in the form of a server's `rows`.
+    """Job: creates the storage directory `folder` with all rows and indexes at a target.
 
-    It must not exist. From a checkpoint of this server its files are hard links, if it is on the disk of the data.
-    Called by `restores.past.run_job({"job": "rebuild_moment", "to": ..., "folder": ...})`, which adds the other fields:
-    now_ms, vault or log. -> {"log_index", "raft_term", "time_ms", "rows"}
+    Files from a local checkpoint are hard-linked if it is on the data's disk. Start it with `Past.run_job({"job":
+    "rebuild_moment", "to": ..., "folder": ...})`, which adds the other fields: now_ms, vault or log. Returns
+    {"log_index", "raft_term", "time_ms", "rows"}.
     """
     from rewinddb.server.backups.moments.indexes import rebuild_with_indexes
 
@@ -73,14 +73,14 @@ def rebuild_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 
 
 def bytes_of(source: Source, found: Survey, table: Table) -> int:
-    """About how large a table will be: its rows in the image, and the part of the log that changed it, unpacked."""
+    """Estimates a table's size from its rows in the base backup and the log segments that change it."""
     in_image = sum(image.row_bytes for image in source.plan.image.tables if image.uuid == table.uuid)
     in_log = sum(step.log_slice.stored_bytes for step in narrowed(source, found, [table.table_id]).replays)
     return in_image + UNPACKED * in_log
 
 
 def check_room(folder: Path, name: TableName, size: int) -> None:
-    """Raises NoSpace where a copy would leave the server too little: without space it cannot go on."""
+    """Raises NoSpace if the copy would take more than half of the free space, which the server needs."""
     free = shutil.disk_usage(folder).free
     if size > free // 2:
         raise NoSpace(

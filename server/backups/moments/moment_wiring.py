@@ -1,4 +1,4 @@
-"""Connects queries of the past to a server."""
+"""Connects time-travel queries to a server."""
 
 from __future__ import annotations
 
@@ -15,5 +15,5 @@ from rewinddb.server.host.data_folder import DataFolder
 
 
 def wire_moments(restores: RestoreWork, fibers: FiberPool, folder: DataFolder, now_ms: Callable[[], int]) -> Moments:
-    """`tick` of what is returned is to be called each second."""
+    """Builds the cache of recovery targets. Call its `tick` once per second."""
     return Moments(restores.past, folder.path / WORK_FOLDER, fibers, deferToThread, time.monotonic, now_ms)

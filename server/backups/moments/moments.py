@@ -31,10 +31,10 @@ from rewinddb.server.backups.restores.request import moment_text
 from rewinddb.server.data.views import FixedData
 from rewinddb.server.system_tables import SystemTable
 
-MAX_MOMENTS: Final = 12  # of one user 8 at most
+MAX_MOMENTS: Final = 12  # at most 8 for one user
 FOR_ADMIN: Final = 2
-IDLE_S: Final = 600.0  # nobody read from it for so long: it is closed
-BUSY_S: Final = 10.0  # after which an open query that reads nothing keeps no place
+IDLE_S: Final = 600.0  # a moment is closed after this time without reads
+BUSY_S: Final = 10.0  # a query that has not read for this long does not prevent eviction
 
 Row = dict[str, Any]
 
@@ -53,26 +53,26 @@ class _TableVersion:
 
 
 class _Moment:
-    """One open moment. rows: once its catalog is known."""
+    """One open moment. `rows` is set once its catalog is known."""
 
     def __init__(self, folder: Path, user: str) -> None:
         self.folder = folder
-        self.user = user  # who asked for it first
+        self.user = user  # the user who opened it
         self.survey: Once
         self.used_s = 0.0
         self.rows: PastRows | None = None
-        self.queries: WeakSet[FixedData] = WeakSet()  # the data of those that have not ended
-        self.jobs = 0  # child processes that are bringing back parts of it
+        self.queries: WeakSet[FixedData] = WeakSet()  # one per running query
+        self.jobs = 0  # child processes working on it
         self.entry_ms: int | None = None  # the time of its last entry, if it can stand for later times too
         self.versions: dict[int, _TableVersion] = {}  # by table ID
         self.builds: dict[int, Once] = {}  # tables that are in its folder or being built, by table ID
 
     def is_in_use(self, quiet_s: float) -> bool:
-        """Whether a query reads from it, or waits for it. One that has read nothing since quiet_s does not count."""
+        """Whether a job is running, or a query that has read since `quiet_s` is still open or waiting."""
         return self.jobs > 0 or (self.used_s > quiet_s and (self.rows is None or len(self.queries) > 0))
 
     def track(self, job: Deferred[Any]) -> Deferred[Any]:
-        """Notes a job until it ends."""
+        """Counts a job as running until it ends."""
         self.jobs += 1
 
         def ended(outcome: Any) -> Any:
@@ -83,7 +83,10 @@ class _Moment:
 
 
 class Moments:
-    """now_s: a monotonic clock; folder: for scratch files; in_thread: runs what blocks."""
+    """The cache of open moments.
+
+    `folder` holds scratch files, `in_thread` runs blocking calls, `now_s` is monotonic.
+    """
 
     def __init__(
         self,
@@ -105,8 +108,8 @@ class Moments:
         self._places = Places(MAX_MOMENTS, FOR_ADMIN)
 
     def data(self, run: Any, at: Any) -> FixedData:
-        """The data as they were. Raises ReqlOpFailedError where nobody knows, ReqlResourceLimitError."""
-        run.data.prepare_read(run.read_mode)  # a server that lags sends the query to the one that leads
+        """Returns the data at the target `at`. Raises ReqlOpFailedError if unavailable, or ReqlResourceLimitError."""
+        run.data.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
         try:
             key, target = self._resolve(moment_text(at, self._now_ms(), "at"), run.data.applied_index)
         except BadSetting as error:
@@ -127,20 +130,20 @@ class Moments:
         return data
 
     def tick(self) -> None:
-        """Now and then: lets go what nobody has read from for a while."""
+        """Closes the moments that have been idle for IDLE_S."""
         oldest_s = self._now_s() - IDLE_S
         for key in [key for key, moment in self._open.items() if moment.used_s < oldest_s and not moment.jobs]:
             self._close(key, self._open[key])
 
     def close_all(self) -> None:
-        """The server has stopped. Blocks."""
+        """Closes all moments after shutdown. Blocks."""
         moments, self._open = self._open, {}
         for moment in moments.values():
             if moment.rows is not None:
                 moment.rows.close()
             shutil.rmtree(moment.folder, ignore_errors=True)
 
-    # -- inside
+    # -- internals
 
     def _resolve(self, target: str, applied_index: int) -> tuple[str, str]:
         """Returns the cache key for a recovery target, and the target to open if that key is not cached."""
@@ -169,7 +172,7 @@ class Moments:
             at_rest = [
                 key
                 for key, moment in self._open.items()
-                if not moment.is_in_use(quiet_s) and held[moment.user] >= held[user]  # not of those who have fewer
+                if not moment.is_in_use(quiet_s) and held[moment.user] >= held[user]  # spare users who hold fewer
             ]
             idlest = min(at_rest, key=lambda name: self._open[name].used_s, default=None)
             if idlest is None:

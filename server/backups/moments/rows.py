@@ -1,6 +1,6 @@
-"""The rows of one moment of the past (the port `FixedRows`). A table is brought back when it is first read.
+"""The rows at one recovery target (the `FixedRows` port). Each table is rebuilt when it is first read.
 
-One rule: a table is brought back once, however many queries wait for it. After a failure the next query tries again.
+Concurrent queries share one rebuild. After a failure, the next query tries again.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ BringTable = Callable[[int, Path], Deferred[Any]]
 
 
 class Once:
-    """Work that several queries wait for; one that is interrupted leaves it to the others."""
+    """A Deferred result that several queries can wait for. Interrupting one does not cancel the work."""
 
     def __init__(self, work: Deferred[Any]) -> None:
         self._waiting: list[Deferred[Any]] = []
@@ -60,7 +60,7 @@ class Once:
         return mine
 
     def wait(self, fibers: Fibers) -> Any:
-        """What came of the work. Raises ReqlOpFailedError where it failed."""
+        """Waits for the result in a fiber. Raises ReqlOpFailedError if the work failed."""
         try:
             return fibers.wait(self.result())
         except RewindError as error:
@@ -68,7 +68,7 @@ class Once:
 
 
 def open_folder(folder: Path, catalog: Catalog, table_id: int) -> StoreView:
-    """A table that a child process has brought back."""
+    """Opens a table that a child process has rebuilt."""
     reader = RocksReader(folder, READING)
     counts = {number_in(key): int.from_bytes(value, "big") for key, value in scan(reader, COUNTS_LOW, COUNTS_HIGH)}
     indexes = catalog.tables[table_id].indexes.values()
@@ -78,7 +78,7 @@ def open_folder(folder: Path, catalog: Catalog, table_id: int) -> StoreView:
 
 
 class PastRows:
-    """The rows of one moment. used: called at each read, so that idleness shows."""
+    """The rows at one target. `used` is called on every read, for idle detection."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class PastRows:
         }
 
     def _table(self, table_id: int) -> StoreView:
-        """The table's rows; waits until they are there."""
+        """Returns a table's rows, waiting for the rebuild if necessary."""
         self._used()
         view = self._views.get(table_id)
         if view is not None:
@@ -152,14 +152,14 @@ class PastRows:
         return self._table(table_id).count(table_id)
 
     def index_ready(self, index_id: int) -> bool:
-        """Indexes are brought back with their table."""
+        """Indexes are rebuilt together with their table."""
         return index_id in self._tables_of_indexes
 
     def index_progress(self, index_id: int) -> float:
         return float(self.index_ready(index_id))
 
     def close(self) -> None:
-        """Lets all tables go; queries that still read from them fail."""
+        """Closes all tables. Queries that still read from them fail."""
         self.is_closed = True
         views, self._views = self._views, {}
         for view in views.values():

@@ -1,11 +1,12 @@
-"""Restores into the running server: the tables of a moment are built beside the present ones, then get their names.
+"""Restores into the running server: past tables are built next to the live ones and then renamed into place.
 
-    request        fields of a restore, checked      work      the jobs of the table `restores`
-    attempt        a child reads the past, and a fiber writes
-    from_source    one attempt, from one source      writing   rows through the log, into a database of their own
-    received_rows  rows from a child process         grants    permissions on restored tables
-    past           where the past can be read        dry_run   what a restore would change
-    wiring         connects it to a server
+    request        validates a request
+    restore_work   runs the jobs of the table `restores`
+    past           chooses the source: local checkpoints or a vault
+    past_reader    receives rows from the child process
+    writing        writes them through the log into a scratch database
+    grants         permissions on restored tables
+    dry_run        what a restore would change
 
-One rule: nothing that the server serves changes before the last step.
+No live table changes before the last step.
 """

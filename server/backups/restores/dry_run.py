@@ -1,6 +1,6 @@
-"""What a restore would change in the present data: the counts of a dry run. Pure.
+"""Counts what a restore would insert, change and delete in the live data, for a dry run.
 
-One rule: only changes are counted. A row that is the same now as at that moment is in none of the counts.
+A row that is the same now as at the recovery target is not counted.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Row = dict[str, Any]
 
 
 def preview_tables(data: Rows, target: Target, differences: Sequence[Row]) -> Row:
-    """What becomes of the table that has the target's name. differences: from that moment until now, by table."""
+    """Previews the restore of one table. `differences` is the diff from the recovery target to now, by table."""
     source = TableName(target.source["db"], target.source["table"])
     found = next((table for table in differences if table["before"] == str(source)), None)
     counts = found or {"inserted": 0, "changed": 0, "deleted": 0}
@@ -36,7 +36,7 @@ def preview_tables(data: Rows, target: Target, differences: Sequence[Row]) -> Ro
 
 
 def preview_documents(data: Rows, target: Target, documents: Sequence[Row]) -> Row:
-    """The same for single documents: those that did not exist then are left as they are."""
+    """Previews the restore of single documents. Those that did not exist at the recovery target are left alone."""
     table = _table(data.catalog, target.name)
     counts = {"inserted": 0, "changed": 0, "deleted": 0}
     known = [document for document in documents if document["row"] is not None]

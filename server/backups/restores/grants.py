@@ -1,10 +1,10 @@
-"""The permissions on restored tables: never more than on the tables that they come from.
+"""Sets the permissions on restored tables, which must not exceed those on the tables that they come from.
 
-    table that was gone   what was granted on it comes back with it
-    replaced table        its grants hold for the one in its place
-    original              what a user is denied there is denied on the copy, whatever its name and database
+- A dropped table gets its grants back.
+- A table that replaces another takes over its grants.
+- What a user is denied on the original is denied on a copy, whatever its name and database.
 
-One rule: if somebody may use restored rows but not their original, the restore reports it.
+If a user can still read restored rows but not their original, the restore reports it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from rewinddb.proxy.reql.permissions import ADMIN, LOCAL, USERS, Rights, scope_a
 
 @dataclass(frozen=True, slots=True)
 class Copied:
-    """A table (name for people, UUIDs for grants) and the one that its rows come from."""
+    """A restored table (its display name, database UUID and table UUID) and its original."""
 
     original: Place
     name: str
@@ -45,9 +45,9 @@ class Copied:
 def grants_on(
     catalog: Catalog, copies: Iterable[Copied], replaced: Mapping[str, str]
 ) -> tuple[list[Effect], list[str]]:
-    """The effects that give each user the rights on restored tables, and what `opened_by` says of them.
+    """Returns the effects that set the permissions on restored tables, and the warnings of `opened_by`.
 
-    replaced: old UUID -> new UUID.
+    `replaced` maps the UUID of each replaced table to that of its replacement.
     """
     copies = list(copies)
     effects: list[Effect] = []
@@ -67,7 +67,7 @@ def grants_on(
 
 
 def _granted_on(catalog: Catalog, user: str, granted: dict[str, Any], copy: Copied, old: str | None) -> dict[str, Any]:
-    """A user's grants with those on one restored table. old: the table that it replaces."""
+    """Returns a user's grants, updated for one restored table. `old` is the table that it replaces."""
     target = ("", copy.table)
     if old is not None:
         scope = scope_at(granted, ("", old))
@@ -86,13 +86,13 @@ def _granted_on(catalog: Catalog, user: str, granted: dict[str, Any], copy: Copi
 
 
 def opened_by(catalog: Catalog, copies: Iterable[Copied]) -> list[str]:
-    """Sentences on who may read a table, and not the one that its rows come from."""
+    """Returns a warning for each user who can read a copy but not its original."""
     copies = list(copies)
     return [text for user, _ in _others(catalog) for text in _opened(catalog, user, rights_now(catalog, user), copies)]
 
 
 def _opened(catalog: Catalog, user: str, rights: Rights, copies: Iterable[Copied]) -> Iterator[str]:
-    """rights: those that the user gets; the catalog has those from before."""
+    """`rights` are the user's new permissions; the catalog has the previous ones."""
     for copy in copies:
         if (
             is_known(catalog, copy.original)

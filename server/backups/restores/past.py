@@ -1,7 +1,7 @@
-"""Where the past of this server can be read, and questions about it that child processes answer.
+"""Chooses the source for reading past data, and runs history queries in child processes.
 
-One rule: what this server keeps itself is asked first, since nothing is quicker. For what is older there are the
-vaults, the best one before the others. What a vault lacks of the log, as while it is paused, comes from this server's.
+Local checkpoints are tried first, because they are fastest. For older targets the vaults are tried, best first. Entries
+that a vault lacks, as while it is paused, come from the local log.
 """
 
 from __future__ import annotations
@@ -32,16 +32,18 @@ log = logging.getLogger("rewinddb.backup")
 AT_WORK: Final = (OK, STARTING)
 SHIPPING_WAIT_S: Final = 3.0
 LOOK_AGAIN_S: Final = 0.05
-MAX_AHEAD_MS: Final = 4000  # more than the log's time may be behind the system clock, and a second for rounding
-ACTIVITY_FILE: Final = "activity"  # beside the scratch folder, which is emptied at each start
+MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
+ACTIVITY_FILE: Final = "activity"  # next to the scratch directory, which is emptied at startup
 
 T = TypeVar("T")
 
 
 class Past:
-    """The past as one server knows it. folder: for what is kept between questions.
+    """This server's access to past data.
 
-    check_time: raises RewindError for a time that may be that of two moments, since the clock was just set back.
+    Args:
+        folder: the scratch directory.
+        check_time: raises RewindError for a time that is ambiguous because the clock was just set back.
     """
 
     def __init__(
@@ -66,34 +68,34 @@ class Past:
         self._folder = folder
         self._check_time = check_time
 
-    # -- questions about the past
+    # -- history queries
 
     def now_ms(self) -> int:
-        """The time that "-10m" counts from."""
+        """Returns the time from which relative targets such as "-10m" count."""
         return self._records.now_ms()
 
     def versions(self, table: str, key: Any) -> Deferred[Row]:
-        """The versions of a document, as backup/past/restore_jobs.find_versions says them."""
+        """Runs `backup.past.restore_jobs.find_versions`."""
         return self._ask({"job": "find_versions", "table": table, "key": key})
 
     def differences(
         self, first: str, second: str, names: Sequence[str], most_keys: int | None, skip: int = 0, rows: bool = False
     ) -> Deferred[Row]:
-        """What changed between two moments, as backup/past/restore_jobs.compare_moments says it."""
+        """Runs `backup.past.restore_jobs.compare_moments`."""
         order = {"job": "compare_moments", "from": first, "to": second, "names": list(names), "most_keys": most_keys}
         return self._ask({**order, "skip": skip, "rows": rows}, first, second)
 
     def activity(self, from_ms: int, to_ms: int, step_ms: int) -> Deferred[Row]:
-        """Writes and drops in the log's past, as backup/past/activity.find_activity says them."""
+        """Runs `backup.past.activity.find_activity`."""
         order = {"job": "find_activity", "from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
         return self._ask({**order, "file": str(self._folder.parent / ACTIVITY_FILE)})
 
     def writes(self, order: Row) -> Deferred[Row]:
-        """Who wrote what, as backup/past/written.find_writes says it. order: a child's job."""
+        """Runs `backup.past.written.find_writes` with the job `order`."""
         return self._ask(order, format_time(order["from_ms"]))
 
     def run_job(self, order: Row) -> Deferred[Row]:
-        """A child's job about one moment, `to`, from the best source that has it."""
+        """Runs a job about the recovery target `to`, on the best source that has it."""
         return self._ask(order, order["to"])
 
     def drop_fingerprint(self) -> tuple[int, int]:
@@ -109,7 +111,7 @@ class Past:
     def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
         """Whether the local log proves that nothing changed between an entry and a later time in the past.
 
-        Raises what `check_time` raises.
+        Propagates errors of `check_time`.
         """
         self._check_time(time_ms)
         if time_ms >= self._records.now_ms() or log_index + 1 < self._state.first_index:
@@ -127,16 +129,16 @@ class Past:
         return Deferred.fromCoroutine(asking())
 
     async def first_that_can(self, sources: Iterable[tuple[str, Row]], ask: Callable[[str, Row], Awaitable[T]]) -> T:
-        """The answer of the first source that has one; a vault with a damaged image is asked for the one before it.
+        """Returns the result from the first source that succeeds.
 
-        A source whose log was released while it was read is asked again.
-
-        Raises ChildFailed: of a failure that is no source's, or else that of the first, since the others have less.
+        A source is retried without a damaged base backup, and once if its log was released during the read. Raises
+        ChildFailed: at once for an error that is not the source's fault, or else the first source's error, since the
+        others have less.
         """
         first: ChildFailed | None = None
         for name, source in sources:
             without: list[str] = []
-            has_moved = False  # once is enough: the log is released now and then
+            has_moved = False  # one retry suffices: the log is released only occasionally
             while True:
                 try:
                     return await ask(name, {**source, "without": without})
@@ -150,15 +152,15 @@ class Past:
                     first = first or error
                     if not error.image:
                         break
-                    error.hint = ""  # it names the image that is read next
+                    error.hint = ""  # the hint names the backup that is tried next
                     without = [*without, error.image]
         assert first is not None
         raise first
 
     async def _come(self, moments: Iterable[str]) -> int:
-        """Waits for moments that are a little ahead: times are rounded, and a client's clock may be. Gives the time.
+        """Waits for targets slightly in the future, due to rounding or client clock skew. Returns the current time.
 
-        Raises EndsEarly for those that are further ahead, and what `check_time` raises.
+        Raises EndsEarly for targets further ahead, and propagates errors of `check_time`.
         """
         now_ms = self._records.now_ms()
         times = [parse_moment(moment, now_ms).time_ms or 0 for moment in moments]
@@ -176,14 +178,14 @@ class Past:
         return now_ms
 
     def vault_named(self, name: Any) -> Row | None:
-        """The access to a vault by name; None if there is none."""
+        """Returns the serialized `VaultAccess` of the named vault, or None."""
         for vault in self._records.documents(VAULTS).values():
             if vault["name"] == name:
                 return stored_access(vault).as_plain()
         return None
 
     def look(self, access: Row) -> Deferred[Row]:
-        """What a vault holds now, as backup/vaults/inventory says it."""
+        """Lists a vault; see `backup.vaults.inventory`."""
         return self._start({"job": "look", "vault": access})
 
     def _start(self, order: Row) -> Deferred[Row]:
@@ -192,10 +194,10 @@ class Past:
     # -- sources
 
     async def sources(self, moments: Sequence[str], vault: str | Row | None = None) -> list[tuple[str, Row]]:
-        """(name, fields of a child's job) of all sources that may have the moments, the best first.
+        """Returns (name, job fields) of every source that may have the targets, best first.
 
-        moments: none for all that is known. vault: only this one. Each vault comes with this server's log, which has
-        what the vault lacks.
+        Empty `moments` means the whole history, and `vault` restricts the sources to that one. Each vault is paired
+        with the local log, which has what the vault lacks.
         """
         now_ms = await self._come(moments)
         log_fields: Row = {"log": self.own_log(now_ms), "now_ms": now_ms, "is_chosen": vault is not None}
@@ -213,8 +215,7 @@ class Past:
             await self._shipped(vaults, max((self._needed_index(moment) for moment in moments), default=0))
 
         def best(vault_id: str) -> tuple[int, int]:
-            """The vault with most of the log, and of those the one that began first. For all of the past it is enough
-            that this server's log goes on where the vault ends."""
+            """Ranks vaults by archived log, then by age. For the whole history, reaching the local log is enough."""
             shipped = self._shipped_index(vault_id)
             return shipped if moments else min(shipped, self._state.first_index - 1), -vaults[vault_id]["since_index"]
 
@@ -234,7 +235,7 @@ class Past:
         return found if vault is not None else [own, *found] if is_kept else [*found, own]
 
     def _keeps(self, moments: Sequence[str]) -> bool:
-        """Whether the checkpoints of this server may lead to the moments. Only the log itself tells of a drop."""
+        """Whether the local checkpoints may reach the targets. A drop can be located only by reading the log."""
         oldest, now_ms = self._kept.oldest, self._records.now_ms()
         return (
             oldest is not None
@@ -249,7 +250,7 @@ class Past:
         )
 
     def _own_images(self, vault: str) -> Row:
-        """The images that this cluster took into a vault: name -> hash of the manifest."""
+        """Returns name -> manifest hash of the base backups that this cluster wrote to a vault."""
         taken = (image for row in self._records.documents(BACKUPS).values() for image in row["images"])
         return {
             image["image"]: image["manifest_sha256"]
@@ -258,7 +259,7 @@ class Past:
         }
 
     def own_log(self, now_ms: int) -> Row:
-        """The field `log` of a child's job."""
+        """Returns the field `log` of a child's job."""
         databases = [(uuid, database.name) for uuid, database in self._catalog().databases_by_uuid.items()]
         return {
             "folder": self._state.folder,
@@ -275,7 +276,7 @@ class Past:
         return -1 if shipping is None else shipping.shipped_index or 0
 
     def _needed_index(self, to: str) -> int:
-        """The last entry that a vault should have: all of the log as it is now, if the moment does not say less."""
+        """Returns the last entry that a vault should have for a target, or 0 for a time or a named backup."""
         moment = parse_moment(to, self._records.now_ms())
         if moment.image is not None or moment.time_ms is not None:
             return 0
@@ -283,7 +284,7 @@ class Past:
         return newest if moment.index is None else min(newest, moment.index)
 
     async def _shipped(self, vault_ids: Iterable[str], wanted: int) -> None:
-        """Gives vaults that work the time to get the log up to that entry: they are read faster than the log here."""
+        """Briefly waits for a working vault to archive up to `wanted`, since vaults are faster to read than the WAL."""
         shippings = self._archiver.shippings
         at_work = [
             vault_id for vault_id in vault_ids if vault_id in shippings and shippings[vault_id].shown_state in AT_WORK

@@ -1,12 +1,12 @@
-"""A child process that reads the past for a job, and what it hands over.
+"""Receives past rows from a child process, for restores and undos.
 
-    survey   what there is: the job checks it before anything is written
+    survey   the child reports what it found, which the job checks before anything is written
     write    a fiber writes rows while the child reads the next ones
-    result   what the child says at its end
+    result   the child's final result
 
-One rule: rows are taken in the order in which they came, and an error of the child after them. So the fiber always
-ends, too. The child sends each block packed and unpacked (`backup/past/handover`). That both are equal is not checked,
-since the child is this server's own code.
+Chunks are consumed in order, and a child's error is raised after them, so the fiber always ends. The child sends each
+chunk compressed and uncompressed (`backup/past/handover`). The two are not compared, since the child is this server's
+own code.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class RestorePorts:
-    """What restores need of the server. stall_s: for how long a child may say nothing."""
+    """The server components that restores use. `stall_s` is the timeout for a silent child."""
 
     data: Store
     fibers: FiberPool
@@ -51,8 +51,13 @@ class RestorePorts:
 
 
 class PastReader:
-    """scratch: a folder for the rows on their way. hear: gets what the child says beside them. on_read: called when the
-    child has ended; rows may still be written."""
+    """Runs one child process and receives its rows.
+
+    Args:
+        scratch: directory for the chunk files.
+        hear: receives the child's other events.
+        on_read: called when the child has exited; rows may still be being written.
+    """
 
     def __init__(
         self,
@@ -75,9 +80,9 @@ class PastReader:
         self._child: Child
 
     async def survey(self, order: Mapping[str, Any], is_watched: bool = True) -> Row:
-        """Has a child carry out the order, and gives its event `surveyed`. Raises ChildFailed.
+        """Starts the job `order` and returns its `surveyed` event. Raises ChildFailed.
 
-        is_watched: it has to say something now and then.
+        With `is_watched`, the child is killed if it stalls.
         """
         self._child = child = self._ports.children.start(order, self._on_event)
         self._job.on_cancel = child.kill
@@ -87,7 +92,7 @@ class PastReader:
         return await self._surveyed
 
     async def write(self, work: Callable[[], T]) -> T:
-        """Runs `work` in a fiber, where it takes the rows from `next_chunk`. Raises ChildFailed or RewindError."""
+        """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises ChildFailed or RewindError."""
         self._is_writing = True
         try:
             return await self._ports.fibers.run_task(work)
@@ -95,19 +100,19 @@ class PastReader:
             raise RewindError(error.message) from error
 
     async def result(self) -> Row:
-        """Raises ChildFailed."""
+        """Waits for the child's result. Raises ChildFailed."""
         await self._ended
         if isinstance(self._outcome, ChildFailed):
             raise self._outcome
         return self._outcome
 
     async def close(self) -> None:
-        """Ends the child if it still runs. Nobody uses the folder any more then."""
+        """Kills the child if it is still running and waits for it, after which the scratch directory is unused."""
         if not self._ended.called:
             self._child.kill("Its result is not needed any more.")
         await self._ended
 
-    # -- of the child
+    # -- child events
 
     def _on_event(self, event: Row) -> None:
         if event["event"] == "chunk":
@@ -132,7 +137,7 @@ class PastReader:
             self._surveyed.errback(error or ChildFailed("The child process ended before it had looked at the past."))
 
     def _watch(self) -> None:
-        """Ends a child that says nothing although it is waited for, so that the next source gets its turn."""
+        """Kills a child that is silent while it is awaited, so that the next source is tried."""
         if self._ended.called:
             return
         children = self._ports.children
@@ -142,11 +147,11 @@ class PastReader:
 
     def _tell_taken(self, count: int) -> None:
         self._child.send({"taken": count})
-        self._child.heard_s = self._ports.children.seconds()  # until now it was the child that waited
+        self._child.heard_s = self._ports.children.seconds()  # until now the child was waiting for the server
 
 
 class ReceivedRows:
-    """folder: where the blocks are put. taken: called with how many were taken so far."""
+    """The chunks that a child has put in `folder`. `taken` is called with the number consumed so far."""
 
     def __init__(self, folder: Path, fibers: Fibers, taken: Callable[[int], None]) -> None:
         self._folder = folder
@@ -156,17 +161,17 @@ class ReceivedRows:
         self._more: Done | None = None
         self._is_over = False
         self._error: RewindError | None = None
-        self._plain = bytearray()  # of one chunk after the other: memory that was used already costs less
+        self._plain = bytearray()  # reused for every chunk to avoid allocations
 
-    # -- of the child
+    # -- child events
 
     def arrived(self, event: dict[str, Any]) -> None:
-        """The event `chunk`."""
+        """Handles a `chunk` event."""
         self._waiting.append(event)
         self._wake()
 
     def ended(self, error: RewindError | None = None) -> None:
-        """No more chunks will come. `error`: there should have been more."""
+        """Marks the end of the chunks. `error` is set if the child failed."""
         self._is_over, self._error = True, error
         self._wake()
 
@@ -177,13 +182,13 @@ class ReceivedRows:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the next chunk is waited for."""
+        """Whether the fiber is waiting for a chunk."""
         return self._more is not None
 
-    # -- of the fiber
+    # -- called in the fiber
 
     def next_chunk(self) -> ReceivedChunk | None:
-        """The next rows; waits for them. None if there are no more. Raises what the child failed with."""
+        """Waits for the next chunk. Returns None at the end, or raises the child's error."""
         while not self._waiting:
             if self._error is not None:
                 raise self._error

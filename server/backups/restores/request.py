@@ -1,7 +1,6 @@
-"""Checks what a row of `rethinkdb.restores` asks for, and gives the tables with their new names.
+"""Validates a row of `rethinkdb.restores` and computes the names of the restored tables.
 
-One rule: it uses no files and no clock, so everything that can be refused is refused before anything is read or
-written.
+It does no I/O, so an invalid request is rejected before anything is read or written.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.model.kinds import TIME
 from rewinddb.model.near_names import did_you_mean
 from rewinddb.model.origin import WritingQuery
-from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (the terms come before what compiles them
+from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.proxy.reql.index_functions import compile_function
 from rewinddb.server.backups.rows import RESTORES, Fields, Row, refuse
 
 AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 MAX_KEYS: Final = 10_000
-SHOWN_TARGETS: Final = 3  # by name
+SHOWN_TARGETS: Final = 3  # tables named in the query text
 
 
 def restore_fields(asked: Row, vaults: Collection[str], now_ms: int) -> Row:
-    """The fields of the document of a restore. Raises BadSetting or ReqlOpFailedError.
+    """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
 
-    to (text or time), or undrop ("db" or "db.table"); vault (name, URL or access), image, history; databases, tables;
-    as {"from": "to"}, db_prefix, db_suffix, table_prefix, table_suffix; keys; replace, dry_run.
+    Fields: to (text or time), or undrop ("db" or "db.table"); vault (name, URL or settings), image, history; databases,
+    tables; as {"from": "to"}, db_prefix, db_suffix, table_prefix, table_suffix; keys; replace, dry_run.
     """
     fields = Fields(RESTORES, asked)
     undrop = fields.text("undrop")
@@ -74,7 +73,7 @@ def restore_fields(asked: Row, vaults: Collection[str], now_ms: int) -> Row:
 
 
 def _vault(given: Any, vaults: Collection[str]) -> str | Row | None:
-    """The name of one of the server's vaults, or or any other by URL or as an object (backup/vaults/access)."""
+    """Resolves `vault`: the name of one of the server's vaults, or another by URL or settings (`VaultAccess`)."""
     if given is None or (isinstance(given, str) and given in vaults):
         return given
     if isinstance(given, str) and "://" in given:
@@ -86,7 +85,7 @@ def _vault(given: Any, vaults: Collection[str]) -> str | Row | None:
 
 
 def _moment(to: Any, undrop: str | None, now_ms: int) -> str:
-    """The moment in words that keep their meaning."""
+    """Returns the recovery target as text, with a relative time made absolute."""
     if undrop is not None:
         if to is not None:
             raise refuse("`undrop` means the moment before the drop; give no `to` beside it.")
@@ -95,12 +94,12 @@ def _moment(to: Any, undrop: str | None, now_ms: int) -> str:
 
 
 def in_words(moment: Any) -> Any:
-    """A time as text; anything else as it is."""
+    """Converts a ReQL time to text, and returns anything else unchanged."""
     return format_time(in_reach(round(moment["epoch_time"] * 1000))) if d.is_ptype(moment, TIME) else moment
 
 
 def moment_text(to: Any, now_ms: int, field: str = "to") -> str:
-    """A time, or words for a moment, in words that keep their meaning. Raises BadSetting or ReqlOpFailedError."""
+    """Normalizes a target to text with an absolute time. Raises BadSetting or ReqlOpFailedError."""
     if d.is_ptype(to, TIME):
         return str(in_words(to))
     if not isinstance(to, str):
@@ -129,14 +128,14 @@ def _keys(fields: Fields) -> list[Any] | None:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A table to be brought back: `source` as the child described it, and its new name."""
+    """A table to restore: `source` as the child described it, and its new name."""
 
     source: Row
     name: TableName
 
 
 def targets_of(document: Row, tables: Sequence[Row]) -> list[Target]:
-    """The restored tables under their new names. Raises BadSetting where these make no sense."""
+    """Returns the tables with their new names. Raises BadSetting for an invalid or duplicate name."""
     renames = Renames.parse(f"{old}={new}" for old, new in document["as"].items())
     renames.check_meant([TableName(table["db"], table["table"]) for table in tables])
     targets: dict[TableName, Target] = {}
@@ -157,7 +156,7 @@ def targets_of(document: Row, tables: Sequence[Row]) -> list[Target]:
 
 
 def checked_targets(asked: Row, tables: Sequence[Row], catalog: Catalog) -> list[Target]:
-    """The same for a restore into this server: tables that can be made, and overwrite nothing that may not go."""
+    """Like `targets_of`, and also validates the definitions and rejects overwrites that were not requested."""
     check_definitions(tables)
     targets = targets_of(asked, tables)
     if asked["keys"] is None and not asked["replace"]:
@@ -177,13 +176,16 @@ def check_free(catalog: Catalog, targets: Sequence[Target]) -> None:
 
 
 def is_taken(catalog: Catalog, name: TableName) -> bool:
-    """Whether there is such a table now."""
+    """Whether the table exists."""
     database = catalog.databases.get(name.database)
     return database is not None and name.table in database.tables
 
 
 def check_definitions(tables: Sequence[Row]) -> None:
-    """Compiles every index and hook function: one that cannot be would end the server that applies it. UnfitArchive."""
+    """Validates names and compiles every index and hook function. Raises UnfitArchive.
+
+    An invalid function would crash the server that applies it.
+    """
     for table in tables:
         name = f"{table['db']}.{table['table']}"
         if not all(isinstance(part, str) and NAME.fullmatch(part) for part in (table["db"], table["table"])):
@@ -202,14 +204,14 @@ def _check_function(what: str, definition: Any) -> None:
         for flag in ("multi", "geo"):
             if definition.get(flag) not in (None, True, False):
                 raise UnfitArchive(f"`{flag}` is {definition[flag]!r}")
-    except Exception as error:  # whatever it is, the definition is not one that a server made
+    except Exception as error:  # any failure means that no server wrote this definition
         raise UnfitArchive(f"The function of {what} cannot be used: {error}.") from error
 
 
 def query_of(document: Row, targets: Sequence[Target]) -> WritingQuery:
-    """A restore as the log names it. document: of its row."""
+    """Returns the origin under which a restore's writes are logged."""
     names = ", ".join(str(target.name) for target in targets[:SHOWN_TARGETS])
     more = f" and {len(targets) - SHOWN_TARGETS} more" if len(targets) > SHOWN_TARGETS else ""
     what = names + more if document["keys"] is None else f"{plural(len(document['keys']), 'row', 'rows')} of {names}"
-    address = document.get("requested_from", "")  # earlier versions did not note it
+    address = document.get("requested_from", "")  # missing in rows of earlier versions
     return WritingQuery(document["requested_by"], address, f"restore of {what} to {document['to']}")

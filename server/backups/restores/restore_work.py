@@ -1,10 +1,10 @@
-"""Restores into the running server: jobs of the table `restores`.
+"""Runs the jobs of the table `restores`.
 
-    a row that was checked (request.py) ──► sources (past.py) ──► a child reads the past (past_reader.py) ──► rows go
-                                                                                        through the log (writing.py)
+    validated row (request.py) ──► sources (past.py) ──► a child reads the rows (past_reader.py) ──► they are written
+                                                                                      through the log (writing.py)
 
-One rule: the past is read from the first source that has all of it. Nothing is written before it is clear that all of
-it may be, and what a source that failed on the way brought is dropped before the next one is asked.
+The first source that has all the data is used. Nothing is written until the whole request has been validated, and the
+rows from a source that fails midway are dropped before the next is tried.
 """
 
 from __future__ import annotations
@@ -41,16 +41,13 @@ from rewinddb.storage.compactions import Compactions
 
 log = logging.getLogger("rewinddb.backup")
 
-HELD_BYTES: Final = 1 << 30  # of rows, for which compactions wait: 16 files of level 0, and writes slow down at 30
-READ_SHARE: Final = 40  # per cent of a restore that reading the past is taken for
-UNFINISHED: Final = "what an unfinished restore left is dropped"  # as the log names it
+HELD_BYTES: Final = 1 << 30  # compactions pause for this many bytes of rows: 16 level-0 files; writes slow down at 30
+READ_SHARE: Final = 40  # percentage of the progress that reading stands for
+UNFINISHED: Final = "what an unfinished restore left is dropped"  # the query text in the log
 
 
 class RestoreWork:
-    """Does the jobs of one server. folder: for scratch folders, removed when the server starts.
-
-    check_time: see `Past`.
-    """
+    """Runs one server's restores. `folder` holds scratch files, removed at startup. For `check_time`, see `Past`."""
 
     def __init__(
         self,
@@ -70,11 +67,11 @@ class RestoreWork:
         self._folder = folder
         parts = archiver, state, kept, ports.pace, folder, check_time
         self.past = Past(lambda: data.catalog, records, ports.children, *parts)
-        self._tables: TableRestore | None = None  # that are being written
+        self._tables: TableRestore | None = None  # the restore in progress
         self._has_swept = False
 
     async def restore(self, job: Job) -> Row:
-        """Does a restore and gives the fields of its row that are then known."""
+        """Runs a restore and returns the final fields of its row."""
         scratch = self._folder / f"restore-{secrets.token_hex(6)}"
         self._folder.mkdir(parents=True, exist_ok=True)
         try:
@@ -83,7 +80,7 @@ class RestoreWork:
             await self._in_thread(shutil.rmtree, scratch, True)
 
     def tick(self) -> None:
-        """To be called each second: a new leader drops what an unfinished restore left."""
+        """Called once per second. A new leader drops the leftovers of unfinished restores."""
         if not self._records.is_leader():
             self._has_swept = False
             return
@@ -98,7 +95,7 @@ class RestoreWork:
     # -- one restore
 
     async def _restore(self, job: Job, scratch: Path) -> Row:
-        """Reads the past from one source after the other until one has it."""
+        """Tries each source in turn until one succeeds."""
         asked = job.row
         warnings: list[str] = []
 
@@ -135,7 +132,7 @@ class RestoreWork:
         return {**fields, "phase": None, **written}
 
     async def _from_source(self, job: Job, scratch: Path, source: Row) -> _Restored:
-        """One attempt. Tables are written while their rows are read; single documents, and a dry run, come later."""
+        """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         asked, ports = job.row, self._ports
         order, progress = {**_order(asked, scratch), **source}, _Progress(job, ports.compactions)
         reader = PastReader(ports, job, scratch, progress.hear, ports.compactions.let_go)
@@ -157,7 +154,7 @@ class RestoreWork:
             await reader.close()
 
     async def _preview(self, asked: Row, targets: Sequence[Target], found: Row) -> list[Row]:
-        """What a restore would do to the tables as they are now: rows that it would insert, change and delete."""
+        """Counts the rows that a restore would insert, change and delete in each table."""
         if asked["keys"] is not None:
             return [preview_documents(self._data, targets[0], found["documents"])]
         names = [f"{target.source['db']}.{target.source['table']}" for target in targets]
@@ -165,7 +162,7 @@ class RestoreWork:
         return [preview_tables(self._data, target, differences["tables"]) for target in targets]
 
     async def _put_back(self, asked: Row, target: Target, found: Row) -> Row:
-        """Single documents; those that did not exist at that moment are left as they are now, and said."""
+        """Restores single documents. Those that did not exist at the target are left alone and reported."""
         documents = found["documents"]
         rows = [
             (primary_key_bytes(document["key"]), document["row"].encode())
@@ -181,7 +178,7 @@ class RestoreWork:
         size = sum(len(row) for _, row in rows)
         return {"rows": len(rows), "bytes": size, "not_there": missing, "opened": opened}
 
-    # -- what a crash left
+    # -- crash cleanup
 
     def _leftovers(self, catalog: Catalog) -> list[Any]:
         mine = None if self._tables is None else self._tables.scratch_uuid
@@ -200,7 +197,7 @@ class RestoreWork:
 
 
 class _Restored(NamedTuple):
-    """What one source gave. surveyed, found: as `backup/past/restore_jobs.bring_back` says them. written: of tables."""
+    """The result of one attempt. `surveyed` and `found` come from `restore_jobs.bring_back`; `written` has totals."""
 
     surveyed: Row
     found: Row
@@ -209,7 +206,7 @@ class _Restored(NamedTuple):
 
 
 class _Progress:
-    """Shows how far a restore is: first what the child reads, then the rows that are written."""
+    """Reports a restore's progress: first the child's reading, then the rows written."""
 
     def __init__(self, job: Job, compactions: Compactions) -> None:
         self._job = job
@@ -218,7 +215,7 @@ class _Progress:
         self._read_percent = 0.0
 
     def hear(self, event: Row) -> None:
-        """What the child says beside its rows."""
+        """Handles the child's progress events."""
         if event["event"] == "progress":
             done, _, total = event["what"].rpartition(" ")[2].partition("/")
             self._job.progress(READ_SHARE * int(done) / max(int(total), 1), 0, 0)
@@ -226,7 +223,7 @@ class _Progress:
             self._rows, self._read_percent = event["rows"], self._job.row["percent"] or 0
 
     def wrote(self, rows: int, size: int) -> None:
-        """So many rows and bytes, in all."""
+        """Reports the total rows and bytes written."""
         if size > HELD_BYTES:
             self._compactions.let_go()
         share = rows / max(self._rows, rows, 1)
@@ -234,14 +231,14 @@ class _Progress:
 
 
 def _order(asked: Row, scratch: Path) -> Row:
-    """What the child is to do, but for the source."""
+    """Returns the child's job, without the source."""
     same = {name: asked[name] for name in ("to", "image", "keys", "dry_run")}
     names = [*asked["databases"], *asked["tables"]]
     return {"job": "bring_back", **same, "history": asked.get("history"), "names": names, "scratch": str(scratch)}
 
 
 def told_restore(row: Row) -> tuple[str, str, Row]:
-    """The row of `backup_log` for a finished restore."""
+    """Describes a finished restore for `backup_log`."""
     fields = {name: row[name] for name in ("name", "rows", "bytes", "log_index", "seconds", "error")}
     fields["restore"] = row["id"]
     if row["state"] != SUCCESSFUL:

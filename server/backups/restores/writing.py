@@ -1,11 +1,9 @@
-"""Writes rebuilt tables into the running server: rows through the log like any write, in a database of its own first.
+"""Writes restored tables into the running server through the log, as packed rows in a scratch database.
 
-    restoring_<id>   tables, rows, indexes   ──one entry──►   their names, their hooks
+    restoring_<id>   tables, rows, indexes   ──one entry──►   final names, write hooks
 
-One rule: nothing is visible under its name before all of it is there. Then everything is, at one log index. A restore
-that fails or is cancelled leaves nothing, and the next leader drops what a crash left.
-
-Rows go into the log packed, as they come.
+Invariant: all tables get their names at one log index, after they are complete. A restore that fails or is cancelled
+leaves nothing, and the next leader drops what a crash left.
 """
 
 from __future__ import annotations
@@ -29,14 +27,14 @@ from rewinddb.server.backups.job_queue import Job
 from rewinddb.server.backups.restores.grants import Copied, grants_on, opened_by
 from rewinddb.server.backups.restores.request import Target, check_free, is_taken
 
-MAX_UNDER_WAY: Final = 4  # entries in the log and not yet applied: the disk writes some while the next are read
-MAX_BYTES_UNDER_WAY: Final = 16 << 20  # of rows, or one entry
+MAX_UNDER_WAY: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
+MAX_BYTES_UNDER_WAY: Final = 16 << 20  # bytes of rows in flight; a single entry may exceed it
 MAX_SHARDS: Final = 64
 LOOK_AGAIN_S: Final = 0.02
 
 
 class ReceivedChunk(NamedTuple):
-    """Some rows of a table, in the order of their keys, and the same packed as in model/packed_rows."""
+    """Rows of a table in key order, both decoded and packed as in model/packed_rows."""
 
     table_id: int
     packed: bytes
@@ -46,7 +44,7 @@ class ReceivedChunk(NamedTuple):
 
 
 class Store(Data, Protocol):
-    """The data, and commits that are waited for later."""
+    """`Data` with commits that can be awaited later."""
 
     def commit_later(
         self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None
@@ -55,16 +53,18 @@ class Store(Data, Protocol):
 
 
 def drop_effects(database: Database) -> list[Effect]:
-    """The effects that drop a database and its tables."""
+    """Returns the effects that drop a database and its tables."""
     tables: list[Effect] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
     return [*tables, (int(Kind.DROP_DATABASE), database.uuid)]
 
 
 class TableRestore:
-    """One restore of tables, to be run in a fiber.
+    """One restore of tables. Must run in a fiber.
 
-    take: waits for the next rows; None when there are no more. on_rows: called with the rows and bytes written.
-    query: as the log names the restore.
+    Args:
+        take: waits for the next chunk; returns None at the end.
+        on_rows: called with the total rows and bytes written.
+        query: the origin under which the writes are logged.
     """
 
     def __init__(
@@ -87,12 +87,12 @@ class TableRestore:
         self._on_rows = on_rows
         self.scratch_uuid = SCRATCH_UUID + str(uuid4())[len(SCRATCH_UUID) :]
         self._query = query
-        self._ids: dict[int, int] = {}  # table_id in the folder -> here
+        self._ids: dict[int, int] = {}  # table ID in the source -> new table ID
         self._sindexes: list[int] = []
         self.opened: list[str] = []  # see `grants.opened_by`
 
     def run(self) -> tuple[int, int]:
-        """Restores, and gives (rows, bytes). Raises the error; then nothing stays."""
+        """Restores the tables and returns (rows, bytes). On failure, drops what was written."""
         self._data.change_catalog(self._begin, self._query)
         try:
             written = self._write_rows()
@@ -100,7 +100,7 @@ class TableRestore:
             self._build_indexes()
             self._data.change_catalog(self._finish, self._query)
         except BaseException:
-            with suppress(ReqlError, RewindError):  # what is left then is the next leader's to drop
+            with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
                 self._data.change_catalog(self._undo, self._query)
             raise
         return written
@@ -128,7 +128,7 @@ class TableRestore:
             check_free(catalog, self._targets)
 
     def _may_keep_uuid(self, catalog: Catalog, target: Target) -> bool:
-        """A table that comes back as what it was keeps its UUID, and with it what users were granted on it."""
+        """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
         source = target.source
         is_same = target.name == TableName(source["db"], source["table"])
         return is_same and _is_uuid(source["uuid"]) and source["uuid"] not in catalog.tables_by_uuid
@@ -161,7 +161,7 @@ class TableRestore:
         return rows, size
 
     def _commit(self, chunk: ReceivedChunk) -> Callable[[], None]:
-        """Puts an entry into the log, even if that is full for a while. Gives a function that waits for its end."""
+        """Proposes a chunk, retrying while the log is overloaded. Returns a function that waits for the commit."""
         effect = (PUT_ROWS, self._ids[chunk.table_id], chunk.packed)
         made = with_rows(effect, chunk.keys, chunk.rows)
         while True:
@@ -189,7 +189,7 @@ class TableRestore:
         return effects, None
 
     def _finish(self, catalog: Catalog, unused: Callable[[], int]) -> tuple[list[Effect], None]:
-        """All tables get their names in one entry; those that are replaced go with it."""
+        """Renames all tables into place and drops those that they replace, in one entry."""
         self._check(catalog)
         self._stop_if_cancelled()
         effects: list[Effect] = []
@@ -232,7 +232,7 @@ class TableRestore:
 
 
 def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings of a table that mean the same in any cluster; replicas are this cluster's business."""
+    """Returns the table settings that are portable between clusters, which excludes replica placement."""
     shards = given.get("shards")
     is_fit = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
     return {
@@ -247,23 +247,23 @@ def _is_uuid(text: Any) -> bool:
 
 
 def _database_uuid(catalog: Catalog, target: Target, taken: set[str]) -> str:
-    """A database that comes back as what it was keeps its UUID."""
+    """A database restored under its own name keeps its UUID, if that is free."""
     uuid = target.source["db_uuid"]
     is_free = target.source["db"] == target.name.database and uuid not in catalog.databases_by_uuid
     return uuid if is_free and _is_uuid(uuid) and uuid not in taken else str(uuid4())
 
 
 def copied(target: Target, database: str, table: str) -> Copied:
-    """A target that has these UUIDs now."""
+    """Describes a target, with its new database and table UUIDs, for `grants`."""
     source = target.source
     original = Place(source["db_uuid"], source["db"], source["uuid"], source["table"])
     return Copied(original, str(target.name), database, table)
 
 
 def put_documents(data: Data, target: Target, rows: Sequence[tuple[bytes, bytes]], query: WritingQuery) -> list[str]:
-    """Puts single documents back into a table, in one entry. Raises BadSetting if it is not there, or not alike.
+    """Writes single documents back into a table in one entry, and returns the warnings of `grants.opened_by`.
 
-    Gives what `grants.opened_by` says of it.
+    Raises BadSetting if the table is missing or has another primary key.
     """
     database = data.catalog.databases.get(target.name.database)
     table = None if database is None else database.tables.get(str(target.name.table))

@@ -39,7 +39,7 @@ class ConflictFile:
                 handle.writelines(d.dumps(conflict) + b"\n" for conflict in conflicts)
 
     def page(self, offset: int) -> Row:
-        """Raises ValueError if no line begins at the offset."""
+        """Reads one page. Raises ValueError if no line starts at `offset`."""
         with self.path.open("rb") as handle:
             handle.seek(offset)
             lines = handle.readlines(PAGE_BYTES)
@@ -48,7 +48,7 @@ class ConflictFile:
 
 
 class ConflictFiles:
-    """folder: emptied when the server starts."""
+    """Keeps conflict files in `folder`, which is emptied at startup."""
 
     def __init__(self, folder: Path, call_later: Callable[..., object]) -> None:
         self._folder = folder
@@ -56,7 +56,7 @@ class ConflictFiles:
         self._complete: dict[str, ConflictFile] = {}  # by undo, oldest first
 
     def create(self, user: str) -> ConflictFile:
-        """An empty file, to be passed to `keep` or `discard`."""
+        """Creates an empty file, to be passed to `keep` or `discard`."""
         self._folder.mkdir(parents=True, exist_ok=True)
         path = self._folder / f"conflicts-{secrets.token_hex(6)}"
         path.touch(0o600)
@@ -79,7 +79,7 @@ class ConflictFiles:
         file.path.unlink(missing_ok=True)
 
     def table(self, undos: Callable[[], Mapping[str, Row]]) -> SystemTable:
-        """undos: the documents of all undos."""
+        """Builds `undo_conflicts`. `undos` returns the documents of all undos."""
 
         def row(env: Env, key: Any, form: str) -> Row | None:
             if not isinstance(key, list) or list(map(type, key)) != [str, int] or key[1] < 0:

@@ -1,4 +1,4 @@
-"""The table that gets the rows of an undo as they would be, for inspection.
+"""The `into` table of an undo, which receives the reverted rows for inspection instead of the original.
 
 A table that the undo creates is closed to users who are denied the original. The grants on an existing table never
 change.
@@ -32,10 +32,13 @@ def make_table(
     user: str,
     count: Callable[[int], int],
 ) -> tuple[list[Effect], list[str]]:
-    """The effects that make the table, if it is not there, and who may read it but not its original.
+    """Returns the effects that create the table if it is missing, and warnings about who can read it.
 
-    tables: those that the queries wrote to, as `read_changes` describes them. count: the rows of a table. Raises
-    BadSetting.
+    Args:
+        tables: those that the queries wrote to, as `read_changes` describes them.
+        count: returns a table's row count.
+
+    Raises BadSetting.
     """
     if len(tables) > 1:
         names = ", ".join(sorted(then["name"] for then in tables))
@@ -63,7 +66,7 @@ def make_table(
 
 
 def checked_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:
-    """The table, which existed when the undo began. Raises RewindError unless the user may still write the rows."""
+    """Returns the `into` table. Raises RewindError if it was dropped or the user may no longer write to it."""
     parsed = parse_name(name)
     database = catalog.databases.get(parsed.database)
     table = None if database is None else database.tables.get(str(parsed.table))

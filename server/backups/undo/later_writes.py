@@ -1,7 +1,7 @@
-"""The writes that others make while an undo runs: those after the last entry that its child process has read.
+"""Tracks the writes that others make while an undo runs, after the last entry that its child process has read.
 
-They are read from this server's log and folded per row into a scratch SQLite file, so memory is bounded however much
-is written meanwhile.
+They are read from this server's log and folded per row into a scratch SQLite file, so memory is bounded however much is
+written meanwhile.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_of
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, Row, RowHistory, Run
 
-READ_BYTES: Final = 128 << 10  # of the log between two yields
+READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
 _Written = tuple[Row, RowHistory]
-"""The first version of a row that was written, and what followed it"""
+"""The first version of a row that was written, and its later history."""
 
 _DECODER: Final = msgspec.msgpack.Decoder(_Written)
 
@@ -40,7 +40,7 @@ class RecentLog(Protocol):
 
 
 class LaterWrites:
-    """log_index: the last entry that the child has read. file: created when it is first needed."""
+    """The writes after `log_index`, the last entry that the child has read. `file` is created on demand."""
 
     def __init__(self, log: RecentLog, log_index: int, file: Path) -> None:
         self._log = log
@@ -49,9 +49,9 @@ class LaterWrites:
         self._db: sqlite3.Connection | None = None
 
     def catch_up(self, pending_keys: Mapping[int, bytes], maybe_yield: Callable[[], object]) -> None:
-        """Reads every write that was proposed so far; nothing is missed until the fiber next yields.
+        """Reads every write proposed so far. The result is complete until the fiber next yields.
 
-        pending_keys: table ID -> the key after which rows still have to be undone. Raises LogReleased.
+        `pending_keys` maps each table ID to the key after which rows remain to be undone. Raises LogReleased.
         """
         log = self._log
         while self._log_index < log.applied_index:

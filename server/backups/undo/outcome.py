@@ -1,6 +1,7 @@
-"""What became of the rows of an undo: the counts and conflicts that its row in `undos` shows.
+"""Accumulates the counts and sample conflicts that an undo's row in `undos` shows.
 
-One rule: it is kept in the log with the rows that it counts. So it is right after any crash, and its size is limited.
+They are committed together with the rows that they count, so they are correct after a crash and must be bounded in
+size.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from rewinddb.model.undo_rules import Conflict
 from rewinddb.server.backups.rows import Row
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
-MAX_CONFLICTS: Final = 50  # the same of conflicts
-MAX_OF_FIELD: Final = 20  # of these
-MAX_FIELDS: Final = 100  # whose conflicts are counted one by one
+MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted
+MAX_OF_FIELD: Final = 20  # conflicts listed per field
+MAX_FIELDS: Final = 100  # fields that are counted individually
 MAX_VALUE: Final = 200  # characters of a value's JSON
 OTHERS: Final = "..."
 SIDES: Final = ("before", "after", "now")
@@ -42,32 +43,37 @@ NOT_BEGUN: Final[Row] = {
     "done": None,
     "attempt": 1,
 }
-"""The fields of an undo that has not begun. undo: its own query ID. taken_back: the queries that it reverts.
-opened: see `restores/grants.opened_by`. done: the last row that was looked at."""
+"""The initial fields of an undo.
+
+    undo         its own query ID
+    taken_back   the queries that it reverts
+    opened       see `restores.grants.opened_by`
+    done         the last row processed
+"""
 
 
 class Outcome:
-    """document: of the undo, as far as it came before."""
+    """The running totals of an undo, initialized from its document."""
 
     def __init__(self, document: Row) -> None:
         self.counts = Counter({name: document[name] for name in COUNTS})
-        self._left_out: Counter[str] = Counter(document["left_out"])  # rows by the table that is gone
-        self._fields: Counter[str] = Counter(document["fields"])  # rows by field that gets its old value
+        self._left_out: Counter[str] = Counter(document["left_out"])  # skipped rows, by dropped table
+        self._fields: Counter[str] = Counter(document["fields"])  # reverted rows, by field
         self._returned: list[Row] = list(document["returned"])
         self._in_conflict: Counter[str] = Counter(document["in_conflict"])  # rows by field
         self._conflicts: list[Row] = list(document["conflicts"])
 
     @property
     def rows(self) -> int:
-        """How many were looked at."""
+        """The number of rows processed."""
         return self.counts.total() + self._left_out.total()
 
     def leave_out(self, table: str, rows: int) -> None:
-        """The table is gone."""
+        """Counts rows that are skipped because their table is gone."""
         self._left_out[table] += rows
 
     def show(self, table: str, key: bytes, now: bytes | None, then: bytes | None) -> None:
-        """What would become of a row: each field that gets another value, "" for a row that comes or goes."""
+        """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
         row, next_row = (MISSING if text is None else d.loads(text) for text in (now, then))
         paths = [()] if MISSING in (row, next_row) else list(changed_fields(row, next_row))
         for path in paths:
@@ -89,7 +95,7 @@ class Outcome:
             self._conflicts.append({**conflict, **{side: _shown(conflict[side]) for side in SIDES if side in conflict}})
 
     def as_plain(self) -> Row:
-        """The fields of the document."""
+        """Returns the totals as fields of the undo's document."""
         return {
             "rows": self.rows,
             **{name: self.counts[name] for name in COUNTS},
@@ -108,11 +114,11 @@ def conflict_row(table: str, key: bytes, conflict: Conflict) -> Row:
 
 
 def _at(row: Any, path: Sequence[str]) -> Any:
-    """The value of a field; MISSING where there is none."""
+    """Returns the value at `path`, or MISSING."""
     return reduce(lambda value, name: value.get(name, MISSING), path, row)
 
 
 def _shown(value: Any) -> Any:
-    """A value, or the beginning of its text where that is long."""
+    """Returns a value, or the start of its JSON text if that is long."""
     text = d.dumps(value).decode()
     return value if len(text) <= MAX_VALUE else f"{text[:MAX_VALUE]}..."

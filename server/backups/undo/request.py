@@ -24,17 +24,17 @@ from rewinddb.server.backups.rows import ACTIVE, UNDOS, Fields, Row, refuse, tim
 
 MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
-MAX_WAITING: Final = 5  # of a user
+MAX_WAITING: Final = 5  # unfinished undos per user
 SHOWN_QUERIES: Final = 3
 MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
 MAX_TEXT: Final = 300
 
 
 def undo_fields(asked: Row, now_ms: int) -> Row:
-    """The fields of the document of an undo. Raises BadSetting or ReqlOpFailedError.
+    """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
 
-    queries or query, or user, address or both with since and until; dry_run, into ("db.table"), overwrite (names of
-    fields, or "*"), delta (names of fields), tables or table, keys or key, keep_conflicts.
+    Fields: queries or query, or user, address or both with since and until; dry_run, into ("db.table"), overwrite
+    (field names, or "*"), delta (field names), tables or table, keys or key, keep_conflicts.
     """
     fields = Fields(UNDOS, asked)
     queries = [str(QueryName.parse(name)) for name in _queries(fields)]
@@ -70,7 +70,7 @@ def undo_fields(asked: Row, now_ms: int) -> Row:
 
 
 def check_asker(document: Row, user: str, undos: Iterable[Row]) -> Row:
-    """The document as another user than `admin` may have it. undos: all that there are. Raises ReqlOpFailedError."""
+    """Restricts a non-admin's undo to their own queries, and limits their pending `undos`. Raises ReqlOpFailedError."""
     if sum(undo["state"] in ACTIVE and undo["requested_by"] == user for undo in undos) >= MAX_WAITING:
         raise refuse(f"{MAX_WAITING} undos of user `{user}` are not finished; wait for them.")
     if document["queries"]:
@@ -90,7 +90,7 @@ def _queries(fields: Fields) -> list[str]:
 
 
 def _time(given: Any, field: str, now_ms: int) -> int | None:
-    """A time, or words for one, in milliseconds."""
+    """Parses a ReQL time or a time as text into Unix milliseconds."""
     if given is None:
         return None
     if d.is_ptype(given, TIME):
@@ -134,7 +134,7 @@ def _into(given: str | None) -> str | None:
 
 
 def undo_name(document: Row) -> str:
-    """An undo in a few words."""
+    """Returns a short name for an undo."""
     queries = document["queries"]
     if queries:
         more = f" and {len(queries) - SHOWN_QUERIES} more" if len(queries) > SHOWN_QUERIES else ""
@@ -144,7 +144,7 @@ def undo_name(document: Row) -> str:
 
 
 def undo_text(document: Row, queries: Sequence[Row]) -> str:
-    """What the log says of the undo's own writes. queries: as the child described them."""
+    """Returns the query text logged for the undo's own writes. `queries` are as the child described them."""
     text = f"{undo_name(document)}: {queries[0]['text']}" if len(queries) == 1 else undo_name(document)
     return text if len(text) <= MAX_TEXT else f"{text[: MAX_TEXT - 3]}..."
 

@@ -1,9 +1,9 @@
-"""Undos: jobs of the table `undos`.
+"""Runs the jobs of the table `undos`.
 
     request (request.py) ──► a child reads the rows' histories (backup/past/query_changes) ──► rows are merged and
                                                                                                written (writing.py)
 
-An undo can be interrupted anywhere. It then reads the log again, and resumes behind the last row that was written.
+An undo can be interrupted anywhere. It then reads the log again and resumes after the last row that was written.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ READ_SHARE: Final = 40  # the percentage of an undo that reading the log stands 
 PHASES: Final = {"log": ("looking for the queries", 0), "rows": ("reading the rows", READ_SHARE // 2)}
 """The child's phases: their description, and the percentage at which each begins"""
 
-MAX_READS: Final = 3  # of the log without progress, where it is released faster than it is read
+MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 OLDER_DEFAULTS: Final[Row] = {"delta": [], "tables": [], "keys": [], "keep_conflicts": False, "warnings": []}
 """Fields that an undo lacks if an earlier version began it"""
 
 
 class UndoWork:
-    """Runs the undos of one server. folder: for scratch files, emptied when the server starts."""
+    """Runs the undos of one server. `folder` holds scratch files and is emptied at startup."""
 
     def __init__(self, ports: RestorePorts, past: Past, in_thread: Callable[..., Deferred[Any]], folder: Path) -> None:
         self._ports = ports
@@ -55,7 +55,7 @@ class UndoWork:
         self.conflicts = ConflictFiles(folder, ports.children.call_later)
 
     async def undo(self, job: Job) -> Row:
-        """Runs an undo, and returns the last fields of its row."""
+        """Runs an undo and returns the final fields of its row."""
         job.row = {**OLDER_DEFAULTS, **without_record(job.row)}
         self.conflicts.forget(job.id)
         is_exported = job.row["keep_conflicts"] and job.row["done"] is None
@@ -93,7 +93,7 @@ class UndoWork:
                     raise
 
     async def _sources(self, job: Job) -> list[tuple[str, Row]]:
-        """Sources with every entry that is applied now, so that no earlier undo is taken for an ordinary write."""
+        """Returns sources that include every applied entry, so that no earlier undo is taken for an ordinary write."""
         applied = self._ports.data.applied_index
         while True:
             sources = await self._past.sources([_moment(job.row)])
@@ -103,7 +103,7 @@ class UndoWork:
             await self._ports.pace.pause(LOOK_AGAIN_S)
 
     async def _from_source(self, job: Job, scratch: Path, source: Row, conflicts: ConflictFile | None) -> None:
-        """One attempt, with the past from one source."""
+        """Makes one attempt with one source."""
         ports, row = self._ports, job.row
 
         def hear(event: Row) -> None:
@@ -154,7 +154,7 @@ def _stop_if_cancelled(job: Job) -> None:
 
 
 def _check_filter(row: Row, tables: Mapping[int, Row], present: Mapping[str, int], catalog: Catalog) -> None:
-    """Raises BadSetting if `tables` or `keys` are probably mistyped, or ambiguous. tables: those that matched."""
+    """Raises BadSetting if the filter's `tables` or `keys` look mistyped or ambiguous, given the matched `tables`."""
     written = [parse_name(then["name"]) for then in tables.values()]
     for name in map(parse_name, row["tables"]):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
@@ -177,7 +177,7 @@ def _unattributed(name: str) -> str:
 
 
 def _left_by(row: Row) -> str:
-    """What is added to the error of an undo that failed after it had written rows."""
+    """Returns the note to append to the error of an undo that failed after writing rows."""
     done = sum(row[kind] for kind in ("changed", "inserted", "deleted"))
     if row["undo"] is None or row["into"] is not None or not done:
         return ""
@@ -185,14 +185,14 @@ def _left_by(row: Row) -> str:
 
 
 def _moment(row: Row) -> str:
-    """The moment before the queries, whose rows have to be known."""
+    """Returns the recovery target from which the history must be known."""
     if row["queries"]:
         return f"index:{min(QueryName.parse(name).entry for name in row['queries'])}"
     return format_time(_ms(row["since"]))
 
 
 def _order(row: Row, catalog: Catalog) -> Row:
-    """The child's job."""
+    """Returns the child's job."""
     times = {f"{to}_ms": _ms(row[name]) for to, name in (("from", "since"), ("to", "until"))}
     return {
         "job": "read_changes",
@@ -210,7 +210,7 @@ def _ms(time: Row | None) -> int:
 
 
 def told_undo(row: Row) -> tuple[str, str, Row]:
-    """The row of `backup_log` for a finished undo."""
+    """Describes a finished undo for `backup_log`."""
     fields = {name: row[name] for name in ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")}
     fields |= {"undo": row["id"], "query": row["undo"]}
     if row["state"] != SUCCESSFUL:

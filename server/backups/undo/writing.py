@@ -1,8 +1,8 @@
-"""Applies an undo to the rows of the running server, as a query of its own that can be undone in turn.
+"""Applies an undo to the live rows, as a query of its own that can be undone in turn.
 
 As in any write, rows are read, merged and proposed without a fiber switch. Each log entry also holds the undo's
-document, with its progress and what it reverted. So no concurrent write is lost, the undo resumes after a crash or
-failover behind the last row that was written, and a repeated undo knows what is already done.
+document, with its progress and what it reverted. So no concurrent write is lost, the undo resumes after the last
+written row following a crash or failover, and a repeated undo knows what is already done.
 
 Write hooks do not run, since they would alter the old values; `request.check_table` requires `config` for that.
 """
@@ -33,22 +33,24 @@ from rewinddb.server.backups.undo.later_writes import LaterWrites
 from rewinddb.server.backups.undo.outcome import Outcome, conflict_row
 
 MAX_ROWS: Final = 500  # in one log entry
-LOOK_ROWS: Final = 20  # between two checks of the time
+LOOK_ROWS: Final = 20  # rows between two checks of the time
 TURN_S: Final = 0.005  # the longest time slice
 
 
 def present_table(catalog: Catalog, then: Row) -> Table | None:
-    """A table of the past as it is now; None if it is gone, or was replaced by one with another primary key."""
+    """Returns the current version of a past table; None if it is gone or now has another primary key."""
     table = successor_of(catalog, then["uuid"])
     return table if table is not None and table.primary_key == then["primary_key"] else None
 
 
 @dataclass(frozen=True, slots=True)
 class UndoSource:
-    """What an undo reads. take: waits for the next row histories; None when there are no more.
+    """The input of an undo.
 
-    tables: those that the queries wrote to, by ID, as `read_changes` describes them. successors: the ID that each of
-    their UUIDs led to when the log was read.
+    Attributes:
+        take: waits for the next row histories; returns None at the end.
+        tables: those that the queries wrote to, by ID, as `read_changes` describes them.
+        successors: the current table ID for each of their UUIDs, as of when the log was read.
     """
 
     take: Callable[[], ReceivedChunk | None]
@@ -58,10 +60,12 @@ class UndoSource:
 
 
 class RowUndo:
-    """One undo, to be run in a fiber.
+    """One undo. Must run in a fiber.
 
-    check: raises RewindError if it was cancelled or its user lost a permission. on_rows: called with the number of
-    rows that were examined. conflicts: gets all conflicts.
+    Args:
+        check: raises RewindError if the undo was cancelled or its user lost a permission.
+        on_rows: called with the number of rows processed.
+        conflicts: receives all conflicts.
     """
 
     def __init__(
@@ -85,7 +89,7 @@ class RowUndo:
         self._conflicts = conflicts
 
     def run(self) -> None:
-        """Undoes everything. What was written stays if that fails."""
+        """Runs the undo. On failure, the rows already written stay."""
         row = self._job.row
         if row["dry_run"]:
             self._make_into(self._data.catalog, lambda: 0)  # to fail where the real undo would
@@ -108,7 +112,7 @@ class RowUndo:
                 self._fibers.maybe_yield()
 
     def _begin(self, catalog: Catalog, unused: Callable[[], int]) -> tuple[list[Effect], None]:
-        """The undo's first entry, which gives it its query ID."""
+        """Builds the undo's first entry, which determines its query ID."""
         self._check()  # it may have been cancelled while it waited for the catalog
         made, opened = self._make_into(catalog, unused)
         self._job.update(opened=opened)
