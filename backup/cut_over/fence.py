@@ -12,6 +12,7 @@ from typing import Any, Final
 from rewinddb.backup.cut_over.connections import Connections
 from rewinddb.backup.driver_link import r
 from rewinddb.backup.selection import SYSTEM_DATABASE
+from rewinddb.backup.stored_functions import binary
 from rewinddb.model.errors import ToolFailed
 
 MARK: Final = "This table is served by RewindDB"  # in the hook's error: distinguishes a fence from other hooks
