@@ -128,6 +128,7 @@ class RestoreWork:
         if asked["dry_run"]:
             effects = await self._preview(asked, targets, found)
             return {**fields, "phase": "planned", "rows": 0, "lines": restored.surveyed["lines"], "effects": effects}
+        job.decide()  # a cancellation after the first write would report a failure for rows that are restored
         written = restored.written if asked["keys"] is None else await self._put_back(asked, targets[0], found)
         return {**fields, "phase": None, **written}
 

@@ -191,7 +191,7 @@ class TableRestore:
     def _finish(self, catalog: Catalog, unused: Callable[[], int]) -> tuple[list[Effect], None]:
         """Renames all tables into place and drops those that they replace, in one entry."""
         self._check(catalog)
-        self._stop_if_cancelled()
+        self._job.decide()
         effects: list[Effect] = []
         databases = {name: database.uuid for name, database in catalog.databases.items()}
         for target in self._targets:

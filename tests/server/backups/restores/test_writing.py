@@ -106,6 +106,10 @@ class Job:
     def update(self, **fields) -> None:
         self.phases.append(fields["phase"])
 
+    def decide(self) -> None:
+        if self.cancelled:
+            raise RewindError(self.cancelled)
+
 
 def some_rows(number: int) -> dict[bytes, bytes]:
     return {primary_key_bytes(at): b'{"b":%d,"id":%d}' % (at % 5, at) for at in range(number)}
