@@ -43,7 +43,7 @@ from rewinddb.proxy.pages import Page, Pages, files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
 from rewinddb.proxy.server_state import State
 from rewinddb.proxy.web_login import Refused, WebLogin, WebRequest
-from rewinddb.proxy.web_place import Place, header
+from rewinddb.proxy.web_place import Place, header, is_loopback
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -334,7 +334,7 @@ class HttpListener:
         path: str = "",
     ) -> None:
         names = frozenset(name.lower() for name in (socket.gethostname(), address) if name)
-        gate = WebLogin(clients, names, not _is_loopback(address), frozenset(name.lower() for name in hosts))
+        gate = WebLogin(clients, names, not is_loopback(address), frozenset(name.lower() for name in hosts))
         make_site: Any = _Site
         root = Root(clients, gate, pages, path)
         site = make_site(root, requestFactory=partial(_Request, root), timeout=_REQUEST_TIMEOUT_S, reactor=reactor)
@@ -361,7 +361,3 @@ class HttpListener:
         if self._listening is not None:
             listening, self._listening = self._listening, None
             await defer.maybeDeferred(listening.stopListening)
-
-
-def _is_loopback(address: str) -> bool:
-    return address in ("localhost", "::1") or address.startswith("127.")

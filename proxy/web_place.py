@@ -80,11 +80,11 @@ def place_of(request: Any, own_names: Collection[str], settings_names: Collectio
     scheme = ""
     if origin is not None:
         scheme = _check_origin(origin, (name, port), forwarded, own_port, settings_names)
-    is_loopback = name == "localhost" or _is_ip(name, lambda ip: ip.is_loopback)
+    is_local = is_loopback(name)
     by_tls = bool(request.isSecure())
     # A page over HTTPS that reaches a plain port came through a proxy that has a certificate for that name.
     has_own_name = by_tls or scheme == "https" or _is_ip(name) or _matches(name, {*own_names, *settings_names})
-    is_here = is_loopback or ((name in own_names or _is_ip(name)) and port == own_port)
+    is_here = is_local or ((name in own_names or _is_ip(name)) and port == own_port)
     # By default nginx forwards with HTTP/1.0 and adds no header. Simple scrapers look the same, and only read metrics.
     is_passed_on = _has_proxy_header(request) or (is_http_1_0 and not _is_scrape(request))
     return Place(
@@ -129,6 +129,11 @@ def _check_origin(
 def _matches(name: str, known: Collection[str]) -> bool:
     """Whether a name is among the known ones, where `*.example.org` matches all subdomains."""
     return name in known or any(one.startswith("*.") and name.endswith(one[1:]) for one in known)
+
+
+def is_loopback(host: str) -> bool:
+    """Whether a host is `localhost` or a loopback address. A name such as `127.example.com` is neither."""
+    return host == "localhost" or _is_ip(host, lambda ip: ip.is_loopback)
 
 
 def _is_ip(name: str, fits: Callable[[Any], bool] = lambda ip: True) -> bool:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting
+from rewinddb.proxy.web_place import is_loopback
 from rewinddb.server.process.initial_data import initial_password
 
 log = logging.getLogger("rewinddb.server")
@@ -35,7 +36,7 @@ def check_password(settings: Settings, has_password: bool) -> None:
 
 def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> None:
     """Logs a warning if the driver port is exposed and `admin` has no password."""
-    if not has_password and not _is_loopback(settings.driver.address):
+    if not has_password and not is_loopback(settings.driver.address):
         log.warning(
             "the user admin has no password, and drivers can connect from other machines: anybody who reaches "
             "%s port %d can read and change everything",
@@ -47,8 +48,4 @@ def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> N
 def _open_address(settings: Settings) -> str:
     """Returns a non-loopback address on which clients can log in, or ""."""
     addresses = [settings.driver.address, *([settings.http.address] if settings.http.enabled else [])]
-    return next((address for address in addresses if not _is_loopback(address)), "")
-
-
-def _is_loopback(address: str) -> bool:
-    return address in ("localhost", "::1") or address.startswith("127.")
+    return next((address for address in addresses if not is_loopback(address)), "")
