@@ -190,6 +190,7 @@ class Exchange:
             attempt += 1
             self._lines.clear()
             self._body.clear()
+            self._prepare_method(curl)  # each attempt sends the body from its start
             left_ms = int((self._deadline - time.monotonic()) * 1000)
             curl.setopt(pycurl.TIMEOUT_MS, max(1, left_ms))
             try:
@@ -254,7 +255,6 @@ class Exchange:
             curl.setopt(pycurl.PASSWORD, request.login.password.encode())
         for cookie in request.cookies:
             curl.setopt(pycurl.COOKIELIST, cookie.encode())
-        self._prepare_method(curl)
 
     def _prepare_method(self, curl: Any) -> None:
         method, body = self._request.method, self._request.body or b""

@@ -132,6 +132,9 @@ async def test_what_may_pass_is_tried_again(clients, site):
     Handler.failures = 2
     response = await fetch(clients(), "GET", f"{site}/shaky", attempts=2)
     assert (response.status, response.body) == (503, b"later")
+    Handler.failures = 1
+    response = await fetch(clients(), "PUT", f"{site}/shaky", attempts=2, body=b"payload")
+    assert json.loads(response.body)["body"] == "payload"
     with pytest.raises(WebFailure, match="no attempts allowed"):
         await fetch(clients(), "GET", f"{site}/shaky", attempts=0)
 
