@@ -208,9 +208,10 @@ class _XzReader(io.RawIOBase):
         while not data:
             source = b""
             if self._lzma.eof:
-                source = self._lzma.unused_data or self._raw.read(_READ_BYTES)
-                if not source.lstrip(b"\0"):
-                    return 0
+                source = self._lzma.unused_data
+                while not (source := source.lstrip(b"\0")):  # zeros may pad each stream
+                    if not (source := self._raw.read(_READ_BYTES)):
+                        return 0
                 self._lzma = self._decompressor()
             elif self._lzma.needs_input:
                 source = self._raw.read(_READ_BYTES)

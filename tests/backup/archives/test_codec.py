@@ -48,6 +48,8 @@ def test_parts_may_end_where_a_piece_that_is_read_ends(monkeypatch, packing):
 
 def test_what_formats_allow_between_and_behind_their_parts():
     assert unpacked(PACK["xz"](TEXT) + bytes(8)) == TEXT
+    for padding in (8, 4 << 20):
+        assert unpacked(PACK["xz"](TEXT) + bytes(padding) + PACK["xz"](b"more")) == TEXT + b"more"
     skipped = b"\x50\x2a\x4d\x18\x04\0\0\0note"
     assert unpacked(PACK["zst"](TEXT) + skipped + PACK["zst"](TEXT) + skipped) == 2 * TEXT
 
