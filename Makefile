@@ -19,7 +19,7 @@ ARGS ?=
 SUITES ?= ../shared
 TESTS := tests -q -rfEs -n 2 --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
-REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 4 --dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
+REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 6 --dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 

@@ -12,14 +12,27 @@ from integration import ROOT, named_hosts, small_disk
 from integration.rethinkdb_process import BINARY
 
 EXTENDED = (
+    "test_beside_rethinkdb.py*",
+    "test_branches.py::test_a_hundred_branches*",
     "test_console*",
     "test_cut_over_apps.py*",
     "test_drivers_js.py*",
+    "test_first_steps.py*",
     "test_install.py*",
+    "test_many_feeds.py*",
+    "test_open_files.py*",
+    "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
+    "test_peers.py::*of_compose*",
+    "test_query_limits.py*",
+    "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",
     "test_soak.py*",
+    "test_user_limits.py*",
 )
-"""Slow tests of features that cannot lose or corrupt data. A test that protects data does not belong here."""
+"""Slow tests of features that cannot lose or corrupt data, and repetitions of tests that CI runs.
+
+The only test of a guarantee about data does not belong here. A single case can also have the marker `extended`.
+"""
 
 
 @functools.cache

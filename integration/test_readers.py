@@ -25,7 +25,7 @@ from tests import pem
 
 ROWS = r.table("rows")
 CACHE = ("--cache-bytes", "400000000")
-READS = 100_000
+READS_PER_ROUND = 5000
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT)}
 BLIND = {"command": (sys.executable, "-m", "integration.altered_server", "blind"), "environment": ENVIRONMENT}
 GIVEN_AWAY = {"command": BY_READERS, "environment": ENVIRONMENT}
@@ -48,11 +48,11 @@ def connect_until(server):
             assert server.is_running
 
 
-def test_no_read_misses_an_acknowledged_write(start, rng):
+def test_no_read_misses_an_acknowledged_write(start, rng, rounds):
     server = start("--readers", "3", *CACHE)
     wait_for_readers(server, 3)
     watchers = Watchers(server, rng, 8, 24)
-    watchers.run(READS, kill_every_s=3.0)
+    watchers.run(READS_PER_ROUND * rounds, kill_every_s=1.5)
     watchers.close()
     assert watchers.stale == 0
     assert watchers.lost > 0
@@ -63,7 +63,7 @@ def test_without_a_look_at_the_page_reads_miss_writes(start, rng):
     server = start("--readers", "3", *CACHE, **BLIND)
     wait_for_readers(server, 3)
     watchers = Watchers(server, rng, 8, 24)
-    watchers.run(READS // 20)
+    watchers.run(READS_PER_ROUND)
     watchers.close()
     assert watchers.stale > 0
 
