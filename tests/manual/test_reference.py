@@ -5,6 +5,8 @@ With WRITE_DOCS=1, as in `make docs`, the generated pages are rewritten first.
 
 import os
 import re
+import subprocess
+import sys
 
 import pytest
 
@@ -14,8 +16,16 @@ from tests.manual.reference import ROOT
 from tests.whole_server import whole_server
 
 DOCS = ROOT / "docs"
+
+
+def commands_page():
+    """In a new process: click caches a command's help option, whose names depend on how a test first invoked it."""
+    code = "from tests.manual.reference import commands; print(commands(), end='')"
+    return subprocess.check_output([sys.executable, "-X", "utf8", "-c", code], cwd=ROOT, encoding="utf-8")
+
+
 PAGES = {
-    "commands.md": reference.commands,
+    "commands.md": commands_page,
     "issues.md": reference.issues,
     "metrics.md": reference.metrics,
     "python-api.md": reference.python_api,

@@ -68,6 +68,10 @@ class Job:
     def progress(self, percent: float, rows: int, size: int) -> None:
         self.update(percent=percent, rows=rows, bytes=size)
 
+    def decide(self) -> None:
+        if self.cancelled:
+            raise RewindError(self.cancelled)
+
 
 class Server:
     """Children, fibers and compactions, as they are asked for."""
