@@ -59,3 +59,8 @@ def pytest_collection_modifyitems(items):
         for seed, item in seeded:
             if seed not in quick:
                 item.add_marker(pytest.mark.slow)
+
+
+def pytest_runtest_teardown():
+    """The command line sets this for its children. A test that invokes it in process must not affect later tests."""
+    os.environ.pop("PYTHONSAFEPATH", None)

@@ -62,8 +62,9 @@ class FileCertificate(CertificateOptions):
         except (OSError, ValueError, TypeError) as error:
             raise BadSetting(f"tls: {reading} cannot be used: {error}") from error
         except SSL.Error as error:
-            reasons = ", ".join(reason for *_, reason in error.args[0]) if error.args else ""
-            raise BadSetting(f"tls: {reading} cannot be used: {reasons or repr(error)}") from error
+            # OpenSSL's error queue may begin with leftovers of an earlier failure on this thread.
+            reason = error.args[0][-1][-1] if error.args and error.args[0] else repr(error)
+            raise BadSetting(f"tls: {reading} cannot be used: {reason}") from error
 
     def reload(self) -> None:
         """Reloads the files for new connections. Raises BadSetting, and then keeps the old certificate."""
