@@ -147,6 +147,8 @@ class Past:
                         raise
                     if error.kind == LogMoved.__name__ and not has_moved:
                         has_moved = True
+                        if "log" in source:  # the same description would name the released segments again
+                            source = {**source, "log": {**source["log"], **self._kept.as_plain()}}
                         continue
                     log.warning("%s cannot tell of the past: %s", name, error)
                     first = first or error

@@ -53,7 +53,7 @@ def release_log(world):
     world.ask(r.table("t").insert({"id": 11}))
     store.release_before(store.last_index())
     assert store.first_index() > 1
-    world.until(lambda: len(list(world.folder.log.glob("0*.wal"))) == 1)
+    world.until(lambda: len(list(world.folder.log.glob("0*.wal"))) == len(store.segments) == 1)
 
 
 def damage(world, vault, pattern):
