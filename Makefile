@@ -23,7 +23,7 @@ REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 6 --dist lo
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
-FOLDERS := backup conf consensus model proxy server storage wal src/rewinddb
+FOLDERS := app backup branches cli conf consensus dump migration model proxy reql server storage wal src/rewinddb
 
 .PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
 	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
@@ -31,13 +31,13 @@ FOLDERS := backup conf consensus model proxy server storage wal src/rewinddb
 .NOTPARALLEL:
 
 demo: .venv/.compiled  ## the example of the README against a server of its own, then stop
-	$(BIN)/python -m rewinddb.server.commands.demo
+	$(BIN)/python -m rewinddb.cli.demo
 
 serve: .venv/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/
 	$(BIN)/rewinddb serve --config conf/single.yaml
 
 cluster: .venv/.compiled  ## three servers on this machine, until Ctrl-C (docs/cluster.md)
-	$(BIN)/python -m rewinddb.server.commands.local_cluster
+	$(BIN)/python -m rewinddb.cli.local_cluster
 
 test: .venv/.tools .venv/.compiled  ## the unit tests, with a fifth of the random examples and seeds
 	HYPOTHESIS_PROFILE=quick $(BIN)/pytest $(TESTS) -m "not slow"
@@ -112,7 +112,7 @@ pictures: .venv/.tools  ## the console's pictures in docs/ (needs chromedriver; 
 	$(BIN)/python -m integration.console_pictures docs/pictures
 
 docs: .venv/.tools  ## regenerates the reference pages in docs/ from the code
-	$(BIN)/python -m rewinddb.server.commands.compatibility > docs/compatibility.md
+	$(BIN)/python -m rewinddb.cli.compatibility > docs/compatibility.md
 	WRITE_DOCS=1 $(BIN)/pytest tests/manual -q
 
 site: .venv/.site  ## the manual as a searchable site in build/site/; fails on a broken link

@@ -28,8 +28,8 @@ import click
 from rethinkdb import r
 
 from benchmarks import app_user
-from rewinddb.backup.child import ASKED_NICENESS, NICENESS
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.worker import INTERACTIVE_NICENESS, NICENESS
 
 BIN = Path(sys.executable).parent
 WRITERS = 2
@@ -252,7 +252,9 @@ def restores(server: ServerProcess, folder: Path, rows: int, tools: bool) -> Non
     say("restore, running", running.per_s(rows, size))
     if tools:
         drop_rows(server)
-        restored = tool(server, ASKED_NICENESS, "rethinkdb-restore", str(folder / "dump.tar.gz"), "-i", "bench.rows")
+        restored = tool(
+            server, INTERACTIVE_NICENESS, "rethinkdb-restore", str(folder / "dump.tar.gz"), "-i", "bench.rows"
+        )
         assert count_rows(server) == rows
         say("rethinkdb-restore", restored.per_s(rows, size))
         say("", f"new folder: {new.times(restored)}; running server: {running.times(restored)}")

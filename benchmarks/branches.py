@@ -22,7 +22,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from benchmarks.mixed_load import TABLE, Gets, process
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 BATCH = 5000
 PAUSE_S = 1.0  # between two branches, while gets are measured

@@ -22,10 +22,10 @@ import click
 import psutil
 from rethinkdb import r
 
-from rewinddb.backup.past.checkpoints import checkpoints_in
-from rewinddb.backup.past.rebuild import rebuild
-from rewinddb.backup.past.restore_jobs import find_source
-from rewinddb.server.process.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.backup.recovery.checkpoints import list_checkpoints
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.restore_jobs import plan_source
 
 HASTY = (sys.executable, "-m", "integration.altered_server", "hasty")
 TURN_S = 8.0
@@ -88,7 +88,7 @@ def compare_gets(folder: Path, rows: int) -> None:
     for name, turns in found.items():
         took = sorted(one for times, _ in turns for one in times)
         p99, longest, used = took[len(took) * 99 // 100], took[-1], sum(used for _, used in turns)
-        count = len(checkpoints_in(folder / name / "checkpoints"))
+        count = len(list_checkpoints(folder / name / "checkpoints"))
         click.echo(
             f"checkpoints: {name} ({count}): p99 {p99 * 1e3:.1f} ms, longest {longest * 1e3:.0f} ms, {used:.1f} s"
         )
@@ -99,7 +99,7 @@ def compare_gets(folder: Path, rows: int) -> None:
 def time_rebuild(folder: Path, rows: int, changes: int) -> None:
     """As a child process of the server does it, with just one checkpoint from before the changes."""
     data = folder / "each second"
-    name = checkpoints_in(data / "checkpoints")[-1].name
+    name = list_checkpoints(data / "checkpoints")[-1].name
     with ServerProcess(data) as server, server.connect() as conn:
         dice = Random(2)
         for _ in range(changes):
@@ -110,7 +110,7 @@ def time_rebuild(folder: Path, rows: int, changes: int) -> None:
     now_ms = time.time_ns() // 1_000_000
     kept = {"folder": str(data / "checkpoints"), "names": [name]}
     log = {"folder": str(data / "log"), "last_index": 1 << 60, "databases": [], "now_ms": now_ms, "checkpoints": kept}
-    _, source = find_source({"to": "latest", "names": [], "now_ms": now_ms, "log": log})
+    _, source = plan_source({"to": "latest", "names": [], "now_ms": now_ms, "log": log})
     began = time.process_time()
     rebuilt = rebuild(source, folder / "then", lambda what, done, total: None)
     used = time.process_time() - began

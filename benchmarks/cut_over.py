@@ -16,8 +16,8 @@ from typing import Any
 
 import click
 
-from integration.cut_over_kit import Front, Writers, compare, cut_over, make_shop, prepared
-from integration.following_kit import SHOP, Rewind
+from integration.cutover_kit import Front, Writers, compare, cut_over, make_shop, prepared
+from integration.replication_kit import SHOP, Rewind
 from integration.rethinkdb_process import BINARY, RethinkDB
 
 ROW = {"name": "lorem ipsum dolor sit amet " * 8, "tags": ["a", "b"], "sub": {"x": 1.5, "y": None}}

@@ -19,7 +19,7 @@ import click
 
 from benchmarks import app_user
 from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 CACHE_MB: Final = 4096
 

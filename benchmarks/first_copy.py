@@ -26,7 +26,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 DUMP = Path(sys.executable).parent / "rethinkdb-dump"
 SHOP = r.db("shop")

@@ -19,7 +19,7 @@ import click
 from rethinkdb import r
 
 from benchmarks.closed_loop import encode, run
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 ROWS: Final = 2000
 BATCH: Final = 200

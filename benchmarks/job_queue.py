@@ -13,7 +13,7 @@ from rethinkdb import r
 
 from benchmarks.closed_loop import encode, run
 from benchmarks.operations import key
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 TABLE = r.table("jobs")
 ROWS = 100_000

@@ -24,7 +24,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from integration.readers_kit import wait_for_readers
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 DOCS: Final = r.table("docs")
 OLD: Final = DOCS.filter(r.row["age"] > 30)

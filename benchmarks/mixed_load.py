@@ -28,8 +28,8 @@ import click
 from rethinkdb import r
 
 from benchmarks import app_user
-from integration.raw_driver import CONTINUE, Crowd, RawDriver, encode
-from rewinddb.server.process.server_process import ServerProcess
+from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode
+from rewinddb.app.server_process import ServerProcess
 
 BIN = Path(sys.executable).parent
 BATCH = 200
@@ -137,7 +137,7 @@ def loads(port: int, over: Any) -> None:
 
 def feeds(port: int, over: Any) -> None:
     """A thousand feeds, and a writer that waits for its own."""
-    crowd = Crowd(port, 10, app_user.driver)
+    crowd = DriverPool(port, 10, app_user.driver)
     for driver in crowd.drivers:
         for token in range(100):
             driver.say(token, encode(TABLE.changes()))

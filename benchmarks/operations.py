@@ -19,7 +19,7 @@ import click
 from rethinkdb import r
 
 from benchmarks.closed_loop import Cost, encode, run
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 BATCH = 200
 CITIES = 50

@@ -21,8 +21,8 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds, run
-from integration.raw_driver import CONTINUE, Crowd, RawDriver, encode, resident_bytes
-from rewinddb.server.process.server_process import ServerProcess
+from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
+from rewinddb.app.server_process import ServerProcess
 
 BATCH = 200
 CONNECTIONS = 4
@@ -61,7 +61,7 @@ class Watch:
 
 def load(server: ServerProcess, first: int, last: int, until_s: float = 3600.0) -> int:
     """Loads rows as fast as the server takes them; how many it took."""
-    crowd, bodies, done = Crowd(server.port, CONNECTIONS, app_user.driver), batches(first, last), 0
+    crowd, bodies, done = DriverPool(server.port, CONNECTIONS, app_user.driver), batches(first, last), 0
     open_count = 0
 
     def send(driver: RawDriver) -> None:

@@ -16,9 +16,9 @@ from random import Random
 import click
 
 from rewinddb.model.effect import Effect, Kind, encode
-from rewinddb.storage.bulk import BulkLoad
+from rewinddb.storage.bulk_load import BulkLoad
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import Engine, WriteSet
-from rewinddb.storage.image import Image
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.rocks import RocksEngine
@@ -154,7 +154,7 @@ def images(bench: Bench, folder: Path) -> Iterator[tuple[str, float]]:
     bench.machine.checkpoint(folder / "copy")
     yield "checkpoint with its flush, ms", (time.perf_counter() - begun) * 1e3
     begun = time.perf_counter()
-    image = Image(folder / "copy")
+    image = CheckpointReader(folder / "copy")
     yield "opening an image, ms", (time.perf_counter() - begun) * 1e3
     yield "image, µs a row", measure(lambda: sum(len(block.rows) for block in image.all_blocks()))
     loads = iter(range(ROUNDS))

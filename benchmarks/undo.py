@@ -18,7 +18,7 @@ import psutil
 from rethinkdb import r
 
 from benchmarks.backup import BATCH, DB, MB, SYSTEM, Took, rewinddb
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 FEW = 2300
 LOOK_S = 0.02

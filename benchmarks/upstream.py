@@ -19,7 +19,7 @@ from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds
 from integration.raw_driver import RawDriver, encode
 from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 GETS = 200
 ROWS = 1000

@@ -24,13 +24,13 @@ import click
 import uvloop
 from twisted.internet.defer import Deferred, succeed
 
-from rewinddb.consensus.core import Config
+from rewinddb.consensus.core import RaftConfig
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState
 from rewinddb.consensus.node import Node
+from rewinddb.wal.async_sync import AsyncSyncer, open_aio_syncer
 from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import Kind, Record, encode_all
-from rewinddb.wal.syncs import Syncs, kernel_syncs
 from rewinddb.wal.writer import LogWriter
 
 WRITERS = (1, 16, 64)
@@ -132,7 +132,7 @@ class ThreadLog:
         self._next_release = 2 * RELEASE_ENTRIES
         self._waiting: list[tuple[bytes, Callable[[], None]]] = []
 
-    def _syncs(self, folder: Path) -> Syncs | None:
+    def _syncs(self, folder: Path) -> AsyncSyncer | None:
         return None
 
     def commit(self, payload: bytes, done: Callable[[], None]) -> None:
@@ -164,8 +164,8 @@ class ThreadLog:
 class KernelLog(ThreadLog):
     """The same where the kernel syncs short groups."""
 
-    def _syncs(self, folder: Path) -> Syncs | None:
-        return kernel_syncs(folder, self._loop)
+    def _syncs(self, folder: Path) -> AsyncSyncer | None:
+        return open_aio_syncer(folder, self._loop)
 
 
 class Nothing:
@@ -193,14 +193,16 @@ class NodeLog:
     """A group of one."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, folder: Path) -> None:
-        self._store = LogStore(folder / "node", syncs=kernel_syncs(folder, loop))
+        self._store = LogStore(folder / "node", syncs=open_aio_syncer(folder, loop))
         self._store.bootstrap(ConfState(voters=(1,)))
 
         def at_once(call: Callable[[], int]) -> Deferred[int]:
             return succeed(call())
 
         reactor: Any = LoopReactor(loop)
-        self._node = Node(Config(1), self._store, Nothing(), reactor=reactor, soon=loop.call_soon, in_thread=at_once)
+        self._node = Node(
+            RaftConfig(1), self._store, Nothing(), reactor=reactor, soon=loop.call_soon, in_thread=at_once
+        )
         self._node.start()
         while not self._node.can_serve:
             loop.run_until_complete(asyncio.sleep(0))

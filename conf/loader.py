@@ -14,11 +14,11 @@ from types import UnionType
 from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.file_names import VARIABLE, has_variable, with_home
+from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
 
 T = TypeVar("T")
 
-_SAY = {bool: "true or false", str: "text"}
+_TYPE_NAMES = {bool: "true or false", str: "text"}
 
 
 def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
@@ -32,17 +32,17 @@ def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
 def build(cls: type[T], raw: Any) -> T:
     """An instance of the dataclass `cls` from nested mappings; raises BadSetting with every mistake found."""
     mistakes: list[str] = []
-    built = _section(cls, raw, "", mistakes)
+    built = _build_section(cls, raw, "", mistakes)
     if mistakes:
         raise BadSetting("\n".join(mistakes))
     return cast(T, built)
 
 
-def _section(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
+def _build_section(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
     if raw is None:
         raw = {}
     if not isinstance(raw, Mapping):
-        mistakes.append(f"{at.rstrip('.')}: found {say_found(raw)}; allowed: a section of settings")
+        mistakes.append(f"{at.rstrip('.')}: found {describe_value(raw)}; allowed: a section of settings")
         return None
     known = {field.name: field for field in fields(cls)}
     kinds = get_type_hints(cls)
@@ -52,47 +52,47 @@ def _section(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
             mistakes.append(f"{at}{key}: no such setting; known here: {', '.join(sorted(known))}")
         elif get_origin(kinds[key]) is tuple:
             inner = get_args(kinds[key])[0]
-            make = _texts if inner is str else partial(_sections, inner)
+            make = _parse_strings if inner is str else partial(_build_sections, inner)
             values[key] = make(value, f"{at}{key}", mistakes)
         elif is_dataclass(kinds[key]):
-            values[key] = _section(cast(type[Any], kinds[key]), value, f"{at}{key}.", mistakes)
+            values[key] = _build_section(cast(type[Any], kinds[key]), value, f"{at}{key}.", mistakes)
         else:
-            wrong = _wrong(kinds[key], value, known[key].metadata) or _left_open(value, known[key].metadata)
+            wrong = _check_value(kinds[key], value, known[key].metadata) or _check_variables(value, known[key].metadata)
             if wrong:
-                found = "a value that is not shown" if known[key].metadata.get("secret") else say_found(value)
+                found = "a value that is not shown" if known[key].metadata.get("secret") else describe_value(value)
                 mistakes.append(f"{at}{key}: found {found}; allowed: {wrong}")
             elif known[key].metadata.get("is_file"):
                 try:
-                    value = with_home(value)
+                    value = expand_home(value)
                 except BadSetting as error:
                     mistakes.append(f"{at}{key}: {error}")
             values[key] = value
     return cls(**values) if not mistakes else None
 
 
-def _sections(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
+def _build_sections(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
     """Builds a list of sections of type `cls`."""
     if raw is None:
         raw = []
     if not isinstance(raw, list):
-        mistakes.append(f"{at}: found {say_found(raw)}; allowed: a list of sections")
+        mistakes.append(f"{at}: found {describe_value(raw)}; allowed: a list of sections")
         return None
-    return tuple(_section(cls, item, f"{at}[{number}].", mistakes) for number, item in enumerate(raw))
+    return tuple(_build_section(cls, item, f"{at}[{number}].", mistakes) for number, item in enumerate(raw))
 
 
-def _texts(raw: Any, at: str, mistakes: list[str]) -> tuple[str, ...]:
+def _parse_strings(raw: Any, at: str, mistakes: list[str]) -> tuple[str, ...]:
     """Parses a list of strings, or one comma-separated string."""
     parts = [part.strip() for part in raw.split(",")] if isinstance(raw, str) else [] if raw is None else raw
     if not isinstance(parts, list) or not all(isinstance(part, str) for part in parts):
-        mistakes.append(f"{at}: found {say_found(raw)}; allowed: a list of texts")
+        mistakes.append(f"{at}: found {describe_value(raw)}; allowed: a list of texts")
         return ()
     return tuple(filter(None, parts))
 
 
-def _wrong(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
+def _check_value(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
     """Describes the allowed values if `value` is invalid; otherwise returns an empty string."""
     if get_origin(kind) in (Union, UnionType):
-        wrongs = [_wrong(one, value, limits) for one in get_args(kind)]
+        wrongs = [_check_value(one, value, limits) for one in get_args(kind)]
         return "" if "" in wrongs else " or ".join(wrongs)
     if get_origin(kind) is Literal:
         *others, last = get_args(kind)
@@ -103,11 +103,11 @@ def _wrong(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
         fits = type(value) is int and low <= value <= high
         return "" if fits else f"a whole number from {low} to {high}"
     if type(value) is not kind:
-        return _SAY[kind]
+        return _TYPE_NAMES[kind]
     return "" if value or not limits.get("needed") else "text that is not empty"
 
 
-def _left_open(value: Any, limits: Mapping[str, Any]) -> str:
+def _check_variables(value: Any, limits: Mapping[str, Any]) -> str:
     """Describes the allowed values if `value` has an unexpanded variable; otherwise returns an empty string."""
     if not isinstance(value, str):
         return ""
@@ -120,7 +120,7 @@ def _left_open(value: Any, limits: Mapping[str, Any]) -> str:
     return "a text whose variables are filled in, which the server does not do" if is_open else ""
 
 
-def say_found(value: Any) -> str:
+def describe_value(value: Any) -> str:
     """Formats a value for an error message."""
     kind = {bool: "", int: "", str: "the text ", float: "the number ", type(None): "nothing"}.get(type(value))
     if kind is None:

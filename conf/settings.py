@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from rewinddb.conf.loader import build, override
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.file_names import with_home
+from rewinddb.model.user_paths import expand_home
 
 _IDENTITY = "identity.json"  # each data directory has one
 _HOST = re.compile(r"(\*\.)?[^\s:/*?#@,\[\]]+")
@@ -24,14 +24,14 @@ MIB = 1 << 20
 GIB = 1 << 30
 
 
-def whole(default: int, low: int, high: int) -> Any:
+def integer(default: int, low: int, high: int) -> Any:
     """An integer field with inclusive limits."""
     return field(default=default, metadata={"low": low, "high": high})
 
 
 def port(default: int) -> Any:
     """A TCP port field; 0 selects any free port."""
-    return whole(default, 0, 65535)
+    return integer(default, 0, 65535)
 
 
 def text(default: str) -> Any:
@@ -62,7 +62,7 @@ class Server:
     name: str = ""
     data_dir: str = file_name("rewinddb_data")
     expect_data: bool = False
-    shutdown_timeout_ms: int = whole(10_000, 0, 600_000)
+    shutdown_timeout_ms: int = integer(10_000, 0, 600_000)
     readers: int | Literal["auto"] = field(default="auto", metadata={"low": 0, "high": 256})
 
 
@@ -91,8 +91,8 @@ class Cluster:
     peers: tuple[str, ...] = ()
     secret_file: str = file_name()
     as_new_cluster: bool = False
-    recovery_wait_ms: int = whole(20_000, 0, 86_400_000)
-    election_timeout_ms: int = whole(600, 100, 60_000)
+    recovery_wait_ms: int = integer(20_000, 0, 86_400_000)
+    election_timeout_ms: int = integer(600, 100, 60_000)
     tls: Tls = Tls()
 
 
@@ -111,31 +111,31 @@ class Http:
 class Storage:
     cache_bytes: int | Literal["auto"] = field(default="auto", metadata={"low": 8 * MIB, "high": 1 << 46})
     compression: Literal["lz4", "zstd"] = "lz4"
-    flush_interval_ms: int = whole(60_000, 100, 3_600_000)
+    flush_interval_ms: int = integer(60_000, 100, 3_600_000)
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    segment_bytes: int = whole(64 * MIB, 1 * MIB, 1 * GIB)
-    retain_bytes: int = whole(256 * MIB, 0, 1 << 46)
-    catch_up_bytes: int = whole(1 * GIB, 0, 1 << 46)
-    uncommitted_bytes: int = whole(256 * MIB, 1 * MIB, 16 * GIB)
+    segment_bytes: int = integer(64 * MIB, 1 * MIB, 1 * GIB)
+    retain_bytes: int = integer(256 * MIB, 0, 1 << 46)
+    catch_up_bytes: int = integer(1 * GIB, 0, 1 << 46)
+    uncommitted_bytes: int = integer(256 * MIB, 1 * MIB, 16 * GIB)
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoints:
-    disk_percent: int = whole(20, 0, 90)
-    keep_ms: int = whole(604_800_000, 60_000, 31_536_000_000)
+    disk_percent: int = integer(20, 0, 90)
+    keep_ms: int = integer(604_800_000, 60_000, 31_536_000_000)
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    query_bytes: int = whole(128 * MIB - 1, 1024, 1 * GIB - 1)
-    array_limit: int = whole(100_000, 1, 100_000_000)
+    query_bytes: int = integer(128 * MIB - 1, 1024, 1 * GIB - 1)
+    array_limit: int = integer(100_000, 1, 100_000_000)
     memory_bytes: int | Literal["auto"] = field(default="auto", metadata={"low": 64 * MIB, "high": 1 << 46})
-    connections: int = whole(10_000, 1, 1_000_000)
-    queries_in_flight: int = whole(1024, 1, 1_000_000)
-    handshake_timeout_ms: int = whole(10_000, 100, 600_000)
+    connections: int = integer(10_000, 1, 1_000_000)
+    queries_in_flight: int = integer(1024, 1, 1_000_000)
+    handshake_timeout_ms: int = integer(10_000, 100, 600_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,24 +156,24 @@ class Admin:
 class Reql:
     http_enabled: bool = False
     http_private_addresses: bool = False
-    http_max_bytes: int = whole(64 * MIB, 1024, 1 * GIB)
+    http_max_bytes: int = integer(64 * MIB, 1024, 1 * GIB)
     js_enabled: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
     enabled: bool = True
-    max_log_bytes: int = whole(8 * GIB, 1 * MIB, 1 << 46)
-    max_bytes_per_second: int = whole(0, 0, 1 << 40)
-    stall_timeout_ms: int = whole(600_000, 1_000, 86_400_000)
-    alarm_gap_ms: int = whole(60_000, 1_000, 86_400_000)
-    alarm_age_ms: int = whole(172_800_000, 0, 31_536_000_000)
+    max_log_bytes: int = integer(8 * GIB, 1 * MIB, 1 << 46)
+    max_bytes_per_second: int = integer(0, 0, 1 << 40)
+    stall_timeout_ms: int = integer(600_000, 1_000, 86_400_000)
+    alarm_gap_ms: int = integer(60_000, 1_000, 86_400_000)
+    alarm_age_ms: int = integer(172_800_000, 0, 31_536_000_000)
 
 
 @dataclass(frozen=True, slots=True)
 class Alerts:
-    begin_after_ms: int = whole(30_000, 0, 86_400_000)
-    end_after_ms: int = whole(60_000, 0, 86_400_000)
+    begin_after_ms: int = integer(30_000, 0, 86_400_000)
+    end_after_ms: int = integer(60_000, 0, 86_400_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,12 +189,12 @@ class Bootstrap:
 
 @dataclass(frozen=True, slots=True)
 class Branches:
-    limit: int = whole(50, 0, 1000)
-    first_port: int = whole(28100, 1024, 65_000)
+    limit: int = integer(50, 0, 1000)
+    first_port: int = integer(28100, 1024, 65_000)
     max_bytes: int | Literal["auto"] = field(default="auto", metadata={"low": 1 * MIB, "high": 1 << 46})
-    keep_ms: int = whole(604_800_000, 0, 31_536_000_000)
-    idle_ms: int = whole(600_000, 1_000, 31_536_000_000)
-    cache_bytes: int = whole(64 * MIB, 8 * MIB, 1 << 46)
+    keep_ms: int = integer(604_800_000, 0, 31_536_000_000)
+    idle_ms: int = integer(600_000, 1_000, 31_536_000_000)
+    cache_bytes: int = integer(64 * MIB, 8 * MIB, 1 << 46)
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +205,7 @@ class Source:
     password_file: str = file_name()
     tls_ca_file: str = file_name()
     only: str = ""
-    max_bytes_per_second: int = whole(0, 0, 1 << 40)
+    max_bytes_per_second: int = integer(0, 0, 1 << 40)
     full_speed: bool = False
 
 
@@ -215,7 +215,7 @@ class Logging:
     format: Literal["text", "json"] = "text"
     file: str = file_name()
     config_file: str = file_name()
-    slow_query_ms: int = whole(0, 0, 86_400_000)
+    slow_query_ms: int = integer(0, 0, 86_400_000)
     slow_query_data: bool = False
     audit_file: str = file_name()
 
@@ -298,7 +298,7 @@ def _check_addresses(http: Http) -> None:
         raise BadSetting(f"http.path: found {http.path!r}; allowed: a path such as /db, of letters, digits and . _ ~ -")
 
 
-def holds_data(directory: str | Path) -> bool:
+def is_data_dir(directory: str | Path) -> bool:
     """Whether a directory is a data directory."""
     return (Path(directory) / _IDENTITY).exists()
 
@@ -308,11 +308,11 @@ def check_data_dir_name(name: str) -> None:
 
     Earlier versions did not expand `~`. Starting an empty database in the home directory would hide their data.
     """
-    data_dir = with_home(name)
-    if data_dir == name or holds_data(data_dir):
+    data_dir = expand_home(name)
+    if data_dir == name or is_data_dir(data_dir):
         return
     before = Path(name).absolute()
-    if holds_data(before):
+    if is_data_dir(before):
         raise BadSetting(
             f"server.data_dir: {name} means {data_dir}, but an earlier version kept the data in {before}.",
             f"Write ./{name} to use them there, or move them: mkdir -p '{Path(data_dir).parent}' && mv '{before}' "

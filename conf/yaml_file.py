@@ -8,11 +8,11 @@ from typing import Any
 
 import yaml
 
-from rewinddb.conf.loader import say_found
+from rewinddb.conf.loader import describe_value
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 
-NUMBER_CHARACTERS_MAX = 100
+MAX_NUMBER_CHARACTERS = 100
 
 
 def read_yaml(path: Path) -> dict[str, Any]:
@@ -32,7 +32,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
     if raw is None:
         return {}
     if not isinstance(raw, dict):
-        raise BadSetting(f"{path} has to hold settings as `key: value`; it holds {say_found(raw)}.")
+        raise BadSetting(f"{path} has to hold settings as `key: value`; it holds {describe_value(raw)}.")
     return raw
 
 
@@ -41,7 +41,7 @@ class _StrictLoader(yaml.SafeLoader):
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:
-            if node.tag.endswith((":int", ":float")) and len(node.value) > NUMBER_CHARACTERS_MAX:
+            if node.tag.endswith((":int", ":float")) and len(node.value) > MAX_NUMBER_CHARACTERS:
                 raise ValueError("the number is too long")
             return super().construct_object(node, deep=deep)
         except (

@@ -117,16 +117,16 @@ def on_propose(_raft: RaftState, _message: Message) -> None:
 def on_append(raft: RaftState, message: Message) -> None:
     """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
-    follower.take_entries(raft, message)
+    follower.handle_append(raft, message)
 
 
 def on_heartbeat(raft: RaftState, message: Message) -> None:
     """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
-    follower.answer_heartbeat(raft, message)
+    follower.handle_heartbeat(raft, message)
 
 
 def on_snapshot(raft: RaftState, message: Message) -> None:
     """Becomes a follower of the sender, which won this term."""
     raft.become_follower(message.raft_term, message.sender)
-    follower.take_snapshot(raft, message)
+    follower.handle_snapshot(raft, message)

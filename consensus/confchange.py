@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, ConfState
+from rewinddb.consensus.messages import ChangeKind, ConfChange, ConfState, MemberChange
 from rewinddb.consensus.tracker import Membership, Progress, Tracker
 from rewinddb.model.errors import RewindError
 
@@ -19,7 +19,7 @@ class BadConfChange(RewindError):
     """The change is invalid for the current configuration."""
 
 
-Changed = tuple[Membership, dict[int, Progress]]
+ChangeResult = tuple[Membership, dict[int, Progress]]
 
 
 @dataclass(slots=True)
@@ -49,7 +49,7 @@ class _Draft:
             {member: progress.copy() for member, progress in tracker.progress.items()},
         )
 
-    def apply(self, changes: Iterable[Change]) -> None:
+    def apply(self, changes: Iterable[MemberChange]) -> None:
         for change in changes:
             if not change.member_id:
                 continue
@@ -102,7 +102,7 @@ class _Draft:
         progress.recent_active = True  # otherwise the next quorum check could fail before it has had time to reply
         self.progress[member] = progress
 
-    def finish(self, auto_leave: bool = False) -> Changed:
+    def finish(self, auto_leave: bool = False) -> ChangeResult:
         """Validates and returns the changed membership."""
         membership = Membership(
             frozenset(self.voters),
@@ -116,7 +116,7 @@ class _Draft:
         return membership, progress
 
 
-def simple(tracker: Tracker, last_index: int, changes: Iterable[Change]) -> Changed:
+def simple(tracker: Tracker, last_index: int, changes: Iterable[MemberChange]) -> ChangeResult:
     """Changes at most one voter, and any number of learners. Raises `BadConfChange`."""
     draft = _Draft.of(tracker, last_index)
     if tracker.membership.is_joint:
@@ -127,7 +127,7 @@ def simple(tracker: Tracker, last_index: int, changes: Iterable[Change]) -> Chan
     return draft.finish()
 
 
-def enter_joint(tracker: Tracker, last_index: int, changes: Iterable[Change], auto_leave: bool) -> Changed:
+def enter_joint(tracker: Tracker, last_index: int, changes: Iterable[MemberChange], auto_leave: bool) -> ChangeResult:
     """Changes any number of members. Until `leave_joint`, decisions need a majority of both old and new voters."""
     draft = _Draft.of(tracker, last_index)
     if tracker.membership.is_joint:
@@ -139,7 +139,7 @@ def enter_joint(tracker: Tracker, last_index: int, changes: Iterable[Change], au
     return draft.finish(auto_leave)
 
 
-def leave_joint(tracker: Tracker, last_index: int) -> Changed:
+def leave_joint(tracker: Tracker, last_index: int) -> ChangeResult:
     """Drops the outgoing voters of a joint configuration. Raises `BadConfChange`."""
     draft = _Draft.of(tracker, last_index)
     if not tracker.membership.is_joint:
@@ -154,7 +154,7 @@ def leave_joint(tracker: Tracker, last_index: int) -> Changed:
     return draft.finish()
 
 
-def changed(tracker: Tracker, last_index: int, change: ConfChange) -> Changed:
+def apply_change(tracker: Tracker, last_index: int, change: ConfChange) -> ChangeResult:
     """Computes the result of a committed configuration change entry. Raises `BadConfChange`."""
     if change.leaves_joint:
         return leave_joint(tracker, last_index)
@@ -168,24 +168,24 @@ def state_after(state: ConfState, changes: Iterable[ConfChange]) -> ConfState:
     tracker = Tracker(max_inflight=1)
     tracker = tracker.switched(*restore(tracker, 0, state))
     for change in changes:
-        tracker = tracker.switched(*changed(tracker, 0, change))
+        tracker = tracker.switched(*apply_change(tracker, 0, change))
     return tracker.membership.conf_state()
 
 
-def restore(tracker: Tracker, last_index: int, state: ConfState) -> Changed:
+def restore(tracker: Tracker, last_index: int, state: ConfState) -> ChangeResult:
     """Rebuilds the membership in `state` by replaying equivalent changes on an empty tracker."""
-    incoming = [Change(ChangeKind.REMOVE, member) for member in state.voters_outgoing]
-    incoming += [Change(ChangeKind.ADD_VOTER, member) for member in state.voters]
-    incoming += [Change(ChangeKind.ADD_LEARNER, member) for member in state.learners]
-    incoming += [Change(ChangeKind.ADD_LEARNER, member) for member in state.learners_next]
+    incoming = [MemberChange(ChangeKind.REMOVE, member) for member in state.voters_outgoing]
+    incoming += [MemberChange(ChangeKind.ADD_VOTER, member) for member in state.voters]
+    incoming += [MemberChange(ChangeKind.ADD_LEARNER, member) for member in state.learners]
+    incoming += [MemberChange(ChangeKind.ADD_LEARNER, member) for member in state.learners_next]
     if not state.voters_outgoing:
-        return _one_by_one(tracker, last_index, incoming)
-    outgoing = [Change(ChangeKind.ADD_VOTER, member) for member in state.voters_outgoing]
-    before = tracker.switched(*_one_by_one(tracker, last_index, outgoing))
+        return _apply_each(tracker, last_index, incoming)
+    outgoing = [MemberChange(ChangeKind.ADD_VOTER, member) for member in state.voters_outgoing]
+    before = tracker.switched(*_apply_each(tracker, last_index, outgoing))
     return enter_joint(before, last_index, incoming, state.auto_leave)
 
 
-def _one_by_one(tracker: Tracker, last_index: int, changes: Iterable[Change]) -> Changed:
+def _apply_each(tracker: Tracker, last_index: int, changes: Iterable[MemberChange]) -> ChangeResult:
     for change in changes:
         tracker = tracker.switched(*simple(tracker, last_index, [change]))
     return tracker.membership, tracker.progress

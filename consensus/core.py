@@ -39,17 +39,17 @@ from rewinddb.consensus.messages import (
     entries_bytes,
 )
 from rewinddb.consensus.raftlog import Storage
-from rewinddb.consensus.ready import Ready, SoftState, Status
-from rewinddb.consensus.state import Config, RaftState, Role, log
+from rewinddb.consensus.ready import RaftStatus, Ready, SoftState
+from rewinddb.consensus.state import RaftConfig, RaftState, Role, log
 from rewinddb.model.errors import NotLeader, Overloaded
 
-__all__ = ["Config", "RaftCore", "Ready", "Role", "SoftState", "Status", "Storage"]
+__all__ = ["RaftConfig", "RaftCore", "RaftStatus", "Ready", "Role", "SoftState", "Storage"]
 
 
 class RaftCore(RaftState):
     """One member of a Raft group."""
 
-    def __init__(self, config: Config, storage: Storage) -> None:
+    def __init__(self, config: RaftConfig, storage: Storage) -> None:
         super().__init__(config, storage)
         _, conf_state = storage.initial_state()
         reconfigure.switch_to(self, *confchange.restore(self.tracker, self.log.last_index, conf_state))
@@ -114,7 +114,7 @@ class RaftCore(RaftState):
                 return
             if not self._on_higher_term(message):
                 return
-        RULES[self.role][message.kind](self, message)
+        HANDLERS[self.role][message.kind](self, message)
 
     def _on_higher_term(self, message: Message) -> bool:
         """Moves to the message's term, except for a pre-vote. Returns False if the message must be ignored."""
@@ -163,7 +163,9 @@ class RaftCore(RaftState):
         if self.role is Role.LEADER:
             leader.propose(self, [(kind, data)])
             return self.log.last_index
-        RULES[self.role][Kind.PROPOSE](self, Message(Kind.PROPOSE, sender=self.id, entries=[Entry(0, 0, kind, data)]))
+        HANDLERS[self.role][Kind.PROPOSE](
+            self, Message(Kind.PROPOSE, sender=self.id, entries=[Entry(0, 0, kind, data)])
+        )
         return 0
 
     def campaign(self) -> None:
@@ -178,24 +180,24 @@ class RaftCore(RaftState):
         """
         if self.leader_id == NO_MEMBER:
             raise NotLeader("No leader is known at the moment.")
-        RULES[self.role][Kind.READ_INDEX](self, Message(Kind.READ_INDEX, entries=[Entry(0, 0, data=context)]))
+        HANDLERS[self.role][Kind.READ_INDEX](self, Message(Kind.READ_INDEX, entries=[Entry(0, 0, data=context)]))
 
     def transfer_leadership(self, to: int) -> None:
         """Requests a leadership transfer to `to`. It is abandoned unless `to` catches up within an election timeout."""
-        RULES[self.role][Kind.TRANSFER](self, Message(Kind.TRANSFER, sender=to))
+        HANDLERS[self.role][Kind.TRANSFER](self, Message(Kind.TRANSFER, sender=to))
 
     def forget_leader(self) -> None:
         """Forgets the leader, so that this member can grant a vote before its election timeout."""
-        RULES[self.role][Kind.FORGET_LEADER](self, Message(Kind.FORGET_LEADER))
+        HANDLERS[self.role][Kind.FORGET_LEADER](self, Message(Kind.FORGET_LEADER))
 
     def report_unreachable(self, member: int) -> None:
         """Reports that the last messages to `member` may have been lost."""
-        RULES[self.role][Kind.UNREACHABLE](self, Message(Kind.UNREACHABLE, sender=member))
+        HANDLERS[self.role][Kind.UNREACHABLE](self, Message(Kind.UNREACHABLE, sender=member))
 
     def report_snapshot(self, member: int, delivered: bool) -> None:
         """Reports the outcome of a snapshot transfer."""
         message = Message(Kind.SNAPSHOT_STATUS, sender=member, reject=not delivered)
-        RULES[self.role][Kind.SNAPSHOT_STATUS](self, message)
+        HANDLERS[self.role][Kind.SNAPSHOT_STATUS](self, message)
 
     def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Applies a committed change. Returns the new configuration, to be stored with the applied index."""
@@ -370,9 +372,9 @@ class RaftCore(RaftState):
     def soft_state(self) -> SoftState:
         return SoftState(self.leader_id, self.role)
 
-    def status(self) -> Status:
+    def status(self) -> RaftStatus:
         """This member's view of its group."""
-        return Status(
+        return RaftStatus(
             self.id,
             self.hard_state(),
             self.soft_state(),
@@ -386,21 +388,21 @@ class RaftCore(RaftState):
 
 _HUP: Final = Message(Kind.HUP)
 
-Rule = Callable[[RaftCore, Message], None]
+Handler = Callable[[RaftCore, Message], None]
 
 
 def _ignore(_raft: RaftCore, _message: Message) -> None:
     """Ignores a message that does not apply to the current role."""
 
 
-_EVERYBODY: Final[dict[Kind, Rule]] = {
+_COMMON_HANDLERS: Final[dict[Kind, Handler]] = {
     Kind.HUP: candidate.on_hup,
     Kind.VOTE: candidate.on_vote_request,
     Kind.PRE_VOTE: candidate.on_vote_request,
     Kind.STORAGE_APPENDED: RaftCore.on_storage_appended,
     Kind.STORAGE_APPLIED: RaftCore.on_storage_applied,
 }
-_CANDIDATES: Final[dict[Kind, Rule]] = {
+_CANDIDATE_HANDLERS: Final[dict[Kind, Handler]] = {
     Kind.PROPOSE: candidate.on_propose,
     Kind.APPEND: candidate.on_append,
     Kind.HEARTBEAT: candidate.on_heartbeat,
@@ -408,16 +410,16 @@ _CANDIDATES: Final[dict[Kind, Rule]] = {
 }
 
 
-def _rules(*tables: dict[Kind, Rule]) -> Sequence[Rule]:
-    merged: dict[Kind, Rule] = {}
+def _handler_table(*tables: dict[Kind, Handler]) -> Sequence[Handler]:
+    merged: dict[Kind, Handler] = {}
     for table in tables:
         merged |= table
     return [merged.get(Kind(number), _ignore) if number in list(Kind) else _ignore for number in range(max(Kind) + 1)]
 
 
-RULES: Final[list[Sequence[Rule]]] = [
-    _rules(  # Role.FOLLOWER
-        _EVERYBODY,
+HANDLERS: Final[list[Sequence[Handler]]] = [
+    _handler_table(  # Role.FOLLOWER
+        _COMMON_HANDLERS,
         {
             Kind.PROPOSE: follower.on_propose,
             Kind.APPEND: follower.on_append,
@@ -430,9 +432,9 @@ RULES: Final[list[Sequence[Rule]]] = [
             Kind.READ_INDEX_REPLY: follower.on_read_index_reply,
         },
     ),
-    _rules(_EVERYBODY, _CANDIDATES, {Kind.VOTE_REPLY: candidate.on_vote_reply}),  # Role.CANDIDATE
-    _rules(  # Role.LEADER
-        _EVERYBODY,
+    _handler_table(_COMMON_HANDLERS, _CANDIDATE_HANDLERS, {Kind.VOTE_REPLY: candidate.on_vote_reply}),  # Role.CANDIDATE
+    _handler_table(  # Role.LEADER
+        _COMMON_HANDLERS,
         {
             Kind.BEAT: leader.on_beat,
             Kind.CHECK_QUORUM: leader.on_check_quorum,
@@ -445,6 +447,8 @@ RULES: Final[list[Sequence[Rule]]] = [
             Kind.READ_INDEX: leader.on_read_index,
         },
     ),
-    _rules(_EVERYBODY, _CANDIDATES, {Kind.PRE_VOTE_REPLY: candidate.on_vote_reply}),  # Role.PRE_CANDIDATE
+    _handler_table(
+        _COMMON_HANDLERS, _CANDIDATE_HANDLERS, {Kind.PRE_VOTE_REPLY: candidate.on_vote_reply}
+    ),  # Role.PRE_CANDIDATE
 ]
 """The message handlers, indexed as `RULES[role][kind]`."""

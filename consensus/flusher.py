@@ -11,7 +11,7 @@ from collections.abc import Callable
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from rewinddb.consensus.flushing import SPACE_RETRY_S, FlushPolicy
+from rewinddb.consensus.flush_policy import SPACE_RETRY_S, FlushPolicy
 from rewinddb.model.errors import NoSpace, RewindError
 
 _log = logging.getLogger("rewinddb.consensus")
@@ -37,28 +37,28 @@ class Flusher:
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.policy = policy
-        self.under_way: Deferred[None] | None = None
+        self.in_progress: Deferred[None] | None = None
         self._flush = flush
         self._release = release
         self._slowest = slowest
         self._seconds = seconds
         self._on_failure = on_failure
-        self._begun_s = -SPACE_RETRY_S
+        self._started_s = -SPACE_RETRY_S
 
     def flush(self) -> Deferred[None]:
         """Starts a flush unless one is running. Fires when it ends, even if it failed."""
-        if self.under_way is not None:
-            return self.under_way
+        if self.in_progress is not None:
+            return self.in_progress
         done: Deferred[None] = Deferred()
-        self.under_way = done
-        self._begun_s = self._seconds()
+        self.in_progress = done
+        self._started_s = self._seconds()
         self.policy.started()
         self._flush().addCallback(self._flushed).addErrback(self._failed).addBoth(self._ended, done)
         return done
 
-    def hurry(self, applied_index: int) -> None:
+    def flush_early(self, applied_index: int) -> None:
         """Flushes early because disk space is low, at most once every `SPACE_RETRY_S`."""
-        if applied_index > self.policy.durable_index and self._seconds() - self._begun_s >= SPACE_RETRY_S:
+        if applied_index > self.policy.durable_index and self._seconds() - self._started_s >= SPACE_RETRY_S:
             self.flush()
 
     def release(self) -> None:
@@ -78,5 +78,5 @@ class Flusher:
             self._on_failure(error if isinstance(error, Exception) else RewindError(f"A flush failed: {error!r}."))
 
     def _ended(self, _result: object, done: Deferred[None]) -> None:
-        self.under_way = None
+        self.in_progress = None
         done.callback(None)

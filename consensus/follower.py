@@ -28,10 +28,10 @@ def on_propose(raft: RaftState, message: Message) -> None:
 def on_append(raft: RaftState, message: Message) -> None:
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    take_entries(raft, message)
+    handle_append(raft, message)
 
 
-def take_entries(raft: RaftState, message: Message) -> None:
+def handle_append(raft: RaftState, message: Message) -> None:
     """Appends the entries if the logs match; otherwise rejects them with a hint."""
     raft_log = raft.log
     reply = Message(Kind.APPEND_REPLY, message.sender, stamp=message.stamp)
@@ -52,10 +52,10 @@ def take_entries(raft: RaftState, message: Message) -> None:
 def on_heartbeat(raft: RaftState, message: Message) -> None:
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    answer_heartbeat(raft, message)
+    handle_heartbeat(raft, message)
 
 
-def answer_heartbeat(raft: RaftState, message: Message) -> None:
+def handle_heartbeat(raft: RaftState, message: Message) -> None:
     """Advances the commit index and echoes the heartbeat's context and stamp."""
     raft.log.commit_to(message.commit)
     raft.send(Message(Kind.HEARTBEAT_REPLY, message.sender, context=message.context, stamp=message.stamp))
@@ -64,10 +64,10 @@ def answer_heartbeat(raft: RaftState, message: Message) -> None:
 def on_snapshot(raft: RaftState, message: Message) -> None:
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    take_snapshot(raft, message)
+    handle_snapshot(raft, message)
 
 
-def take_snapshot(raft: RaftState, message: Message) -> None:
+def handle_snapshot(raft: RaftState, message: Message) -> None:
     """Restores from a snapshot, unless the log already covers it, and replies."""
     taken = restore(raft, message.snapshot or Snapshot())
     index = raft.log.last_index if taken else raft.log.committed

@@ -11,7 +11,7 @@ from rewinddb.consensus.replication import (
     broadcast_append,
     broadcast_heartbeat,
     has_lease,
-    renew,
+    record_reply,
     send_append,
     try_commit,
 )
@@ -43,7 +43,7 @@ def on_propose(raft: RaftState, message: Message) -> None:
 
 def propose(raft: RaftState, items: list[tuple[EntryKind, bytes]]) -> None:
     """Appends to the log. Raises `NotLeader` or `Overloaded`."""
-    _require_lead(raft)
+    _require_leadership(raft)
     for position, (kind, data) in enumerate(items):
         if kind is EntryKind.NORMAL:
             continue
@@ -64,7 +64,7 @@ def propose(raft: RaftState, items: list[tuple[EntryKind, bytes]]) -> None:
 def propose_data(raft: RaftState, data: bytes) -> None:
     """Fast path of `propose` for a single normal entry."""
     if raft.transferee != NO_MEMBER or raft.id not in raft.tracker.progress:
-        _require_lead(raft)
+        _require_leadership(raft)
     if not raft.append_data(data):
         raise _overloaded(raft)
     if raft.config.group_sends:
@@ -73,7 +73,7 @@ def propose_data(raft: RaftState, data: bytes) -> None:
         broadcast_append(raft)
 
 
-def _require_lead(raft: RaftState) -> None:
+def _require_leadership(raft: RaftState) -> None:
     if raft.id not in raft.tracker.progress:
         raise NotLeader("This member was removed from the group.")
     if raft.transferee != NO_MEMBER:
@@ -105,7 +105,7 @@ def on_append_reply(raft: RaftState, message: Message) -> None:
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
-    renew(raft, message, progress)
+    record_reply(raft, message, progress)
     if message.reject:
         _on_rejection(raft, message, progress)
         return
@@ -154,7 +154,7 @@ def on_heartbeat_reply(raft: RaftState, message: Message) -> None:
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
-    renew(raft, message, progress)
+    record_reply(raft, message, progress)
     progress.flow_paused = False
     if progress.match < raft.log.last_index or progress.flow is Flow.PROBE:
         send_append(raft, message.sender)
@@ -227,7 +227,7 @@ def on_read_index(raft: RaftState, message: Message) -> None:
 
 def _confirm_read(raft: RaftState, message: Message) -> None:
     if raft.tracker.is_singleton or (raft.config.lease_reads and has_lease(raft)):
-        answer_read(raft, message, raft.log.committed)
+        respond_to_read(raft, message, raft.log.committed)
         return
     raft.reads.add(message, raft.log.committed)
     raft.reads.acknowledge(raft.id, raft.reads.context())
@@ -245,10 +245,10 @@ def release_early_reads(raft: RaftState) -> None:
 def advance_reads(raft: RaftState) -> None:
     """Answers the reads that a quorum has confirmed."""
     for read in raft.reads.confirmed(raft.tracker.membership):
-        answer_read(raft, read.request, read.index)
+        respond_to_read(raft, read.request, read.index)
 
 
-def answer_read(raft: RaftState, request: Message, index: int) -> None:
+def respond_to_read(raft: RaftState, request: Message, index: int) -> None:
     """Notifies the requester that it may read once `index` is applied."""
     if request.sender in (NO_MEMBER, raft.id):
         raft.read_states.append(ReadState(index, request.entries[0].data))

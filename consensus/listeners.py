@@ -10,7 +10,7 @@ from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.model.errors import RewindError
 
 
-class Listeners(NamedTuple):
+class NodeListeners(NamedTuple):
     """All callbacks run on the reactor thread."""
 
     on_applied: Callable[[int], None] | None = None  # gets the applied index, before the entries' waiters run

@@ -30,26 +30,26 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable
 from rewinddb.model.errors import Corrupt, RewindError
-from rewinddb.wal.chart import Chart
+from rewinddb.wal.async_sync import AsyncSyncer
 from rewinddb.wal.files import Files
+from rewinddb.wal.log_state import LogState
 from rewinddb.wal.reader import DAMAGE_HINT, EntryReader, open_log
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record
-from rewinddb.wal.released import not_wanted
+from rewinddb.wal.recycling import retain_none
 from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, Segment
-from rewinddb.wal.syncs import Syncs
 from rewinddb.wal.writer import LogWriter
 
 DEFAULT_CACHE_BYTES: Final = 16 << 20  # entry cache for lagging members; older entries are read from disk
-LET_GO_BYTES: Final = 256 << 10  # cache size without followers; fits in the CPU cache
+SINGLE_MEMBER_CACHE_BYTES: Final = 256 << 10  # cache size without followers; fits in the CPU cache
 _VOTE: Final = struct.Struct("<Q")
 _KINDS: Final = {FIRST_ENTRY_KIND + kind: kind for kind in EntryKind}
 _record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # twice as fast
 
 
-class OlderLog(Protocol):
+class SegmentRetainer(Protocol):
     """Retains released segments for readers of past states."""
 
-    def note_terms(self, terms: list[tuple[int, int]]) -> None:
+    def record_terms(self, terms: list[tuple[int, int]]) -> None:
         """Receives the (first index, raft_term) runs of the entries about to be released."""
 
     def take(self, segment: Segment) -> bool:
@@ -70,34 +70,34 @@ class LogStore:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         applied_index: int = 0,
         *,
         installed: Snapshot | None = None,
         files: Files | None = None,
         segment_bytes: int = DEFAULT_SEGMENT_BYTES,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
-        syncs: Syncs | None = None,
-        older: OlderLog | None = None,
+        syncs: AsyncSyncer | None = None,
+        older: SegmentRetainer | None = None,
     ) -> None:
-        opened = open_log(folder, files)
-        chart = opened.chart
-        is_behind = installed is not None and installed.index == applied_index and _has_to_restart(chart, installed)
-        if not is_behind and not chart.first_index - 1 <= applied_index <= chart.last_index:
+        opened = open_log(directory, files)
+        log_state = opened.log_state
+        is_behind = installed is not None and installed.index == applied_index and _needs_restart(log_state, installed)
+        if not is_behind and not log_state.first_index - 1 <= applied_index <= log_state.last_index:
             raise Corrupt(
-                f"The log in {folder} has entries {chart.first_index} to {chart.last_index},"
+                f"The log in {directory} has entries {log_state.first_index} to {log_state.last_index},"
                 f" but the stored data is as of entry {applied_index}: part of the log or of the data is lost.",
                 DAMAGE_HINT,
             )
-        self.folder = folder
+        self.directory = directory
         self._older = older
         self.on_failure: Callable[[RewindError], None] | None = None  # called on any thread
-        self.synced_index = chart.last_index
+        self.synced_index = log_state.last_index
         self.snapshot_source: Callable[[], Snapshot] | None = None
-        self._first_index = chart.first_index
-        self._last_index = chart.last_index
-        self._terms = chart.terms
-        self._hard_state = _hard_state_of(chart.hard_state, applied_index)
+        self._first_index = log_state.first_index
+        self._last_index = log_state.last_index
+        self._terms = log_state.terms
+        self._hard_state = _hard_state_of(log_state.hard_state, applied_index)
         self._written_state: HardState | None = self._hard_state
         self._cache: list[Entry] = []  # the newest entries, up to the last one
         self._cache_first = self._last_index + 1
@@ -110,11 +110,11 @@ class LogStore:
             segment_bytes=segment_bytes,
             syncs=syncs,
             on_failure=self._report,
-            take_released=not_wanted if older is None else older.take,
+            retain_segment=retain_none if older is None else older.take,
         )
         self.sync_times = self._writer.sync_times
         self._reader = self._writer.reader()
-        self._conf_state = self._conf_state_at(chart, applied_index)
+        self._conf_state = self._conf_state_at(log_state, applied_index)
         self._writer.start()
         if installed is not None and is_behind:
             self.restart_after(installed)
@@ -175,9 +175,9 @@ class LogStore:
         """The error that stopped the writer, or None."""
         return self._writer.failed
 
-    def wait_for_space(self, gives_way: Callable[[], bool]) -> None:
-        """Makes writes wait instead of failing while the disk is full, and while `gives_way()` returns true."""
-        self._writer.space.begin(gives_way)
+    def wait_for_space(self, should_yield: Callable[[], bool]) -> None:
+        """Makes writes wait instead of failing while the disk is full, and while `should_yield()` returns true."""
+        self._writer.space.begin(should_yield)
 
     @property
     def is_out_of_space(self) -> bool:
@@ -206,7 +206,7 @@ class LogStore:
     def bootstrap(self, conf_state: ConfState) -> None:
         """Writes the initial configuration of a new log. Raises RewindError if the log is already in use."""
         if self._last_index or self._conf_state.voters or self._hard_state != EMPTY_HARD_STATE:
-            raise RewindError(f"The log in {self.folder} already belongs to a group.")
+            raise RewindError(f"The log in {self.directory} already belongs to a group.")
         self._conf_state = conf_state
         self._writer.append([Record(Kind.CONF_STATE, 0, 0, encode_conf_state(conf_state))])
 
@@ -230,7 +230,7 @@ class LogStore:
         if hard_state is not None:
             self._hard_state = hard_state
         state, written = self._hard_state, self._written_state
-        if state is not written and (entries or written is None or not _same_promise(state, written)):
+        if state is not written and (entries or written is None or not _same_term_and_vote(state, written)):
             records.append(Record(Kind.HARD_STATE, state.raft_term, state.commit, _VOTE.pack(state.vote)))
             self._written_state = state
         if not records:
@@ -239,7 +239,7 @@ class LogStore:
         self._writer.append(records, on_synced)
         return True
 
-    def keep_commit(self, hard_state: HardState) -> None:
+    def defer_commit(self, hard_state: HardState) -> None:
         """Stores a hard state that changes only the commit index. It is written with the next entries."""
         self._hard_state = hard_state
 
@@ -251,7 +251,7 @@ class LogStore:
 
     def release_cache(self, index: int) -> None:
         """Evicts cached entries up to `index`. They must be applied, and no follower may need them."""
-        if self._cache_bytes > LET_GO_BYTES:
+        if self._cache_bytes > SINGLE_MEMBER_CACHE_BYTES:
             self._shrink_cache(0, index)
 
     def save_conf_state(self, index: int, conf_state: ConfState) -> None:
@@ -283,7 +283,7 @@ class LogStore:
             first = max(first, segment.first_index)
         if first > self._first_index:
             if self._older is not None:
-                self._older.note_terms(self._terms.runs(self._first_index - 1, first))
+                self._older.record_terms(self._terms.runs(self._first_index - 1, first))
             self._first_index = first
             self._terms.release_before(first - 1)
             self._writer.release_before(first)
@@ -301,15 +301,15 @@ class LogStore:
 
     # -- internals
 
-    def _conf_state_at(self, chart: Chart, applied_index: int) -> ConfState:
+    def _conf_state_at(self, log_state: LogState, applied_index: int) -> ConfState:
         """The configuration as of the applied index. Later changes will be applied again.
 
         A configuration record is written after its change is applied, so the applied state can reach the disk first.
         After a power loss, the missing changes are replayed from the log entries.
         """
-        known = [record for record in chart.conf_states if record.log_index <= applied_index]
+        known = [record for record in log_state.conf_states if record.log_index <= applied_index]
         state, first = (decode_conf_state(known[-1].payload), known[-1].log_index + 1) if known else (ConfState(), 1)
-        missed = [index for index in chart.special if first <= index <= applied_index]
+        missed = [index for index in log_state.conf_change_indexes if first <= index <= applied_index]
         if not missed:
             return state
         entries = [self.read_synced(index, index + 1, 1)[0] for index in missed]
@@ -363,14 +363,14 @@ class LogStore:
         self._cache_bytes = size
 
 
-def _has_to_restart(chart: Chart, snapshot: Snapshot) -> bool:
+def _needs_restart(log_state: LogState, snapshot: Snapshot) -> bool:
     """Whether the log ends before the snapshot, or has another leader's entry at its index."""
-    if snapshot.index > chart.last_index:
+    if snapshot.index > log_state.last_index:
         return True
-    return chart.first_index <= snapshot.index and chart.terms.term(snapshot.index) != snapshot.raft_term
+    return log_state.first_index <= snapshot.index and log_state.terms.term(snapshot.index) != snapshot.raft_term
 
 
-def _same_promise(one: HardState, other: HardState) -> bool:
+def _same_term_and_vote(one: HardState, other: HardState) -> bool:
     """Whether they differ at most in the commit index, which can be recovered after a restart."""
     return one.raft_term == other.raft_term and one.vote == other.vote
 

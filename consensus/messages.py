@@ -182,7 +182,7 @@ class Transition(IntEnum):
     JOINT_EXPLICIT = 2
 
 
-class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class MemberChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One change to one member. Member ID 0 marks a cancelled change."""
 
     kind: ChangeKind
@@ -195,7 +195,7 @@ class ConfChange(msgspec.Struct, frozen=True, array_like=True):
     `context` is application data that Raft ignores, such as the address of a new server.
     """
 
-    changes: tuple[Change, ...] = ()
+    changes: tuple[MemberChange, ...] = ()
     transition: Transition = Transition.AUTO
     context: bytes = b""
 

@@ -24,14 +24,14 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.threads import deferToThread
 
-from rewinddb.consensus.core import Config, RaftCore, Ready, Role, Status
+from rewinddb.consensus.core import RaftConfig, RaftCore, RaftStatus, Ready, Role
+from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.flusher import Flusher
-from rewinddb.consensus.flushing import FlushPolicy
-from rewinddb.consensus.listeners import Listeners
+from rewinddb.consensus.listeners import NodeListeners
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfChange, Entry, EntryKind, Message, Snapshot, decode_conf_change
 from rewinddb.consensus.ports import Done, NoPeers, Reactor, Snapshots, StateMachine, Transport
-from rewinddb.consensus.waiters import EntryWaiters, Held, ReadWaiters, unknown_fate
+from rewinddb.consensus.waiters import DelayHook, EntryWaiters, ReadWaiters, as_indeterminate
 from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, Unfinished
 
 __all__ = ["NoPeers", "Node", "Reactor", "Snapshots", "StateMachine", "Transport"]
@@ -43,9 +43,9 @@ DEFAULT_QUEUE_BYTES: Final = 64 << 20
 DEFAULT_DRAIN_S: Final = 5.0
 DRAIN_STEP_S: Final = 0.01
 APPLY_BYTES: Final = 1 << 20  # entries applied per call; a backlog takes several calls and yields between them
-TURN_S: Final = 0.005  # time slice after which the node yields to the reactor
+TIME_SLICE_S: Final = 0.005  # time slice after which the node yields to the reactor
 STALL_RETRY_S: Final = 0.005
-LOST_LEAD: Final = "Leadership was lost before this was known to be committed."
+LEADERSHIP_LOST: Final = "Leadership was lost before this was known to be committed."
 _NORMAL: Final = EntryKind.NORMAL
 _LEADER: Final = Role.LEADER
 
@@ -55,12 +55,12 @@ class Node:
 
     `soon(call)` schedules a call in this or the next reactor iteration; `soon_from_thread` does so from any thread.
     `loop.call_soon` and `loop.call_soon_threadsafe` are the fastest choices, saving 50 µs on an isolated commit. For
-    `held`, see `waiters.Held`.
+    `held`, see `waiters.DelayHook`.
     """
 
     def __init__(
         self,
-        config: Config,
+        config: RaftConfig,
         store: LogStore,
         machine: StateMachine,
         transport: Transport | None = None,
@@ -73,8 +73,8 @@ class Node:
         tick_s: float = DEFAULT_TICK_S,
         queue_bytes: int = DEFAULT_QUEUE_BYTES,
         flush_policy: FlushPolicy | None = None,
-        held: Held | None = None,
-        listeners: Listeners | None = None,
+        held: DelayHook | None = None,
+        listeners: NodeListeners | None = None,
     ) -> None:
         self._reactor = reactor
         self._soon = soon or partial(reactor.callLater, 0)
@@ -86,7 +86,7 @@ class Node:
         self._snapshots = snapshots
         self._tick_s = tick_s
         self._queue_bytes = queue_bytes
-        self.flushing = Flusher(
+        self.flusher = Flusher(
             flush_policy or FlushPolicy(),
             lambda: in_thread(machine.flush),
             store.release_before,
@@ -98,11 +98,11 @@ class Node:
         self.core = RaftCore(replace(config, applied=machine.applied_index, max_committed_bytes=slices), store)
         self.applied_index = machine.applied_index
         self.failed: RewindError | None = None
-        self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or Listeners()
+        self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or NodeListeners()
         self._waiters = EntryWaiters(held)
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
-        self._turn_begins: Callable[[], object] | None = None  # see before_turn
-        self._is_turn_due = False
+        self._before_iteration: Callable[[], object] | None = None  # see before_turn
+        self._is_iteration_scheduled = False
         self._is_running = self._is_open = False  # _is_open: proposals are accepted
         self._pending: deque[tuple[Ready, bool]] = deque()  # not yet reported to the core; whether it was written
         self._thread = get_ident()
@@ -112,7 +112,7 @@ class Node:
         self._unapplied: deque[Ready] = deque()  # committed entries that wait for a stalled state machine
         self._is_retry_due = False
         self.is_installing = False  # a snapshot is replacing the data
-        self._led_s = reactor.seconds()  # when a leader was last heard from
+        self._last_leader_contact_s = reactor.seconds()  # when a leader was last heard from
         self._ticker: Any = None
         self._stopping: Deferred[None] | None = None
         store.on_failure = lambda error: reactor.callFromThread(self.fail, error)
@@ -143,7 +143,7 @@ class Node:
         return self.failed is None and core.role is _LEADER and self.applied_index >= core.term_start
 
     @property
-    def takes_proposals(self) -> bool:
+    def accepts_proposals(self) -> bool:
         """Whether this member can serve, and would reject a proposal only for a full queue."""
         return self.can_serve and not self.core.transferee and self.core.id in self.core.tracker.progress
 
@@ -163,9 +163,9 @@ class Node:
     @property
     def silent_ms(self) -> int:
         """How long ago a leader was last heard from, in milliseconds; 0 for the leader itself."""
-        return 0 if self.core.is_leader else round((self._reactor.seconds() - self._led_s) * 1000)
+        return 0 if self.core.is_leader else round((self._reactor.seconds() - self._last_leader_contact_s) * 1000)
 
-    def status(self) -> Status:
+    def status(self) -> RaftStatus:
         """This member's view of the group."""
         return self.core.status()
 
@@ -176,32 +176,32 @@ class Node:
         Overloaded or the node's fatal error, in which case the entry was not appended.
         """
         if not self._is_open:
-            raise self._refusal()
+            raise self._not_running_error()
         if self._store.queued_bytes > self._queue_bytes:
             raise Overloaded(f"{self._store.queued_bytes} bytes wait for the disk; the limit is {self._queue_bytes}.")
         core = self.core
         log_index = core.propose(payload)
-        if not self._is_turn_due:
-            self._turn_soon()
+        if not self._is_iteration_scheduled:
+            self._schedule_iteration()
         return log_index, core.raft_term
 
-    def before_turn(self, call: Callable[[], object]) -> None:
+    def before_iteration(self, call: Callable[[], object]) -> None:
         """Runs `call` once: before the next iteration, before a leadership transfer, or when the node stops."""
-        self._turn_begins = call
-        self._turn_soon()
+        self._before_iteration = call
+        self._schedule_iteration()
 
     def propose_conf_change(self, change: ConfChange) -> tuple[int, int]:
         """Proposes a change of the membership; like `propose`."""
         if not self._is_open:
-            raise self._refusal()
+            raise self._not_running_error()
         log_index = self.core.propose_conf_change(change)
-        self._turn_soon()
+        self._schedule_iteration()
         return log_index, self.core.raft_term
 
     def when_applied(self, log_index: int, raft_term: int, done: Done) -> None:
         """Calls `done(None)` once that entry is applied, or `done(LeadershipLost)` if that may never happen."""
         if not self._is_running:
-            error = unknown_fate(self._refusal())
+            error = as_indeterminate(self._not_running_error())
             self._soon(lambda: done(error))
         elif log_index > self.applied_index:
             self._waiters.add(log_index, raft_term, done)
@@ -210,26 +210,26 @@ class Node:
             answer = None if is_same else LeadershipLost("Another leader's entry has this index, or it is long past.")
             self._soon(lambda: done(answer))
 
-    def give_up_waiting(self, raft_term: int, why: str = LOST_LEAD) -> None:
+    def fail_waiters(self, raft_term: int, why: str = LEADERSHIP_LOST) -> None:
         """Fails the waiters for entries of `raft_term` or earlier, whose outcome is then indeterminate.
 
         Used when this member has lost leadership and knows no other leader, or when its disk is full.
         """
-        self._waiters.give_up(raft_term, LeadershipLost(why))
+        self._waiters.fail_up_to_term(raft_term, LeadershipLost(why))
 
     def read_index(self, done: Done) -> None:
         """Calls `done(None)` once the applied state includes everything committed before this call."""
         if not self._is_running:
-            error = self._refusal()
+            error = self._not_running_error()
             self._soon(lambda: done(error))
             return
         self._reads.add(done)
-        self._turn_soon()
+        self._schedule_iteration()
 
     def on_message(self, message: Message) -> None:
         self._guard(self.core.step, message)
         if message.sender == self.core.leader_id:
-            self._led_s = self._reactor.seconds()
+            self._last_leader_contact_s = self._reactor.seconds()
 
     def report_unreachable(self, member: int) -> None:
         """Reports that the last messages to `member` may be lost."""
@@ -241,7 +241,7 @@ class Node:
 
     def transfer_leadership(self, member: int) -> None:
         """Transfers leadership to `member`. Has no effect if its log does not catch up in time."""
-        self._begin_turn()  # no proposals are accepted during a transfer
+        self._run_before_iteration()  # no proposals are accepted during a transfer
         self._guard(self.core.transfer_leadership, member)
 
     # -- lifecycle
@@ -253,8 +253,8 @@ class Node:
         if self.core.is_promotable and set(membership.voters) == {self.core.id} and not membership.is_joint:
             self.core.campaign()
         self._ticker = self._reactor.callLater(self._tick_s, self._tick)
-        self.flushing.policy.begin(self.applied_index, self._reactor.seconds())
-        self._turn_soon()
+        self.flusher.policy.begin(self.applied_index, self._reactor.seconds())
+        self._schedule_iteration()
 
     def stop(self, drain_s: float = DEFAULT_DRAIN_S) -> Deferred[None]:
         """Stops accepting proposals. Fires when everything is on disk and the log is closed.
@@ -272,7 +272,7 @@ class Node:
         if self._is_running and not is_idle and self._reactor.seconds() < until:
             self._reactor.callLater(DRAIN_STEP_S, self._drain, stopped, until)
             return
-        self._end(LeadershipLost("This server is being stopped."))
+        self._shut_down(LeadershipLost("This server is being stopped."))
         flushed = succeed(None) if self.failed is not None else self.flush()
         closed = flushed.addCallback(lambda _: self._in_thread(self._close_store))
         closed.addCallbacks(lambda _: stopped.callback(None), stopped.errback)
@@ -289,32 +289,32 @@ class Node:
         self.failed = fatal
         _log.error("this member stops taking part: %s", fatal, exc_info=error)
         try:
-            self._end(unknown_fate(fatal))
+            self._shut_down(as_indeterminate(fatal))
         finally:
             if self.on_fatal is not None:
                 self.on_fatal(fatal)
 
-    def _end(self, error: RewindError) -> None:
+    def _shut_down(self, error: RewindError) -> None:
         self._is_running = self._is_open = False
         if self._ticker is not None and self._ticker.active():
             self._ticker.cancel()
         self._waiters.fail(error)
         self._reads.fail(NotLeader(error.message, error.hint))
 
-    def _refusal(self) -> RewindError:
+    def _not_running_error(self) -> RewindError:
         return self.failed or NotLeader("This member is not running.")
 
     # -- the loop
 
-    def _turn_soon(self) -> None:
-        if not self._is_turn_due:
-            self._is_turn_due = True
-            self._soon(self._turn)
+    def _schedule_iteration(self) -> None:
+        if not self._is_iteration_scheduled:
+            self._is_iteration_scheduled = True
+            self._soon(self._iterate)
 
     def _tick(self) -> None:
         self._ticker = self._reactor.callLater(self._tick_s, self._tick)
         if self.core.is_leader:
-            self._led_s = self._reactor.seconds()
+            self._last_leader_contact_s = self._reactor.seconds()
         self._guard(self._tick_all)
 
     def _tick_all(self) -> None:
@@ -329,38 +329,38 @@ class Node:
             call(*args)
         except Exception as error:
             self.fail(error)
-        self._turn_soon()
+        self._schedule_iteration()
 
-    def _begin_turn(self) -> None:
-        if self._turn_begins is not None:
-            begin, self._turn_begins = self._turn_begins, None
+    def _run_before_iteration(self) -> None:
+        if self._before_iteration is not None:
+            begin, self._before_iteration = self._before_iteration, None
             begin()
 
-    def _turn(self) -> None:
+    def _iterate(self) -> None:
         """Runs one iteration: handles all pending work of the core."""
         try:
-            self._begin_turn()
-            self._is_turn_due = False  # cleared only now, so that work added above joins this iteration
-            if self._turn_begins is not None:  # a callback registered work for the next iteration
-                self._turn_soon()
+            self._run_before_iteration()
+            self._is_iteration_scheduled = False  # cleared only now, so that work added above joins this iteration
+            if self._before_iteration is not None:  # a callback registered work for the next iteration
+                self._schedule_iteration()
             if self._is_running:
-                self._work()
+                self._process_ready()
         except Exception as error:
             self.fail(error)
 
-    def _work(self) -> None:
+    def _process_ready(self) -> None:
         core, seconds = self.core, self._reactor.seconds
         if self._reads.new:
             self._reads.flush()
-        until = (now := seconds()) + TURN_S
+        until = (now := seconds()) + TIME_SLICE_S
         while core.has_ready() and self._is_running and not self.is_installing:
             self._handle(core.ready())
             now = seconds()
             if now >= until:
-                self._turn_soon()
+                self._schedule_iteration()
                 return
-        if self.flushing.under_way is None and self.flushing.policy.is_due(self.applied_index, now):
-            self.flushing.flush()
+        if self.flusher.in_progress is None and self.flusher.policy.is_due(self.applied_index, now):
+            self.flusher.flush()
 
     def _handle(self, ready: Ready) -> None:
         if ready.soft_state is not None and self.on_leadership is not None:
@@ -368,7 +368,7 @@ class Node:
         if ready.messages:
             self._transport.send(ready.messages)
         if ready.hard_state is not None and ready.is_only_commit:
-            self._store.keep_commit(ready.hard_state)
+            self._store.defer_commit(ready.hard_state)
         elif ready.needs_write:
             if ready.snapshot is not None:
                 self._install(ready, ready.snapshot)
@@ -379,7 +379,7 @@ class Node:
                 self._acknowledge()
         if ready.committed_entries:
             self._unapplied.append(ready)
-            self._apply_waiting()
+            self._apply_committed()
         if ready.read_states:
             self._reads.confirmed(ready.read_states, self.applied_index)
 
@@ -397,7 +397,7 @@ class Node:
             return
         try:
             self._acknowledge()
-            self._work()
+            self._process_ready()
         except Exception as error:
             self.fail(error)
 
@@ -420,7 +420,7 @@ class Node:
 
     # -- applying
 
-    def _apply_waiting(self) -> None:
+    def _apply_committed(self) -> None:
         """Applies committed entries. If the state machine is stalled, retries after a delay."""
         unapplied = self._unapplied
         while unapplied and self._is_running:
@@ -447,7 +447,7 @@ class Node:
         self.core.applied(ready)
         if self.on_applied is not None:
             self.on_applied(last)
-        self.flushing.policy.add(ready.committed_bytes)
+        self.flusher.policy.add(ready.committed_bytes)
         self._waiters.applied(entries)
         self._reads.applied(last)
         if not self.core.others:
@@ -455,7 +455,7 @@ class Node:
 
     def _retry(self) -> None:
         self._is_retry_due = False
-        self._guard(self._apply_waiting)
+        self._guard(self._apply_committed)
 
     def _change_membership(self, entry: Entry) -> None:
         change = decode_conf_change(entry.data)
@@ -482,14 +482,14 @@ class Node:
         self._store.restart_after(snapshot)
         self.applied_index = snapshot.index
         self._pending.append((ready, self._store.append(ready.entries, ready.hard_state, self._synced)))
-        self._waiters.replaced_to(snapshot.index)
+        self._waiters.fail_up_to_index(snapshot.index)
         self._reads.applied(snapshot.index)
 
     # -- flushing and log release
 
     def flush(self) -> Deferred[None]:
         """Makes the applied state durable now, and releases the log that it covers."""
-        return self.flushing.flush()
+        return self.flusher.flush()
 
     @property
     def slowest_match(self) -> int | None:

@@ -21,12 +21,18 @@ from typing import Any, Final
 from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 
-from rewinddb.consensus.connections import Incoming, LinkStatus, MessageReceiver, NetworkReactor, Outgoing
-from rewinddb.consensus.links import Channel, Hello, Identity, LinkLimits
+from rewinddb.consensus.catch_up_limiter import CatchUpLimiter
+from rewinddb.consensus.connections import (
+    IncomingConnection,
+    LinkStatus,
+    MessageReceiver,
+    NetworkReactor,
+    OutgoingConnection,
+)
+from rewinddb.consensus.link_protocol import Channel, Hello, LinkIdentity, LinkLimits
 from rewinddb.consensus.messages import Kind, Message, encode_message, entries_bytes
-from rewinddb.consensus.pacing import Pace
 from rewinddb.consensus.raftlog import SnapshotUnavailable
-from rewinddb.consensus.snapshot_transfer import Shipper, SnapshotSink, SnapshotSource, SnapshotStore
+from rewinddb.consensus.snapshot_transfer import SnapshotSender, SnapshotSink, SnapshotSource, SnapshotStore
 from rewinddb.model.errors import BadSetting
 
 _log = logging.getLogger("rewinddb.consensus")
@@ -45,7 +51,7 @@ class NoSnapshotStore:
         raise SnapshotUnavailable("This server takes no snapshots.")
 
 
-class Link:
+class PeerLink:
     """The outgoing link to one member, which reconnects as needed."""
 
     def __init__(self, links: PeerLinks, member_id: int, host: str, port: int) -> None:
@@ -53,18 +59,18 @@ class Link:
         self.member_id = member_id
         self.host, self.port = host, port
         self.status = LinkStatus(member_id, f"{host}:{port}")
-        self.connection: Outgoing | None = None
-        self.shipper = Shipper(
+        self.connection: OutgoingConnection | None = None
+        self.snapshot_sender = SnapshotSender(
             links.contents,
-            self._write_word,
+            self._send_transfer_message,
             self._report_snapshot,
-            piece_bytes=links.limits.piece_bytes,
-            give_up_s=links.limits.ship_give_up_s,
+            chunk_bytes=links.limits.chunk_bytes,
+            timeout_s=links.limits.transfer_timeout_s,
             wait_s=self._wait_s,
             sent=self._sent,
             later=links.reactor.callLater,
         )
-        self._pace = Pace()
+        self._limiter = CatchUpLimiter()
         self._held: deque[Message] = deque()
         """Throttled catch-up messages, and later appends that must stay behind them."""
         self._release_call: Any = None
@@ -73,12 +79,12 @@ class Link:
         self._retry: Any = None
         self._is_open = True
 
-    def call(self) -> None:
+    def connect(self) -> None:
         """Starts a connection attempt."""
         self._retry = None
         self._connector = self.links.connect(self)
 
-    def up(self, connection: Outgoing) -> None:
+    def on_connected(self, connection: OutgoingConnection) -> None:
         """Called when the handshake has completed."""
         peer = connection.peer
         assert peer is not None
@@ -86,40 +92,40 @@ class Link:
         self._retry_s = self.links.limits.retry_first_s
         self.status.is_up, self.status.problem = True, ""
         _log.info("linked to member %d", self.member_id)
-        self.shipper.link_up()
+        self.snapshot_sender.link_up()
 
-    def down(self, problem: str) -> None:
+    def on_disconnected(self, problem: str) -> None:
         """Called when the connection closes or fails. Reconnects with exponential backoff."""
         if self.connection is not None:
             self.status.sent_bytes += self.connection.sent_bytes
             self.connection = None
-            self._forget_held()
-            self.shipper.link_down()
+            self._drop_held()
+            self.snapshot_sender.link_down()
             self.links.member.report_unreachable(self.member_id)
         if problem != self.status.problem:
             _log.warning("no link to member %d at %s: %s", self.member_id, self.status.address, problem)
         self.status.is_up, self.status.problem = False, problem
         if self._is_open:
-            self.shipper.tick(self.links.reactor.seconds())
+            self.snapshot_sender.tick(self.links.reactor.seconds())
             delay = self._retry_s * random.uniform(0.5, 1.0)
-            self._retry_s = min(self._retry_s * 2, self.links.limits.retry_most_s)
-            self._retry = self.links.reactor.callLater(delay, self.call)
+            self._retry_s = min(self._retry_s * 2, self.links.limits.retry_max_s)
+            self._retry = self.links.reactor.callLater(delay, self.connect)
 
-    def call_now(self) -> None:
+    def connect_now(self) -> None:
         """Skips the backoff, because the member has just connected to this server and so is reachable."""
         if self._retry is not None and self._retry.active():
             self._retry.cancel()
-            self.call()
+            self.connect()
 
     def close(self) -> None:
         """Closes the link permanently."""
         self._is_open = False
-        self._forget_held()
-        self.shipper.close()
+        self._drop_held()
+        self.snapshot_sender.close()
         if self._retry is not None and self._retry.active():
             self._retry.cancel()
         if self.connection is not None:
-            self.connection.end("the link was closed")
+            self.connection.abort("the link was closed")
         elif self._connector is not None:
             self._connector.disconnect()
 
@@ -128,7 +134,7 @@ class Link:
         connection = self.connection
         for message in messages:
             if message.kind is Kind.SNAPSHOT:
-                self.shipper.ship(message, self.links.reactor.seconds())
+                self.snapshot_sender.ship(message, self.links.reactor.seconds())
             elif message.kind is Kind.APPEND and connection is not None and (self._held or is_catching_up(message)):
                 self._held.append(message)
                 self._release()
@@ -146,7 +152,7 @@ class Link:
         """Sends as many held messages as the rate limit allows, and schedules the rest."""
         if self._release_call is not None:
             return
-        held, pace, seconds = self._held, self._pace, self.links.reactor.seconds
+        held, pace, seconds = self._held, self._limiter, self.links.reactor.seconds
         while held:
             wait_s = self._wait_s()
             if wait_s > 0:
@@ -155,7 +161,7 @@ class Link:
             message = held.popleft()
             if message.entries:
                 now_s = seconds()
-                pace.reached(message.entries[-1].index, message.commit, now_s)
+                pace.adjust(message.entries[-1].index, message.commit, now_s)
                 pace.sent(entries_bytes(message.entries), now_s)
             self._send(message)
 
@@ -163,26 +169,26 @@ class Link:
         self._release_call = None
         self._release()
 
-    def _forget_held(self) -> None:
+    def _drop_held(self) -> None:
         self._held.clear()
         if self._release_call is not None:
             self._release_call.cancel()
             self._release_call = None
 
     def _wait_s(self) -> float:
-        wait_s = self._pace.wait_s(self.links.reactor.seconds())
+        wait_s = self._limiter.wait_s(self.links.reactor.seconds())
         return wait_s if wait_s > 0 and self.links.member.can_wait_for(self.member_id) else 0.0
 
     def _sent(self, size: int) -> None:
-        self._pace.sent(size, self.links.reactor.seconds())
+        self._limiter.sent(size, self.links.reactor.seconds())
 
     def tick(self) -> None:
         """Checks the snapshot transfer timeout. Called periodically."""
-        self.shipper.tick(self.links.reactor.seconds())
+        self.snapshot_sender.tick(self.links.reactor.seconds())
 
-    def _write_word(self, data: bytes) -> None:
+    def _send_transfer_message(self, data: bytes) -> None:
         if self.connection is not None:
-            self.connection.send(Channel.SHIPPING, data)
+            self.connection.send(Channel.SNAPSHOT, data)
 
     def _report_snapshot(self, delivered: bool) -> None:
         # Deferred to avoid re-entering the core, which calls `send`.
@@ -194,28 +200,28 @@ def is_catching_up(message: Message) -> bool:
     return bool(message.entries) and message.entries[-1].index <= message.commit
 
 
-class _Caller(Factory):
+class _OutgoingFactory(Factory):
     """Client factory for one link, which reports failed connection attempts."""
 
     noisy = False
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: PeerLink) -> None:
         self._link = link
 
-    def buildProtocol(self, addr: object) -> Outgoing:
-        return Outgoing(self._link)
+    def buildProtocol(self, addr: object) -> OutgoingConnection:
+        return OutgoingConnection(self._link)
 
     def startedConnecting(self, connector: object) -> None:
         """Part of Twisted's interface."""
 
     def clientConnectionFailed(self, connector: object, reason: Failure) -> None:
-        self._link.down(reason.getErrorMessage())
+        self._link.on_disconnected(reason.getErrorMessage())
 
     def clientConnectionLost(self, connector: object, reason: Failure) -> None:
         """Does nothing: the protocol handles the loss."""
 
 
-class _Called(Factory):
+class _IncomingFactory(Factory):
     """Accepts connections of other servers."""
 
     noisy = False
@@ -223,8 +229,8 @@ class _Called(Factory):
     def __init__(self, links: PeerLinks) -> None:
         self._links = links
 
-    def buildProtocol(self, addr: object) -> Incoming:
-        return Incoming(self._links, 0)
+    def buildProtocol(self, addr: object) -> IncomingConnection:
+        return IncomingConnection(self._links, 0)
 
 
 class PeerLinks:
@@ -244,7 +250,7 @@ class PeerLinks:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: LinkIdentity,
         member: Callable[[], MessageReceiver],
         *,
         reactor: Any,
@@ -271,10 +277,10 @@ class PeerLinks:
         self.on_incoming_lost = on_incoming_lost or (lambda _member: None)
         self.on_other_cluster = on_other_cluster or (lambda _hello: None)
         self.on_dismissed = on_dismissed or (lambda _reason: None)
-        self.unidentified: set[Incoming] = set()
-        self.incoming: dict[int, Incoming] = {}
+        self.unauthenticated: set[IncomingConnection] = set()
+        self.incoming: dict[int, IncomingConnection] = {}
         self._tls = tls
-        self._links: dict[int, Link] = {}
+        self._links: dict[int, PeerLink] = {}
         self._port: Any = None
         self._is_running = False
         self._unreachable: set[int] = set()
@@ -288,7 +294,7 @@ class PeerLinks:
     def _admit_known(self, member_id: int, _server_id: str) -> str:
         return "" if member_id in self._links else f"This server knows no member {member_id}."
 
-    def note_refusal(self, address: str, problem: str) -> None:
+    def log_refusal(self, address: str, problem: str) -> None:
         """Logs a refused connection, with exponentially decreasing frequency for each address and reason."""
         if len(self._refused) >= MAX_REFUSALS:
             self._refused.clear()
@@ -300,7 +306,7 @@ class PeerLinks:
 
     def listen(self, address: str, port: int) -> int:
         """Starts listening and returns the bound port, useful if `port` is 0. Raises `CannotListenError`."""
-        factory = _Called(self)
+        factory = _IncomingFactory(self)
         if self._tls is None:
             self._port = self.reactor.listenTCP(port, factory, interface=address)
         else:
@@ -312,7 +318,7 @@ class PeerLinks:
         if not self._is_running:
             self._is_running = True
             for link in self._links.values():
-                link.call()
+                link.connect()
 
     def stop(self) -> Any:
         """Closes all connections. Returns a Deferred if a listening port is being closed, else None."""
@@ -320,8 +326,8 @@ class PeerLinks:
         for link in list(self._links.values()):
             link.close()
         self._links.clear()
-        for connection in [*self.unidentified, *self.incoming.values()]:
-            connection.end("this server stops")
+        for connection in [*self.unauthenticated, *self.incoming.values()]:
+            connection.abort("this server stops")
         return self._port.stopListening() if self._port is not None else None
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
@@ -333,16 +339,16 @@ class PeerLinks:
                 link.close()
                 caller = self.incoming.get(member)
                 if member not in wanted and caller is not None:
-                    caller.end("it is no member any more")
+                    caller.abort("it is no member any more")
         for member, (host, port) in wanted.items():
             if member not in self._links:
-                self._links[member] = Link(self, member, host, port)
+                self._links[member] = PeerLink(self, member, host, port)
                 if self._is_running:
-                    self._links[member].call()
+                    self._links[member].connect()
 
-    def connect(self, link: Link) -> Any:
+    def connect(self, link: PeerLink) -> Any:
         """Starts a connection attempt for `link`."""
-        caller, timeout = _Caller(link), self.limits.greeting_s
+        caller, timeout = _OutgoingFactory(link), self.limits.handshake_timeout_s
         if self._tls is None:
             return self.reactor.connectTCP(link.host, link.port, caller, timeout)
         return self.reactor.connectSSL(link.host, link.port, caller, self._tls, timeout)
@@ -359,11 +365,11 @@ class PeerLinks:
             elif message.kind is Kind.SNAPSHOT:
                 self.reactor.callLater(0, self.member.report_snapshot, message.to, False)
 
-    def called_by(self, member_id: int) -> None:
+    def on_peer_connected(self, member_id: int) -> None:
         """A member has connected to this server."""
         link = self._links.get(member_id)
         if link is not None:
-            link.call_now()
+            link.connect_now()
 
     def send_query(self, member_id: int, payload: bytes) -> bool:
         """Sends a forwarded-query payload. Returns False if the member is currently unreachable."""
@@ -373,7 +379,7 @@ class PeerLinks:
     def is_connected_from(self, hello: Hello) -> bool:
         """Whether another process is connected as the same member, which implies a copied data directory."""
         caller = self.incoming.get(hello.member_id)
-        return caller is not None and caller.is_other_than(hello)
+        return caller is not None and caller.is_from_other_process(hello)
 
     def has_incoming(self, member_id: int) -> bool:
         """Whether the member's own connection to this server is open, so that it can answer."""
@@ -383,9 +389,9 @@ class PeerLinks:
         """Reports dropped entries to the node, at most once per iteration and without re-entering it."""
         if member_id not in self._unreachable:
             self._unreachable.add(member_id)
-            self.reactor.callLater(0, self._tell_unreachable, member_id)
+            self.reactor.callLater(0, self._report_unreachable, member_id)
 
-    def _tell_unreachable(self, member_id: int) -> None:
+    def _report_unreachable(self, member_id: int) -> None:
         self._unreachable.discard(member_id)
         self.member.report_unreachable(member_id)
 
@@ -393,6 +399,6 @@ class PeerLinks:
         """The status of all links."""
         found = []
         for link in self._links.values():
-            link.status.snapshot = link.shipper.progress
+            link.status.snapshot = link.snapshot_sender.progress
             found.append(link.status)
         return found

@@ -1,4 +1,4 @@
-"""The outputs of the Raft core: `Ready` (a batch of work) and `Status` (for monitoring)."""
+"""The outputs of the Raft core: `Ready` (a batch of work) and `RaftStatus` (for monitoring)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Ready(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class RaftStatus:
     """A member's view of its group, for monitoring."""
 
     member_id: int

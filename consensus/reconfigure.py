@@ -12,7 +12,7 @@ from rewinddb.consensus.tracker import Membership, Progress
 
 def apply_conf_change(raft: RaftState, change: ConfChange) -> ConfState:
     """Applies a committed change. Raises `BadConfChange`, which validation before proposing prevents."""
-    return switch_to(raft, *confchange.changed(raft.tracker, raft.log.last_index, change))
+    return switch_to(raft, *confchange.apply_change(raft.tracker, raft.log.last_index, change))
 
 
 def switch_to(raft: RaftState, membership: Membership, progress: dict[int, Progress]) -> ConfState:

@@ -92,7 +92,7 @@ def try_commit(raft: RaftState) -> bool:
     return True
 
 
-def renew(raft: RaftState, message: Message, progress: Progress) -> None:
+def record_reply(raft: RaftState, message: Message, progress: Progress) -> None:
     """Marks the member as active, and renews the lease from the send time echoed in its reply."""
     progress.recent_active = True
     if message.stamp > progress.acked_stamp:

@@ -21,17 +21,17 @@ from typing import Final, Protocol
 
 import msgspec
 
-from rewinddb.consensus.links import LinkBroken
+from rewinddb.consensus.link_protocol import LinkBroken
 from rewinddb.consensus.messages import Kind, Message, Natural, Snapshot
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 
 _log = logging.getLogger("rewinddb.consensus")
 
-PIECE_BYTES: Final = 64 << 10
+CHUNK_BYTES: Final = 64 << 10
 """Chunk size. Reading, authenticating and sending one blocks the event loop for about 0.2 ms."""
-WINDOW_PIECES: Final = 16
-SHIP_BYTES: Final = 16
+WINDOW_CHUNKS: Final = 16
+TRANSFER_ID_BYTES: Final = 16
 
 
 class SnapshotSource(Protocol):
@@ -72,7 +72,7 @@ class SnapshotStore(Protocol):
         """Creates the destination for a snapshot from another server."""
 
 
-class Offer(msgspec.Struct, array_like=True, tag="offer"):
+class SnapshotOffer(msgspec.Struct, array_like=True, tag="offer"):
     """Announces a snapshot, with the core's SNAPSHOT message."""
 
     ship: bytes
@@ -80,14 +80,14 @@ class Offer(msgspec.Struct, array_like=True, tag="offer"):
     size: Natural
 
 
-class Want(msgspec.Struct, array_like=True, tag="want"):
+class SnapshotAck(msgspec.Struct, array_like=True, tag="want"):
     """Acknowledges the bytes before `offset` and requests more."""
 
     ship: bytes
     offset: Natural
 
 
-class SnapshotPiece(msgspec.Struct, array_like=True, tag="piece"):
+class SnapshotChunk(msgspec.Struct, array_like=True, tag="piece"):
     """A chunk of the snapshot."""
 
     ship: bytes
@@ -95,20 +95,20 @@ class SnapshotPiece(msgspec.Struct, array_like=True, tag="piece"):
     data: bytes
 
 
-class Done(msgspec.Struct, array_like=True, tag="done"):
+class SnapshotDone(msgspec.Struct, array_like=True, tag="done"):
     """Reports that the snapshot was received and verified."""
 
     ship: bytes
 
 
-class Failed(msgspec.Struct, array_like=True, tag="failed"):
+class SnapshotFailed(msgspec.Struct, array_like=True, tag="failed"):
     """Reports that the receiver cannot accept the snapshot."""
 
     ship: bytes
     reason: str
 
 
-TransferMessage = Offer | Want | SnapshotPiece | Done | Failed
+TransferMessage = SnapshotOffer | SnapshotAck | SnapshotChunk | SnapshotDone | SnapshotFailed
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[TransferMessage]] = msgspec.msgpack.Decoder(TransferMessage)
 
@@ -125,14 +125,14 @@ def decode_transfer_message(data: bytes) -> TransferMessage:
         raise LinkBroken(f"A peer sent something else than a part of a snapshot: {error}.") from error
 
 
-def ship_of(snapshot: Snapshot) -> bytes:
+def transfer_id_of(snapshot: Snapshot) -> bytes:
     """The transfer ID of a snapshot, which is the same for every attempt to send it."""
     about = _encoder.encode((snapshot.index, snapshot.raft_term, snapshot.conf, snapshot.data))
-    return blake2b(about, digest_size=SHIP_BYTES).digest()
+    return blake2b(about, digest_size=TRANSFER_ID_BYTES).digest()
 
 
 @dataclass(slots=True)
-class _Shipment:
+class _Transfer:
     ship: bytes
     message: Message
     source: SnapshotSource
@@ -141,7 +141,7 @@ class _Shipment:
     begun_s: float = 0.0
 
 
-class Shipper:
+class SnapshotSender:
     """Sends snapshots to one member, one at a time. A newer request replaces the current one.
 
     Args:
@@ -158,8 +158,8 @@ class Shipper:
         write: Callable[[bytes], object],
         report: Callable[[bool], None],
         *,
-        piece_bytes: int = PIECE_BYTES,
-        give_up_s: float = 60.0,
+        chunk_bytes: int = CHUNK_BYTES,
+        timeout_s: float = 60.0,
         wait_s: Callable[[], float] = float,
         sent: Callable[[int], object] = float,
         later: Callable[[float, Callable[[], None]], object] | None = None,
@@ -167,20 +167,20 @@ class Shipper:
         self._contents = contents
         self._write = write
         self._report = report
-        self._piece_bytes = piece_bytes
-        self._give_up_s = give_up_s
+        self._chunk_bytes = chunk_bytes
+        self._timeout_s = timeout_s
         self._wait_s = wait_s
         self._sent = sent
         self._later = later
         self._is_paused = False
-        self._now: _Shipment | None = None
+        self._current: _Transfer | None = None
         self._is_linked = False
         self._last_received_s = 0.0
 
     @property
     def progress(self) -> tuple[int, int] | None:
         """(bytes acknowledged, total bytes) of the transfer in progress."""
-        return (self._now.acked, self._now.source.size) if self._now else None
+        return (self._current.acked, self._current.source.size) if self._current else None
 
     def ship(self, message: Message, now_s: float) -> None:
         """Starts sending the snapshot of `message`, replacing any transfer in progress."""
@@ -192,20 +192,22 @@ class Shipper:
             _log.warning("a snapshot for member %x cannot be read: %s", message.to, error)
             self._report(False)
             return
-        self._now = _Shipment(ship_of(message.snapshot), message, source)
+        self._current = _Transfer(transfer_id_of(message.snapshot), message, source)
         self._last_received_s = now_s
         if self._is_linked:
             self._offer()
 
     def _offer(self) -> None:
-        assert self._now is not None
-        self._now.sent = self._now.acked
-        self._write(encode_transfer_message(Offer(self._now.ship, self._now.message, self._now.source.size)))
+        assert self._current is not None
+        self._current.sent = self._current.acked
+        self._write(
+            encode_transfer_message(SnapshotOffer(self._current.ship, self._current.message, self._current.source.size))
+        )
 
     def link_up(self) -> None:
         """Starts or resumes the transfer once the link is connected."""
         self._is_linked = True
-        if self._now is not None:
+        if self._current is not None:
             self._offer()
 
     def link_down(self) -> None:
@@ -218,48 +220,48 @@ class Shipper:
 
     def tick(self, now_s: float) -> None:
         """Abandons the transfer if the receiver has been silent for too long."""
-        if self._now is not None and now_s - self._last_received_s > self._give_up_s:
+        if self._current is not None and now_s - self._last_received_s > self._timeout_s:
             self._end(False)
 
     def on_reply(self, word: TransferMessage, now_s: float) -> None:
         """Handles a message from the receiver."""
-        shipment = self._now
-        if shipment is None or isinstance(word, Offer | SnapshotPiece) or word.ship != shipment.ship:
+        transfer = self._current
+        if transfer is None or isinstance(word, SnapshotOffer | SnapshotChunk) or word.ship != transfer.ship:
             return
         self._last_received_s = now_s
-        if isinstance(word, Want):
-            if not shipment.acked <= word.offset <= shipment.source.size:
-                raise LinkBroken(f"A peer wants a snapshot from offset {word.offset} of {shipment.source.size} on.")
-            shipment.acked = word.offset
-            shipment.sent = max(shipment.sent, word.offset)
+        if isinstance(word, SnapshotAck):
+            if not transfer.acked <= word.offset <= transfer.source.size:
+                raise LinkBroken(f"A peer wants a snapshot from offset {word.offset} of {transfer.source.size} on.")
+            transfer.acked = word.offset
+            transfer.sent = max(transfer.sent, word.offset)
             self._fill_window()
-        elif isinstance(word, Failed):
-            _log.warning("member %x does not take a snapshot: %s", shipment.message.to, word.reason[:500])
+        elif isinstance(word, SnapshotFailed):
+            _log.warning("member %x does not take a snapshot: %s", transfer.message.to, word.reason[:500])
             self._end(False)
         else:
             self._end(True)
 
     def _fill_window(self) -> None:
-        shipment = self._now
-        if shipment is None or not self._is_linked or self._is_paused:
+        transfer = self._current
+        if transfer is None or not self._is_linked or self._is_paused:
             return
-        size, window = shipment.source.size, WINDOW_PIECES * self._piece_bytes
-        while shipment.sent < size and shipment.sent < shipment.acked + window:
+        size, window = transfer.source.size, WINDOW_CHUNKS * self._chunk_bytes
+        while transfer.sent < size and transfer.sent < transfer.acked + window:
             wait_s = self._wait_s()
             if wait_s > 0 and self._later is not None:
                 self._is_paused = True
                 self._later(wait_s, self._go_on)
                 return
             try:
-                data = shipment.source.read(shipment.sent, min(self._piece_bytes, size - shipment.sent))
+                data = transfer.source.read(transfer.sent, min(self._chunk_bytes, size - transfer.sent))
             except OSError as error:
-                _log.warning("a snapshot for member %x cannot be read: %s", shipment.message.to, error)
+                _log.warning("a snapshot for member %x cannot be read: %s", transfer.message.to, error)
                 data = b""
             if not data:
                 self._end(False)
                 return
-            self._write(encode_transfer_message(SnapshotPiece(shipment.ship, shipment.sent, data)))
-            shipment.sent += len(data)
+            self._write(encode_transfer_message(SnapshotChunk(transfer.ship, transfer.sent, data)))
+            transfer.sent += len(data)
             self._sent(len(data))
 
     def _go_on(self) -> None:
@@ -267,13 +269,13 @@ class Shipper:
         self._fill_window()
 
     def _end(self, delivered: bool) -> None:
-        shipment, self._now = self._now, None
-        if shipment is not None:
-            shipment.source.close()
+        transfer, self._current = self._current, None
+        if transfer is not None:
+            transfer.source.close()
             self._report(delivered)
 
 
-class Receiver:
+class SnapshotReceiver:
     """Receives snapshots from one member. `deliver` passes the SNAPSHOT message to the core once it is complete."""
 
     def __init__(
@@ -287,59 +289,59 @@ class Receiver:
         self._write = write
         self._deliver = deliver
         self._max_bytes = max_bytes
-        self._offer: Offer | None = None
+        self._offer: SnapshotOffer | None = None
         self._sink: SnapshotSink | None = None
 
-    def on_part(self, word: TransferMessage) -> None:
+    def on_transfer_message(self, word: TransferMessage) -> None:
         """Handles a message from the sender. Raises `LinkBroken` on a protocol violation."""
-        if isinstance(word, Offer):
+        if isinstance(word, SnapshotOffer):
             self._begin(word)
-        elif isinstance(word, SnapshotPiece):
+        elif isinstance(word, SnapshotChunk):
             self._add(word)
 
-    def _begin(self, offer: Offer) -> None:
+    def _begin(self, offer: SnapshotOffer) -> None:
         snapshot = offer.message.snapshot
-        if offer.message.kind is not Kind.SNAPSHOT or snapshot is None or offer.ship != ship_of(snapshot):
+        if offer.message.kind is not Kind.SNAPSHOT or snapshot is None or offer.ship != transfer_id_of(snapshot):
             raise LinkBroken("A peer offers a snapshot under a wrong name.")
         self.close()
         if offer.size > self._max_bytes:
             reason = f"it has {offer.size} bytes; the limit is {self._max_bytes}"
-            self._write(encode_transfer_message(Failed(offer.ship, reason)))
+            self._write(encode_transfer_message(SnapshotFailed(offer.ship, reason)))
             return
         try:
             sink = self._contents.create_sink(snapshot, offer.size)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(Failed(offer.ship, str(error))))
+            self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
             return
         self._offer, self._sink = offer, sink
         self._go_on(offer, sink)
 
-    def _add(self, piece: SnapshotPiece) -> None:
+    def _add(self, chunk: SnapshotChunk) -> None:
         offer, sink = self._offer, self._sink
-        if offer is None or sink is None or piece.ship != offer.ship:
+        if offer is None or sink is None or chunk.ship != offer.ship:
             return  # left over from an abandoned attempt
-        if piece.offset != sink.offset or sink.offset + len(piece.data) > offer.size or not piece.data:
+        if chunk.offset != sink.offset or sink.offset + len(chunk.data) > offer.size or not chunk.data:
             raise LinkBroken("A peer sends a piece of a snapshot that does not follow the one before.")
         try:
-            sink.write(piece.data)
+            sink.write(chunk.data)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(Failed(offer.ship, str(error))))
+            self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
             self.close()
             return
         self._go_on(offer, sink)
 
-    def _go_on(self, offer: Offer, sink: SnapshotSink) -> None:
+    def _go_on(self, offer: SnapshotOffer, sink: SnapshotSink) -> None:
         if sink.offset < offer.size:
-            self._write(encode_transfer_message(Want(offer.ship, sink.offset)))
+            self._write(encode_transfer_message(SnapshotAck(offer.ship, sink.offset)))
             return
         self._sink = None
 
         def done(error: Exception | None) -> None:
             if error is None:
                 self._deliver(offer.message)
-                self._write(encode_transfer_message(Done(offer.ship)))
+                self._write(encode_transfer_message(SnapshotDone(offer.ship)))
             else:
-                self._write(encode_transfer_message(Failed(offer.ship, str(error))))
+                self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
 
         sink.finish(done)
 

@@ -40,7 +40,7 @@ class Role(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Config:
+class RaftConfig:
     """The Raft settings of one member. Times are in ticks, sizes in bytes.
 
     The defaults are RewindDB's, with all Raft safety features enabled.
@@ -75,7 +75,7 @@ class Config:
     hold_votes_at_start: bool = True
     """Grants no vote for one election timeout after a restart, since a lease acknowledged earlier may still be valid.
     """
-    dice: Callable[[int], int] | None = None
+    rng: Callable[[int], int] | None = None
     """The RNG: `dice(n)` returns a number in [0, n). Defaults to a fixed sequence per member."""
     clock: Callable[[], int] | None = None
     """A monotonic clock for the lease, in any unit, never negative; without one, ticks are counted."""
@@ -102,7 +102,7 @@ class Config:
             raise BadSetting("A clock for the lease needs the length of the lease.")
 
 
-def fixed_dice(seed: int) -> Callable[[int], int]:
+def seeded_rng(seed: int) -> Callable[[int], int]:
     """Returns a deterministic pseudo-random generator for `seed`."""
     state = seed * 2654435761 + 1
 
@@ -117,7 +117,7 @@ def fixed_dice(seed: int) -> Callable[[int], int]:
 class RaftState:
     """The state of one member: term, vote, role, log, membership, and messages to send."""
 
-    def __init__(self, config: Config, storage: Storage) -> None:
+    def __init__(self, config: RaftConfig, storage: Storage) -> None:
         config.check()
         self.config = config
         self.id = config.member_id
@@ -153,7 +153,7 @@ class RaftState:
         self.ticks = 0
         self.clock = config.clock or self._count_ticks
         self.lease = config.lease or max(1, config.election_ticks - 2)
-        self.dice = config.dice or fixed_dice(self.id)
+        self.rng = config.rng or seeded_rng(self.id)
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = config.election_ticks
@@ -220,7 +220,7 @@ class RaftState:
 
     def draw_election_timeout(self) -> None:
         """Picks a random election timeout between one and two times the configured one."""
-        self.election_timeout = self.config.election_ticks + self.dice(self.config.election_ticks)
+        self.election_timeout = self.config.election_ticks + self.rng(self.config.election_ticks)
 
     def become_follower(self, raft_term: int, leader_id: int) -> None:
         """Becomes a follower of `leader_id`, which may be NO_MEMBER."""

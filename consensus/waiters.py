@@ -18,19 +18,19 @@ from rewinddb.model.errors import LeadershipLost, NotLeader, RewindError
 
 _log = logging.getLogger("rewinddb.consensus")
 
-GIVE_UP_TIMEOUTS: Final = 5  # unconfirmed reads fail after this many election timeouts
+MAX_ELECTION_TIMEOUTS: Final = 5  # unconfirmed reads fail after this many election timeouts
 
-_LOST: Final = "Another leader's entries took the place of this one."
-_TOLD_IN_VAIN: Final = "what waited for the log failed when it was told"
+_ENTRY_REPLACED: Final = "Another leader's entries took the place of this one."
+_CALLBACK_FAILED: Final = "what waited for the log failed when it was told"
 
 
-Held = Callable[[int], list[Callable[[], None]] | None]
+DelayHook = Callable[[int], list[Callable[[], None]] | None]
 """Lets the callbacks of an applied entry be delayed. Given the log index, returns a list to which the call is added for
 the list's owner to run later, or None to run the callbacks immediately.
 """
 
 
-def unknown_fate(error: RewindError) -> LeadershipLost:
+def as_indeterminate(error: RewindError) -> LeadershipLost:
     """Converts `error` to LeadershipLost, which means that an entry may or may not be in the log."""
     return error if isinstance(error, LeadershipLost) else LeadershipLost(error.message, error.hint)
 
@@ -38,7 +38,7 @@ def unknown_fate(error: RewindError) -> LeadershipLost:
 class EntryWaiters:
     """Waiters by log index, each with the raft_term of its entry."""
 
-    def __init__(self, held: Held | None = None) -> None:
+    def __init__(self, held: DelayHook | None = None) -> None:
         self._waiters: dict[int, list[tuple[int, Done]]] = {}
         self._applied_term = 0
         self._held = held
@@ -62,19 +62,19 @@ class EntryWaiters:
             if waiting is not None:
                 later = None if held is None else held(entry.index)
                 if later is None:
-                    _report_fate(waiting, entry.raft_term)
+                    _resolve(waiting, entry.raft_term)
                 else:
-                    later.append(partial(_report_fate, waiting, entry.raft_term))
+                    later.append(partial(_resolve, waiting, entry.raft_term))
         if entries[-1].raft_term != self._applied_term:
             self._applied_term = entries[-1].raft_term
-            self._fail_where(lambda _, raft_term: raft_term < self._applied_term, LeadershipLost(_LOST))
+            self._fail_where(lambda _, raft_term: raft_term < self._applied_term, LeadershipLost(_ENTRY_REPLACED))
 
-    def replaced_to(self, log_index: int) -> None:
+    def fail_up_to_index(self, log_index: int) -> None:
         """Fails the waiters up to a snapshot's index, since it is unknown whether it contains their entries."""
         error = LeadershipLost("A snapshot of another leader took the place of this entry, or holds it.")
         self._fail_where(lambda index, _: index <= log_index, error)
 
-    def give_up(self, raft_term: int, error: Exception) -> None:
+    def fail_up_to_term(self, raft_term: int, error: Exception) -> None:
         """Fails the waiters for entries of `raft_term` or earlier."""
         self._fail_where(lambda _, entry_term: entry_term <= raft_term, error)
 
@@ -96,34 +96,34 @@ class EntryWaiters:
                 _report(done, error)
 
 
-def _report_fate(waiting: list[tuple[int, Done]], applied_term: int) -> None:
+def _resolve(waiting: list[tuple[int, Done]], applied_term: int) -> None:
     """Resolves the waiters of one index: success if their term is `applied_term`, else LeadershipLost."""
     for raft_term, done in waiting:
-        error = None if raft_term == applied_term else LeadershipLost(_LOST)
+        error = None if raft_term == applied_term else LeadershipLost(_ENTRY_REPLACED)
         try:  # `_report`, inlined for speed
             done(error)
         except Exception:
-            _log.exception(_TOLD_IN_VAIN)
+            _log.exception(_CALLBACK_FAILED)
 
 
 @dataclass(slots=True)
-class _Read:
-    dones: list[Done]
-    begun_tick: int
-    asked_tick: int
+class _ReadBatch:
+    callbacks: list[Done]
+    started_tick: int
+    requested_tick: int
 
 
 @dataclass(slots=True)
 class ReadWaiters:
     """Reads that wait for a read index, and then for the applied index to reach it.
 
-    `ask` submits a ReadIndex request to the core and raises NotLeader if no leader is known. Reads that arrive in the
+    `request_read_index` submits a ReadIndex request to the core and raises NotLeader if no leader is known. Reads that arrive in the
     same reactor iteration share one request.
     """
 
-    ask: Callable[[bytes], None]
+    request_read_index: Callable[[bytes], None]
     retry_ticks: int  # an election timeout
-    _asked: dict[bytes, _Read] = field(default_factory=dict)
+    _requested: dict[bytes, _ReadBatch] = field(default_factory=dict)
     _to_apply: list[tuple[int, list[Done]]] = field(default_factory=list)
     new: list[Done] = field(default_factory=list)
     """Reads added since the last `flush`."""
@@ -135,64 +135,68 @@ class ReadWaiters:
 
     def flush(self) -> None:
         """Submits one request for the reads in `new`, which must not be empty."""
-        dones, self.new = self.new, []
-        self._request(_Read(dones, self._tick, self._tick))
+        callbacks, self.new = self.new, []
+        self._request(_ReadBatch(callbacks, self._tick, self._tick))
 
     def tick(self) -> None:
         """Retries unanswered requests, and fails those that have timed out."""
         self._tick += 1
-        if not self._asked:
+        if not self._requested:
             return
-        for context, read in list(self._asked.items()):
-            if self._tick - read.begun_tick >= GIVE_UP_TIMEOUTS * self.retry_ticks:
-                del self._asked[context]
-                _report_all(read.dones, NotLeader("No leader confirmed the read in time."))
-            elif self._tick - read.asked_tick >= self.retry_ticks:
-                del self._asked[context]
+        for context, read in list(self._requested.items()):
+            if self._tick - read.started_tick >= MAX_ELECTION_TIMEOUTS * self.retry_ticks:
+                del self._requested[context]
+                _report_all(read.callbacks, NotLeader("No leader confirmed the read in time."))
+            elif self._tick - read.requested_tick >= self.retry_ticks:
+                del self._requested[context]
                 self._request(read)
 
     def confirmed(self, states: Sequence[ReadState], applied_index: int) -> None:
         """Handles reads that a quorum has confirmed."""
         for state in states:
-            read = self._asked.pop(state.context, None)
+            read = self._requested.pop(state.context, None)
             if read is None:
                 continue
             if state.index <= applied_index:
-                _report_all(read.dones, None)
+                _report_all(read.callbacks, None)
             else:
-                self._to_apply.append((state.index, read.dones))
+                self._to_apply.append((state.index, read.callbacks))
 
     def applied(self, applied_index: int) -> None:
         """Resolves the reads whose index has now been applied."""
         if not self._to_apply:
             return
-        ready = [dones for index, dones in self._to_apply if index <= applied_index]
-        self._to_apply = [(index, dones) for index, dones in self._to_apply if index > applied_index]
-        for dones in ready:
-            _report_all(dones, None)
+        ready = [callbacks for index, callbacks in self._to_apply if index <= applied_index]
+        self._to_apply = [(index, callbacks) for index, callbacks in self._to_apply if index > applied_index]
+        for callbacks in ready:
+            _report_all(callbacks, None)
 
     def fail(self, error: Exception) -> None:
         """Fails all pending reads."""
-        lost = [self.new, *(read.dones for read in self._asked.values()), *(dones for _, dones in self._to_apply)]
-        self.new, self._asked, self._to_apply = [], {}, []
-        for dones in lost:
-            _report_all(dones, error)
+        lost = [
+            self.new,
+            *(read.callbacks for read in self._requested.values()),
+            *(callbacks for _, callbacks in self._to_apply),
+        ]
+        self.new, self._requested, self._to_apply = [], {}, []
+        for callbacks in lost:
+            _report_all(callbacks, error)
 
-    def _request(self, read: _Read) -> None:
+    def _request(self, read: _ReadBatch) -> None:
         self._count += 1
         context = self._count.to_bytes(8, "big")
-        read.asked_tick = self._tick
-        self._asked[context] = read
+        read.requested_tick = self._tick
+        self._requested[context] = read
         try:
-            self.ask(context)
+            self.request_read_index(context)
         except NotLeader:
-            if read.begun_tick == self._tick:  # first attempt: fail now, so that the caller can find the leader
-                del self._asked[context]
-                _report_all(read.dones, NotLeader("No leader is known at the moment."))
+            if read.started_tick == self._tick:  # first attempt: fail now, so that the caller can find the leader
+                del self._requested[context]
+                _report_all(read.callbacks, NotLeader("No leader is known at the moment."))
 
 
-def _report_all(dones: list[Done], error: Exception | None) -> None:
-    for done in dones:
+def _report_all(callbacks: list[Done], error: Exception | None) -> None:
+    for done in callbacks:
         _report(done, error)
 
 
@@ -201,4 +205,4 @@ def _report(done: Done, error: Exception | None) -> None:
     try:
         done(error)
     except Exception:
-        _log.exception(_TOLD_IN_VAIN)
+        _log.exception(_CALLBACK_FAILED)

@@ -25,10 +25,10 @@ def make_blind() -> None:
     """From now on a reader of this process takes what it has for the newest."""
     from rewinddb.os_calls import boot_ns
     from rewinddb.server.readers.data import ReaderData
-    from rewinddb.server.readers.page import LEASE
+    from rewinddb.server.readers.shared_page import LEASE
 
     def can_read(data: ReaderData, log_index: int = 0) -> bool:
-        return boot_ns() < data._numbers[LEASE]
+        return boot_ns() < data._slots[LEASE]
 
     ReaderData.can_read = can_read  # type: ignore[method-assign]
 
@@ -39,26 +39,26 @@ def give_all_away() -> None:
     from twisted.internet.defer import Deferred, ensureDeferred
     from twisted.internet.task import deferLater
 
-    from rewinddb.proxy.connection import LoggedIn
-    from rewinddb.server.process.assemble import Assembly
-    from rewinddb.server.process.lifecycle import Lifecycle
-    from rewinddb.server.readers.running import RunningReader
-    from rewinddb.server.readers.service import Readers
+    from rewinddb.app.assembly import Assembly
+    from rewinddb.app.lifecycle import Lifecycle
+    from rewinddb.proxy.connection import HandoffState
+    from rewinddb.server.readers.reader_handle import ReaderHandle
+    from rewinddb.server.readers.supervisor import ReaderSupervisor
 
-    def least(readers: Readers) -> RunningReader | None:
+    def least(readers: ReaderSupervisor) -> ReaderHandle | None:
         able = [reader for reader in readers.running if reader.is_ready]
         return min(able, key=lambda reader: reader.connection_count, default=None)
 
-    def give_away(readers: Readers, connection: socket.socket) -> bool:
+    def hand_off(readers: ReaderSupervisor, connection: socket.socket) -> bool:
         reader = least(readers)
-        return reader is not None and reader.give(connection.fileno())
+        return reader is not None and reader.send_connection(connection.fileno())
 
-    keep = Readers._take
+    keep = ReaderSupervisor._adopt
 
-    def take(readers: Readers, connection: socket.socket, known: LoggedIn | None) -> None:
+    def take(readers: ReaderSupervisor, connection: socket.socket, known: HandoffState | None) -> None:
         reader = least(readers)
         opens_feed = known is not None and known.rest  # the server does not lead, and any reader would give it back
-        if reader is None or opens_feed or not reader.give(connection.fileno(), known):
+        if reader is None or opens_feed or not reader.send_connection(connection.fileno(), known):
             keep(readers, connection, known)
         else:
             connection.close()
@@ -77,16 +77,16 @@ def give_all_away() -> None:
                 return  # readers start once there is space
             await deferLater(reactor, 0.02)  # type: ignore[arg-type]
 
-    Readers.give_away = give_away  # type: ignore[method-assign]
-    Readers._take = take  # type: ignore[method-assign]
+    ReaderSupervisor.hand_off = hand_off  # type: ignore[method-assign]
+    ReaderSupervisor._adopt = take  # type: ignore[method-assign]
     Lifecycle.start = start  # type: ignore[method-assign]
 
 
 def make_hasty() -> None:
     """From now on a server takes a checkpoint each second in which something is written."""
-    from rewinddb.server.backups.checkpoints import policy
+    from rewinddb.backup.service.checkpoints import policy
 
-    policy.LEAST_APART_S = policy.MOST_APART_S = 1.0  # type: ignore[misc]
+    policy.MIN_INTERVAL_S = policy.MAX_INTERVAL_S = 1.0  # type: ignore[misc]
 
 
 def kill_at(order: Path) -> None:
@@ -94,9 +94,9 @@ def kill_at(order: Path) -> None:
     each order."""
     import psutil
 
-    from rewinddb.server.backups.job_queue import Job
-    from rewinddb.server.cut_over.steps import Ports
-    from rewinddb.server.following.ownership import ownership
+    from rewinddb.migration.cutover.steps import CutoverContext
+    from rewinddb.migration.replication.ownership import ownership
+    from rewinddb.server.jobs.untyped_queue import Job
 
     def kill(here: Any) -> None:
         if not order.exists():
@@ -109,19 +109,19 @@ def kill_at(order: Path) -> None:
         for pid in children or [os.getpid() if victim == "server" else int(victim)]:
             os.kill(pid, signal.SIGKILL)
 
-    update, change = Job.update, Ports.change
+    update, change = Job.update, CutoverContext.change
 
     def updated(job: Job, **fields: Any) -> None:
         update(job, **fields)
         kill(fields.get("phase"))
 
-    def changed(ports: Ports, make: Callable[..., Any]) -> None:
+    def changed(ports: CutoverContext, make: Callable[..., Any]) -> None:
         change(ports, make)
         document = ownership(ports.data.catalog)
         kill(None if document is None else document["state"])
 
     Job.update = updated  # type: ignore[method-assign]
-    Ports.change = changed  # type: ignore[method-assign]
+    CutoverContext.change = changed  # type: ignore[method-assign]
 
 
 if __name__ == "__main__":
@@ -132,10 +132,10 @@ if __name__ == "__main__":
 
         read()
     else:
-        from rewinddb.server.commands.main import main
+        from rewinddb.cli.main import main
 
         if how == KILLING:
-            from rewinddb.server.process import daemon
+            from rewinddb.app import daemon
 
             order, install = Path(sys.argv.pop(1)), daemon.install_reactor
 
@@ -146,14 +146,14 @@ if __name__ == "__main__":
 
             daemon.install_reactor = install_and_alter
         elif how == BLIND:
-            from rewinddb.server.readers import running
+            from rewinddb.server.readers import reader_handle
 
-            running.COMMAND[:] = [sys.executable, "-m", "integration.altered_server", READER]
+            reader_handle.COMMAND[:] = [sys.executable, "-m", "integration.altered_server", READER]
         elif how == HASTY:
             make_hasty()
         elif sys.argv[1] == "serve":
             sys.argv[2:2] = ["--readers", "2"]
-            from rewinddb.server.process import daemon
+            from rewinddb.app import daemon
 
             install = daemon.install_reactor
 

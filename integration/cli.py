@@ -12,7 +12,7 @@ from unittest import mock
 
 from click.testing import CliRunner
 
-from rewinddb.server.commands.main import main
+from rewinddb.cli.main import main
 
 HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 

@@ -16,7 +16,13 @@ from rethinkdb import errors, r
 from tests.sim.linearizability import Act, Operation, check
 
 OPERATIONS_PER_KEY = 60
-LOST = (errors.ReqlDriverError, errors.ReqlTimeoutError, errors.ReqlOpIndeterminateError, OSError, EOFError)
+INDETERMINATE_ERRORS = (
+    errors.ReqlDriverError,
+    errors.ReqlTimeoutError,
+    errors.ReqlOpIndeterminateError,
+    OSError,
+    EOFError,
+)
 DB = r.db("test")
 
 
@@ -43,7 +49,7 @@ READS = {
 """What an object of each table holds, by its row."""
 
 
-class Books:
+class History:
     """What all clients of a run saw."""
 
     def __init__(self):
@@ -125,7 +131,7 @@ class Client(threading.Thread):
             with self.books.lock:
                 self.books.failed += 1
             return None, False
-        except LOST as error:
+        except INDETERMINATE_ERRORS as error:
             with self.books.lock:
                 self.books.unknown += 1
             if not isinstance(error, errors.ReqlOpIndeterminateError):
@@ -220,7 +226,7 @@ class Client(threading.Thread):
 
 def run_clients(number, members, seed):
     """Starts clients; (books, a function that ends them)."""
-    books = Books()
+    books = History()
     clients = [Client(n, members, books, seed) for n in range(number)]
     for client in clients:
         client.start()

@@ -24,8 +24,8 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.small_disk import SmallDisk
-from rewinddb.server.membership.join_protocol import SECRET_BYTES, Invitation, encode_token, key_of
-from rewinddb.server.process.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
 READER = "rewinddb.server.readers.process"
 
@@ -47,7 +47,7 @@ def wait_until(condition, what, deadline_s=DEADLINE_S):
     raise AssertionError(f"{what} did not happen within {deadline_s} s; last seen: {last!r}")
 
 
-class Wires:
+class LinkProxies:
     """All wires of a cluster, on a thread of their own. `cut` holds (caller, called) pairs of member ids."""
 
     def __init__(self):
@@ -145,7 +145,7 @@ class Member:
         self.disk = disk
         self.folder = cluster.folder / name if disk is None else disk.folder / "data"
         self.cluster_port = free_port()
-        self.wire_port = cluster.wires.add(self.cluster_port) if cluster.is_wired else self.cluster_port
+        self.proxy_port = cluster.proxies.add(self.cluster_port) if cluster.is_proxied else self.cluster_port
         self.id = 0
         self.process = None
         self.is_paused = False
@@ -161,7 +161,7 @@ class Member:
             "--cluster-port",
             str(self.cluster_port),
             "--advertise",
-            f"127.0.0.1:{self.wire_port}",
+            f"127.0.0.1:{self.proxy_port}",
             *(("--http-port", "0") if self.cluster.has_web else ("--no-http",)),
             "--driver-port",
             str(self.driver_port),
@@ -213,14 +213,14 @@ class Cluster:
     servers are started with, by turns.
     """
 
-    def __init__(self, folder: Path, *flags, disk_megabytes=0, is_wired=True, has_web=False, commands=(COMMAND,)):
+    def __init__(self, folder: Path, *flags, disk_megabytes=0, is_proxied=True, has_web=False, commands=(COMMAND,)):
         self.folder = folder
         self.flags = flags
         self.disk_megabytes = disk_megabytes
-        self.is_wired = is_wired
+        self.is_proxied = is_proxied
         self.has_web = has_web
         self.commands = itertools.cycle(commands)
-        self.wires = Wires()
+        self.proxies = LinkProxies()
         self.members = []
 
     def grow(self, count, *flags, **options):
@@ -245,7 +245,7 @@ class Cluster:
         secret, name = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
         with self.any().connect() as conn:
             rows = wait_until(lambda: self.rows(conn), "a member's address")
-            row = {"id": name, "key": key_of(secret).hex(), "learner": learner}
+            row = {"id": name, "key": invitation_key(secret).hex(), "learner": learner}
             answer = r.db("rethinkdb").table("invitations").insert(row).run(conn)
             assert answer["inserted"] == 1, answer
         addresses = tuple(row["address"] for row in rows)
@@ -291,10 +291,10 @@ class Cluster:
     def isolate(self, member):
         """Nothing comes to or from a member any more."""
         others = [other.id for other in self.members if other is not member]
-        self.wires.cut |= {(member.id, other) for other in others} | {(other, member.id) for other in others}
+        self.proxies.cut |= {(member.id, other) for other in others} | {(other, member.id) for other in others}
 
     def heal(self):
-        self.wires.cut = set()
+        self.proxies.cut = set()
 
     def close(self):
         for member in self.members:
@@ -302,7 +302,7 @@ class Cluster:
                 member.kill()
             if member.disk is not None and self.disk_megabytes:
                 member.disk.close()
-        self.wires.close()
+        self.proxies.close()
 
     def output(self):
         """What all servers printed, for a failed test."""
@@ -373,7 +373,7 @@ class Faults:
     def cut_one_way(self):
         member = self._victim()
         other = self.dice.choice([one for one in self.cluster.members if one is not member])
-        self.cluster.wires.cut = {(member.id, other.id)}
+        self.cluster.proxies.cut = {(member.id, other.id)}
         self._rest(0.5, 2.5)
         self.cluster.heal()
 

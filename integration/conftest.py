@@ -10,11 +10,11 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
-from integration.following_kit import source, there  # noqa: F401  (fixtures
 from integration.readers_kit import BY_READERS
+from integration.replication_kit import source, there  # noqa: F401  (fixtures
 from integration.suites import is_extended, missing_requirement
 from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
-from rewinddb.server.process.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
@@ -92,7 +92,7 @@ def from_vaults(tmp_path):
 
 
 @pytest.fixture(scope="session")
-def lasting(tmp_path_factory):
+def shared_servers(tmp_path_factory):
     """Holds the server that serves one test after the other."""
     held = []
     yield held
@@ -101,19 +101,19 @@ def lasting(tmp_path_factory):
 
 
 @pytest.fixture
-def server(lasting, tmp_path_factory):
+def server(shared_servers, tmp_path_factory):
     """A server as good as new, which saves a start: for tests that neither stop it nor look at its folder."""
-    if not lasting or not lasting[-1].is_running:
-        lasting.append(ServerProcess(tmp_path_factory.mktemp("lasting") / "data"))
-        return lasting[-1]
-    with lasting[-1].connect() as conn:
+    if not shared_servers or not shared_servers[-1].is_running:
+        shared_servers.append(ServerProcess(tmp_path_factory.mktemp("lasting") / "data"))
+        return shared_servers[-1]
+    with shared_servers[-1].connect() as conn:
         system = r.db("rethinkdb")
         system.table("sources").delete().run(conn)
         r.db_list().set_difference(["rethinkdb"]).for_each(lambda name: r.db_drop(name)).run(conn)
         system.table("users").filter(r.row["id"] != "admin").delete().run(conn)
         system.table("permissions").filter(r.row["user"] != "admin").delete().run(conn)
         r.db_create("test").run(conn)
-    return lasting[-1]
+    return shared_servers[-1]
 
 
 @pytest.fixture

@@ -29,13 +29,13 @@ from pathlib import Path
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
-from integration import cut_over_clients as clients
+from integration import cutover_clients as clients
 from integration.backup_kit import SYSTEM, add_vault, done
 from integration.cluster_kit import Cluster, free_port, wait_until
-from integration.cut_over_kit import CUT_OVERS
+from integration.cutover_kit import CUT_OVERS
 from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.server.cut_over.clients import HOLDING_CLIENTS, MOST_S
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
+from rewinddb.migration.cutover.client_hold import HOLDING_CLIENTS, MAX_HOLD_S
 
 RUNS_PER_WORLD = 20
 PASSWORD = "of admin"
@@ -94,7 +94,7 @@ class World:
         addresses = ",".join(f"127.0.0.1:{server.port}" for server in self.sources)
         (folder / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '{addresses}'}}}}\n")
         (folder / "password").write_text(f"{PASSWORD}\n")
-        self.cluster = Cluster(folder, "--config", str(folder / "settings.yaml"), is_wired=False)
+        self.cluster = Cluster(folder, "--config", str(folder / "settings.yaml"), is_proxied=False)
         stack.callback(self.cluster.close)
         self.cluster.grow(servers)
         self.administrator = clients.Administrator()
@@ -160,14 +160,14 @@ class World:
     def _await_clients(self):
         before = [(client, client.completed + 1) for client in self._clients]
         is_served = lambda: self.violations or all(client.completed >= count for client, count in before)  # noqa: E731
-        self.wait(is_served, "an answer to every client", MOST_S)
+        self.wait(is_served, "an answer to every client", MAX_HOLD_S)
 
     def _check_step(self):
         self._await_clients()
         has_ended = lambda: self.violations or all(feed.opened_in >= self.switches for feed in self._feeds)  # noqa: E731
-        self.wait(has_ended, "the end of the former owner's changefeeds", MOST_S)
+        self.wait(has_ended, "the end of the former owner's changefeeds", MAX_HOLD_S)
         assert not self.violations, self.violations
-        assert self.longest_wait_s < MOST_S, f"a client waited for {self.longest_wait_s:.1f} s without a fault"
+        assert self.longest_wait_s < MAX_HOLD_S, f"a client waited for {self.longest_wait_s:.1f} s without a fault"
         port = self.cluster.any().driver_port
         assert not clients.admits_admin_without_password(port)
         with self.connect() as conn:
@@ -180,7 +180,7 @@ class World:
 
     def _check_writes(self):
         for client in self._clients:
-            client.join(MOST_S)
+            client.join(MAX_HOLD_S)
             assert not client.is_alive(), f"{type(client).__name__} hangs"
         assert not self.violations, self.violations
         writes = [write for writer in self._writers for write in writer.writes]
@@ -229,7 +229,7 @@ class World:
             assert not clients.admits_admin_without_password(self.cluster.any().driver_port)
             self._await_writers()
             assert self._attempt("cut_back"), "a rollback to an empty server succeeded"
-            self.wait(lambda: not self.ask(SOURCE)["in_step"], "a report of the empty server", MOST_S)
+            self.wait(lambda: not self.ask(SOURCE)["in_step"], "a report of the empty server", MAX_HOLD_S)
             server.kill()
             server.start()
 

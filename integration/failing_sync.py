@@ -8,12 +8,12 @@ import os
 import sys
 from pathlib import Path
 
+from rewinddb.wal.async_sync import AioSyncer
 from rewinddb.wal.files import OsFiles
-from rewinddb.wal.syncs import KernelSyncs
 
 
 def fail_when(trigger):
-    sync, told = OsFiles.datasync, KernelSyncs._told
+    sync, told = OsFiles.datasync, AioSyncer._told
 
     def datasync(self, handle):
         if trigger.exists():
@@ -23,11 +23,11 @@ def fail_when(trigger):
     def telling(self, result):
         told(self, -errno.EIO if trigger.exists() else result)  # as the kernel tells it, and caio since 1.0
 
-    OsFiles.datasync, KernelSyncs._told = datasync, telling
+    OsFiles.datasync, AioSyncer._told = datasync, telling
 
 
 if __name__ == "__main__":
     fail_when(Path(sys.argv.pop(1)))
-    from rewinddb.server.commands.main import main
+    from rewinddb.cli.main import main
 
     main()

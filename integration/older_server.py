@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 
 VERSION = "2.3.6"
 UNKNOWN_TERMS = range(189, 197)  # SET_WRITE_HOOK, GET_WRITE_HOOK, and the bitwise ones
@@ -19,8 +19,8 @@ CLUSTER_VERSION, REQL_VERSION = 8, 6
 
 def forget_terms() -> None:
     from rewinddb.model.errors import ReqlCompileError
-    from rewinddb.proxy.reql.compiler import Compiler
-    from rewinddb.proxy.reql.registry import TERMS
+    from rewinddb.reql.compiler import Compiler
+    from rewinddb.reql.registry import TERMS
 
     def refuse(compiler: Compiler, number: int, path: Any) -> None:
         raise ReqlCompileError(f"Unrecognized TermType: {number}.", path)
@@ -34,23 +34,23 @@ def forget_terms() -> None:
 
 
 def use_older_functions() -> None:
-    from rewinddb.model import function_blob
+    from rewinddb.model.rethinkdb import function_blob
 
     function_blob._CLUSTER_2_4, function_blob._REQL_2_4 = CLUSTER_VERSION, REQL_VERSION
 
 
 def keep_few_system_tables() -> None:
     from rewinddb.model.errors import ReqlPermissionError
-    from rewinddb.server.system_tables import configs
-    from rewinddb.server.system_tables.table import SystemSource
-    from rewinddb.server.system_tables.table_list import SystemTables
+    from rewinddb.server.system_tables import table_config
+    from rewinddb.server.system_tables.collection import SystemTables
+    from rewinddb.server.system_tables.table import SystemTableSource
 
-    find, make_row = SystemTables.source, configs._row_of
+    find, make_row = SystemTables.source, table_config._config_row
 
-    def source(tables: SystemTables, env: Env, name: str, identifier_format: str) -> SystemSource | None:
+    def source(tables: SystemTables, env: Env, name: str, identifier_format: str) -> SystemTableSource | None:
         return find(tables, env, name, identifier_format) if name in tables.names() else None
 
-    def require(table: SystemSource, env: Env, permission: str) -> None:
+    def require(table: SystemTableSource, env: Env, permission: str) -> None:
         if env.permissions is not None:
             raise ReqlPermissionError("Only administrators may access system tables.")
 
@@ -58,21 +58,21 @@ def keep_few_system_tables() -> None:
         return {name: value for name, value in make_row(*arguments).items() if name != "write_hook"}
 
     SystemTables.source = source  # type: ignore[method-assign]
-    SystemSource.require = require  # type: ignore[method-assign]
-    configs._row_of = row
-    configs._check_write_hook = lambda row, table: None
+    SystemTableSource.require = require  # type: ignore[method-assign]
+    table_config._config_row = row
+    table_config._check_write_hook = lambda row, table: None
 
 
 if __name__ == "__main__":
-    from rewinddb.server.commands.main import main
-    from rewinddb.server.process import daemon, from_settings
+    from rewinddb.app import daemon, from_settings
+    from rewinddb.cli.main import main
     from rewinddb.server.readers import driver_service
 
     install = daemon.install_reactor
 
     def install_reactor() -> Any:
         loop = install()
-        from_settings.SPOKEN_VERSION = driver_service.SPOKEN_VERSION = VERSION
+        from_settings.RETHINKDB_VERSION = driver_service.RETHINKDB_VERSION = VERSION
         forget_terms()
         use_older_functions()
         keep_few_system_tables()

@@ -9,7 +9,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 SOURCE = Path(__file__).with_suffix(".c")
 

@@ -11,8 +11,8 @@ import sys
 from collections import defaultdict
 from pathlib import Path
 
+from rewinddb.wal.async_sync import AioSyncer
 from rewinddb.wal.files import OsFiles
-from rewinddb.wal.syncs import KernelSyncs
 
 
 class Image:
@@ -68,7 +68,7 @@ def watch(image):
         plain["datasync"](self, handle)
         image.synced(handle)
 
-    begin = KernelSyncs.begin
+    begin = AioSyncer.begin
 
     def beginning(self, handle, ended):
         """Nothing else is written until it has ended."""
@@ -90,7 +90,7 @@ def watch(image):
 
     OsFiles.open, OsFiles.pwrite, OsFiles.datasync = opening, pwrite, datasync
     OsFiles.rename, OsFiles.remove = rename, remove
-    KernelSyncs.begin = beginning
+    AioSyncer.begin = beginning
 
 
 def cut_power(log, image, rng):
@@ -115,6 +115,6 @@ def cut_power(log, image, rng):
 if __name__ == "__main__":
     watch(Image(sys.argv.pop(1)))
     os.environ["PYTHONUNBUFFERED"] = "1"
-    from rewinddb.server.commands.main import main
+    from rewinddb.cli.main import main
 
     main()

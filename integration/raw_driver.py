@@ -82,7 +82,7 @@ class RawDriver:
         self.socket.close()
 
 
-class Crowd:
+class DriverPool:
     """Many drivers, and a loop that gives what they hear to a function. driver: makes one for a port."""
 
     def __init__(self, port: int, count: int, driver: Callable[[int], RawDriver] = RawDriver) -> None:

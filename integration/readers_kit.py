@@ -13,8 +13,8 @@ from typing import Any
 
 from rethinkdb import r
 
-from integration.raw_driver import Crowd, RawDriver, encode
-from rewinddb.server.process.server_process import ServerProcess
+from integration.raw_driver import DriverPool, RawDriver, encode
+from rewinddb.app.server_process import ServerProcess
 
 ROOT = Path(__file__).parents[1]
 BY_READERS = [sys.executable, "-m", "integration.altered_server", "by-readers"]
@@ -43,7 +43,7 @@ def wait_for_readers(server: ServerProcess, count: int) -> list[dict[str, Any]]:
     return found
 
 
-class Watchers:
+class FreshnessChecker:
     """Drivers that write and read few rows. A read is stale if it shows less than was acknowledged when it began.
 
     Each row holds a number that only grows, and is found by its key, by an index, and in the whole table.
@@ -60,7 +60,7 @@ class Watchers:
         self.acknowledged = [0] * KEYS
         self.reads = self.stale = self.lost = 0
         self._written = [0] * KEYS
-        self._crowd = Crowd(server.port, writers + readers)
+        self._crowd = DriverPool(server.port, writers + readers)
         self._writers = {id(driver): at % KEYS for at, driver in enumerate(self._crowd.drivers[:writers])}
         self._asked: dict[int, Any] = {}
         self._gets = [encode(TABLE.get(key)) for key in range(KEYS)]

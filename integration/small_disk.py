@@ -10,13 +10,13 @@ import subprocess
 import sys
 
 from integration import ROOT
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 
 FREE = "import os, sys; s = os.statvfs(sys.argv[1]); print(s.f_bavail * s.f_frsize)"
 
 
 @functools.cache
-def can_be_made():
+def is_supported():
     """Whether this machine lets us mount a file system of our own."""
     return not subprocess.run(["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/mnt"], check=False).returncode
 

@@ -19,7 +19,7 @@ from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, add_vault, done
 from integration.raw_driver import CONTINUE, RawDriver, encode
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 ROWS: Final = r.table("rows")
 COUNT: Final = 2000

@@ -17,7 +17,7 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.cluster_kit import free_port, wait_until
 from integration.manifests import KUBERNETES, of_kubernetes
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 
 PASSWORD = "correct horse battery staple"
 MAX_PODS = 5

@@ -74,6 +74,6 @@ def is_extended(item):
 
 def missing_requirement(item):
     """What a test needs and this machine lacks, or None."""
-    if "small_disk" in item.fixturenames and not small_disk.can_be_made():
+    if "small_disk" in item.fixturenames and not small_disk.is_supported():
         return "permission to mount a file system"
     return next((what for what, is_met, tests in REQUIREMENTS if _matches(item, tests) and not is_met()), None)

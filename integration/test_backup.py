@@ -14,7 +14,7 @@ from rethinkdb import r
 import rewinddb
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, events, job, shipped, until, vault
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 MYTABLE = r.db("mydb").table("mytable")
 
@@ -410,7 +410,7 @@ def test_secrets_stay_where_they_are(start, tmp_path, monkeypatch):
 
     until(finished)
     shipped(conn)
-    assert any(b"rewinddb.backup.child" in line for line in seen)
+    assert any(b"rewinddb.app.worker" in line for line in seen)
     for text in (b"b2gsIHdoYX", b"oh, what a secret"):
         assert not any(text in line for line in seen)
         for path in (tmp_path / "vault").rglob("*"):

@@ -10,7 +10,7 @@ from rethinkdb import errors, r
 from integration import ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, stuck, until, vault
 from integration.cluster_kit import Cluster
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 
 @pytest.fixture

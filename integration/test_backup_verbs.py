@@ -8,7 +8,7 @@ from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
 from integration.cli import run_cli
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 ROWS = 300
 

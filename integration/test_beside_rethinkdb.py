@@ -6,13 +6,13 @@ import sys
 from rethinkdb import r
 
 from integration import ROOT
-from integration.beside_rethinkdb.administration import AS_BEFORE, Administration
+from integration.beside_rethinkdb.administration import RESET_QUERIES, Administration
 from integration.beside_rethinkdb.compare import (
     INTERNAL_ERROR,
     Side,
-    are_the_same,
     prepare,
     query_of,
+    responses_match,
     text_of,
     writes_of,
 )
@@ -35,7 +35,7 @@ def test_random_queries_have_answers_and_the_same_ones_again(server):
         errors += "e" in answer
         if "lost" in answer or answer.get("e") == INTERNAL_ERROR:
             internal.append((text_of(query), answer))
-        assert are_the_same(answer, side.answer(query)), text_of(query)
+        assert responses_match(answer, side.answer(query)), text_of(query)
     assert internal == []
     assert QUERIES / 10 < errors < QUERIES / 2  # neither all right nor all wrong
 
@@ -49,7 +49,7 @@ def test_random_writes_have_answers_and_do_the_same_again(server):
         for query, answer, other in zip(queries[1:], first[1:], again[1:], strict=True):  # the first finds other rows
             assert "lost" not in answer, text_of(query)
             assert answer.get("e") != INTERNAL_ERROR, (text_of(query), answer)
-            assert are_the_same(answer, other), text_of(query)
+            assert responses_match(answer, other), text_of(query)
         outcomes = [errors_of(answer) for answer in first[1::2]]
         done += outcomes.count(0)
         errors += sum(outcome > 0 for outcome in outcomes)
@@ -84,11 +84,11 @@ def test_random_administration_has_answers_and_the_same_ones_of_two_servers(star
     sides = [Side(start(data_dir=tmp_path / name).port) for name in ("one", "other")]
     errors = 0
     for seed in range(ADMINISTRATORS):
-        for query in (*AS_BEFORE, *Administration(seed).program()):
+        for query in (*RESET_QUERIES, *Administration(seed).program()):
             one, other = (side.nameless(side.answer(query)) for side in sides)
             assert "lost" not in one, text_of(query)
             assert one.get("e") != INTERNAL_ERROR, (text_of(query), one)
-            assert are_the_same(one, other), (text_of(query), one, other)
+            assert responses_match(one, other), (text_of(query), one, other)
             errors += "e" in one
     assert ADMINISTRATORS < errors < 8 * ADMINISTRATORS
 
@@ -122,10 +122,10 @@ def test_a_query_depends_on_its_seed_alone():
 def test_what_is_told_apart():
     value = {"t": 1, "r": [{"id": 1}]}
     error = {"t": 18, "e": 3_000_000, "r": ['No attribute `x` in object:\n{\n\t"id":\t1\n}'], "b": [0]}
-    assert are_the_same(value, {"t": 1, "r": [{"id": 1}]})
-    assert not are_the_same(value, {"t": 1, "r": [{"id": 2}]})
-    assert not are_the_same(value, {"t": 2, "r": [{"id": 1}]})
-    assert are_the_same(error, {**error, "r": ['No attribute `x` in object:\n{\n\t"id":\t7\n}']})
-    assert not are_the_same(error, {**error, "b": []})
-    assert not are_the_same(error, {**error, "r": ["No attribute `y` in object:\n{}"]})
-    assert not are_the_same(value, {"lost": "EOFError()"})
+    assert responses_match(value, {"t": 1, "r": [{"id": 1}]})
+    assert not responses_match(value, {"t": 1, "r": [{"id": 2}]})
+    assert not responses_match(value, {"t": 2, "r": [{"id": 1}]})
+    assert responses_match(error, {**error, "r": ['No attribute `x` in object:\n{\n\t"id":\t7\n}']})
+    assert not responses_match(error, {**error, "b": []})
+    assert not responses_match(error, {**error, "r": ["No attribute `y` in object:\n{}"]})
+    assert not responses_match(value, {"lost": "EOFError()"})

@@ -19,9 +19,9 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
 from integration.cluster_kit import Cluster
-from integration.following_kit import follow, in_step
+from integration.replication_kit import follow, in_step
 from integration.small_disk import SmallDisk
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 from tests.storage.table_files import traces_of
 
 BRANCHES = SYSTEM.table("branches")

@@ -105,7 +105,7 @@ def test_each_moment_can_be_read_also_after_a_kill_and_when_its_log_was_released
 
 def test_a_follower_has_the_past_when_it_leads(tmp_path):
     """It joined by a snapshot or the log, and keeps checkpoints of its own."""
-    cluster = Cluster(tmp_path, is_wired=False, commands=[HASTY])
+    cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY])
     try:
         cluster.grow(2)
         leader, other = sorted(cluster.members, key=lambda member: not cluster.row_of(member.name)["is_leader"])

@@ -15,9 +15,9 @@ from integration.cli import run_cli
 from integration.cluster_clients import TABLES, prepare, run_clients
 from integration.cluster_kit import Cluster, Faults, wait_until
 from integration.readers_kit import BY_READERS
-from integration.small_disk import can_be_made
-from rewinddb.server.membership.cluster import GIVE_UP_S
-from rewinddb.server.process.server_process import COMMAND, DidNotStart
+from integration.small_disk import is_supported
+from rewinddb.app.server_process import COMMAND, StartupFailed
+from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 def test_histories_are_linearizable_whatever_fails(cluster_of, rng, request, tmp_path):
     seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
-    disks = {"disk_megabytes": 100 * can_be_made()}
+    disks = {"disk_megabytes": 100 * is_supported()}
     cluster = cluster_of(count, *settings(tmp_path, OWN_DISKS), **disks, commands=(COMMAND, BY_READERS))
     with cluster.leader().connect() as conn:
         prepare(conn)
@@ -158,7 +158,7 @@ def test_a_lost_server_is_replaced_by_a_new_one(cluster_of):
         one.id for one in cluster.members if one is not lost
     ]
     # With its old folder it is not taken back, and says why.
-    with pytest.raises(DidNotStart, match=f"Member {lost.id} was removed from the cluster"):
+    with pytest.raises(StartupFailed, match=f"Member {lost.id} was removed from the cluster"):
         lost.start(deadline_s=DEADLINE_S)
     cluster.members.remove(lost)
     fourth = cluster.add(name="fourth")
@@ -272,7 +272,7 @@ def test_what_a_server_still_tells_goes_on_when_it_hands_over_the_lead(cluster_o
         assert next(databases)["new_val"]["name"] == "first"
         command(successor, "member", "transfer-leadership", successor.name)
         with pytest.raises(errors.ReqlTimeoutError):
-            databases.next(wait=GIVE_UP_S + 1)
+            databases.next(wait=OLD_LEADER_TIMEOUT_S + 1)
         r.db_create("second").run(other)
         assert databases.next(wait=10)["new_val"]["name"] == "second"
 
@@ -286,7 +286,7 @@ def test_a_feed_ends_when_the_connection_breaks_that_brings_its_changes(cluster_
         feed = r.table("t").changes().run(conn)
         r.table("t").insert({"id": 1}).run(direct)
         assert next(feed)["new_val"] == {"id": 1}
-        cluster.wires.snap(leader.id, follower.id)
+        cluster.proxies.snap(leader.id, follower.id)
         with pytest.raises(errors.ReqlOpFailedError):
             feed.next(wait=40)
         again = r.table("t").changes().run(conn)

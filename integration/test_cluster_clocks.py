@@ -21,7 +21,7 @@ def clocks(tmp_path):
 
 @pytest.fixture
 def cluster(tmp_path, clocks):
-    cluster = Cluster(tmp_path, is_wired=False)
+    cluster = Cluster(tmp_path, is_proxied=False)
     for clock in clocks:
         cluster.add(environment=clock.environment)
     cluster.wait_for_voters(3)

@@ -12,7 +12,7 @@ from rethinkdb import errors, r
 from integration import ROOT
 from integration.cluster_kit import Cluster, Member, wait_until
 from integration.small_disk import SmallDisk
-from rewinddb.server.process.server_process import DidNotStart, ServerProcess
+from rewinddb.app.server_process import ServerProcess, StartupFailed
 from tests.pem import authority, signed
 
 
@@ -38,15 +38,15 @@ def test_a_token_works_once_and_only_for_an_empty_folder(cluster_of, start, tmp_
     other = start(data_dir=tmp_path / "other")
     other.stop()
     token = cluster.invite()
-    with pytest.raises(DidNotStart, match="belongs to another cluster"):
+    with pytest.raises(StartupFailed, match="belongs to another cluster"):
         start("--join", token, data_dir=tmp_path / "other")
-    with pytest.raises(DidNotStart, match="member invite"):
+    with pytest.raises(StartupFailed, match="member invite"):
         start("--join", "rdb1.nonsense", data_dir=tmp_path / "new")
     changed = token[:-4] + ("aaaa" if token[-4:] != "aaaa" else "bbbb")
-    with pytest.raises(DidNotStart, match=r"not the one that was given out|member invite"):
+    with pytest.raises(StartupFailed, match=r"not the one that was given out|member invite"):
         start("--join", changed, data_dir=tmp_path / "new")
     second = start("--join", token, data_dir=tmp_path / "new")
-    with pytest.raises(DidNotStart, match="used by another server"):
+    with pytest.raises(StartupFailed, match="used by another server"):
         start("--join", token, data_dir=tmp_path / "newer")
     # The token may stay where it is: a member that starts again does not ask again.
     second.stop()
@@ -64,11 +64,11 @@ def test_a_member_that_lost_its_disk_is_no_member_any_more(cluster_of):
     # Its log and rows are gone, its identity is there: it must not vote as if it had promised nothing.
     for name in ("log", "rows"):
         shutil.rmtree(lost.folder / name)
-    with pytest.raises(DidNotStart, match="its disk or its log was lost"):
+    with pytest.raises(StartupFailed, match="its disk or its log was lost"):
         lost.start()
     # Everything is gone: it would begin a cluster of its own, but the others call it at its address.
     shutil.rmtree(lost.folder)
-    with pytest.raises(DidNotStart, match=f"calls this server as its member {lost.id}"):
+    with pytest.raises(StartupFailed, match=f"calls this server as its member {lost.id}"):
         lost.start()
     others = [one for one in cluster.members if one is not lost]
     assert {row["health"] for row in cluster.rows(others[0].connect()) if row["id"] == lost.id} == {"unreachable"}
@@ -80,7 +80,7 @@ def test_a_copy_of_a_member_cannot_take_its_place(cluster_of):
     identity = second.folder / "identity.json"
     changed = json.loads(identity.read_text()) | {"server_id": "00000000-0000-4000-8000-000000000000"}
     identity.write_text(json.dumps(changed))
-    with pytest.raises(DidNotStart, match="Member 2 is another server"):
+    with pytest.raises(StartupFailed, match="Member 2 is another server"):
         second.start()
 
 
@@ -196,7 +196,7 @@ def test_a_server_needs_the_ca_for_tls_between_servers(tmp_path):
     certificate, key = signed(tmp_path, *authority(tmp_path), "server")
     config = tmp_path / "half.yaml"
     config.write_text(f"cluster: {{tls: {{certificate_file: {certificate}, key_file: {key}}}}}\n")
-    with pytest.raises(DidNotStart, match=r"cluster\.tls\.ca_file"):
+    with pytest.raises(StartupFailed, match=r"cluster\.tls\.ca_file"):
         ServerProcess(tmp_path / "data", "--config", str(config))
 
 
@@ -213,7 +213,7 @@ def with_tls(tmp_path):
 def test_a_server_that_joins_learns_that_only_one_side_speaks_tls(cluster_of, start, tmp_path, with_tls, has_tls):
     cluster = cluster_of(1, *(with_tls if has_tls else ()))
     flags = () if has_tls else with_tls
-    with pytest.raises(DidNotStart, match=r"speaks (no )?TLS, and this server has (no )?`cluster\.tls`"):
+    with pytest.raises(StartupFailed, match=r"speaks (no )?TLS, and this server has (no )?`cluster\.tls`"):
         start("--join", cluster.invite(), *flags, data_dir=tmp_path / "new")
 
 
@@ -224,7 +224,7 @@ def test_members_of_which_one_speaks_tls_both_say_so(cluster_of, with_tls):
     try:
         second.start(*with_tls, deadline_s=20)
         told = second.process.output
-    except DidNotStart as error:  # it waits for the other one
+    except StartupFailed as error:  # it waits for the other one
         told = str(error)
     wait_until(lambda: "the other server speaks TLS and this one does not" in first.process.output, "its word")
     assert "this server speaks TLS and the other one does not: set `cluster.tls`" in told

@@ -21,8 +21,8 @@ from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
 from integration.cli import run_cli
-from rewinddb.model.function_blob import encode_index_function, field_function
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
+from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
 
 BIN = Path(sys.executable).parent
 RAW = {"time_format": "raw", "binary_format": "raw"}

@@ -10,7 +10,7 @@ from rethinkdb import r
 
 from integration.backup_kit import until
 from integration.console_kit import address, faults
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 LAMPS = 2300
 ITEMS = r.db("shop").table("items")

@@ -2,7 +2,7 @@
 
 from integration.backup_kit import SYSTEM, until
 from integration.console_kit import now
-from integration.following_kit import SHOP, follow, in_step, status
+from integration.replication_kit import SHOP, follow, in_step, status
 
 
 def test_another_server_is_followed(source, there, conn, page):

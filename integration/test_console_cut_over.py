@@ -3,8 +3,8 @@
 import pytest
 from rethinkdb import r
 
-from integration.cut_over_kit import Front, make_shop, prepared
-from integration.following_kit import SHOP
+from integration.cutover_kit import Front, make_shop, prepared
+from integration.replication_kit import SHOP
 
 
 @pytest.fixture

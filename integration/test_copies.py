@@ -9,8 +9,8 @@ from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, add_vault, done, job, shipped, until, vault
 from integration.cluster_kit import Cluster
-from rewinddb.backup.vaults.fence import STILL_S
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
+from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
 
 ROWS = r.table("t")
 
@@ -63,7 +63,7 @@ def test_the_original_goes_on_at_once_when_it_is_started_again(original, start, 
     server.kill()
     with start().connect() as conn:
         ROWS.insert({"id": "after"}).run(conn)
-        until(lambda: vault(conn)["state"] == "ok", STILL_S)  # which is what another server would wait at least
+        until(lambda: vault(conn)["state"] == "ok", LEASE_TIMEOUT_S)  # which is what another server would wait at least
         assert done(conn)["rows"] == 2
 
 
@@ -130,7 +130,7 @@ def test_a_copy_of_a_member_does_not_take_its_place(tmp_path):
                 for number in range(100):
                     assert ROWS.insert({"id": number}).run(conn)["inserted"] == 1
             rows = {row["id"]: row for row in cluster.rows()}
-            assert rows[member.id]["health"] == "ok" and rows[member.id]["address"].endswith(f":{member.wire_port}")
+            assert rows[member.id]["health"] == "ok" and rows[member.id]["address"].endswith(f":{member.proxy_port}")
             with pytest.raises(errors.ReqlOpFailedError, match="No server leads"), copy.connect() as copied:
                 ROWS.insert({"id": "copy"}).run(copied)
     finally:

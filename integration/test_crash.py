@@ -226,7 +226,7 @@ def ends_of_entries(data_dir):
     path = last_segment(data_dir)
     found = record.decode(path.read_bytes(), int(path.name.split("-")[0], 16))
     return [
-        offset + record.HEAD_BYTES + len(one.payload)
+        offset + record.HEADER_BYTES + len(one.payload)
         for one, offset in zip(found.records, found.offsets, strict=True)
         if one.kind == record.Kind.ENTRY
     ]

@@ -4,8 +4,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, moment
-from integration.cut_over_kit import Front, Writers, compare, cut_over, make_shop, prepared
-from integration.following_kit import SHOP, source  # noqa: F401 - a fixture
+from integration.cutover_kit import Front, Writers, compare, cut_over, make_shop, prepared
+from integration.replication_kit import SHOP, source  # noqa: F401 - a fixture
 
 
 @pytest.fixture

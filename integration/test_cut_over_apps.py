@@ -5,9 +5,9 @@ import subprocess
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.cut_over_kit import Front, compare, cut_over, prepared
-from integration.following_kit import source  # noqa: F401 - a fixture
+from integration.cutover_kit import Front, compare, cut_over, prepared
 from integration.js_kit import programs  # noqa: F401 - a fixture
+from integration.replication_kit import source  # noqa: F401 - a fixture
 
 # What an application is called, and where its newest work is.
 APPLICATIONS = {"queue": ("jobs", "mails"), "sessions": ("test", "session"), "orm": ("library", "Book")}

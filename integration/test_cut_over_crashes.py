@@ -11,9 +11,9 @@ from rethinkdb import errors
 from integration.altered_server import KILLING
 from integration.backup_kit import SYSTEM, until
 from integration.cluster_kit import free_port
-from integration.cut_over_kit import CUT_OVERS, Front, Writers, compare, make_shop, prepared
-from integration.following_kit import SHOP
+from integration.cutover_kit import CUT_OVERS, Front, Writers, compare, make_shop, prepared
 from integration.readers_kit import ROOT
+from integration.replication_kit import SHOP
 
 OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")

@@ -16,8 +16,8 @@ from rethinkdb import r
 from integration import ROOT
 from integration.backup_kit import add_vault
 from integration.manifests import COMPOSE, KUBERNETES, of_compose
+from rewinddb.app.daemon import FLUSH_TIMEOUT_S
 from rewinddb.conf.settings import Settings
-from rewinddb.server.process.daemon import END_S
 
 DEPLOY = ROOT / "deploy"
 
@@ -60,7 +60,10 @@ def test_the_manifest_for_kubernetes_is_valid(version):
     for document in found:
         kubernetes_validate.validate(document, version, strict=True)
     pods = {one["kind"]: one["spec"]["template"]["spec"] for one in found if "template" in one.get("spec", ())}
-    assert pods["StatefulSet"]["terminationGracePeriodSeconds"] > Settings().server.shutdown_timeout_ms / 1000 + END_S
+    assert (
+        pods["StatefulSet"]["terminationGracePeriodSeconds"]
+        > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
+    )
     [server] = pods["StatefulSet"]["containers"]
     asked = {server[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")}
     assert asked == {"/health/live", "/health/ready"}
@@ -72,12 +75,12 @@ def test_the_compose_file_is_valid():
     assert services == [*of_compose().names, "backups"]
     for name in of_compose().names:
         grace_s = int(read["services"][name]["stop_grace_period"].removesuffix("s"))
-        assert grace_s > Settings().server.shutdown_timeout_ms / 1000 + END_S
+        assert grace_s > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
 
 
 def test_the_service_gives_the_server_its_time_to_end():
     unit = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "rewinddb.service").read_text(), re.MULTILINE))
-    assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + END_S
+    assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
     assert unit["ExecStart"].startswith("/opt/rewinddb/bin/rewinddb serve --config")
     assert (unit["KillMode"], unit["OOMPolicy"]) == ("mixed", "continue")
     for file in re.findall(r"audit_file: (\S+?)`", (ROOT / "docs/operations.md").read_text()):

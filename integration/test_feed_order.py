@@ -29,7 +29,9 @@ def heard(driver):
 @pytest.fixture(scope="module")
 def follower(tmp_path_factory):
     """A member of a cluster that does not lead."""
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), "--cache-bytes", "67108864", "--readers", "1", is_wired=False)
+    cluster = Cluster(
+        tmp_path_factory.mktemp("cluster"), "--cache-bytes", "67108864", "--readers", "1", is_proxied=False
+    )
     try:
         yield cluster.grow(3).followers()[0]
     finally:

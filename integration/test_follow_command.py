@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.following_kit import SHOP, in_step, rewinddb, status, tables
+from integration.replication_kit import SHOP, in_step, rewinddb, status, tables
 
 
 @pytest.fixture

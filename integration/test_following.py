@@ -12,17 +12,7 @@ from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPerm
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
 from integration.cluster_kit import Cluster, wait_until
-from integration.following_kit import (
-    SHOP,
-    Rewind,
-    follow,
-    in_step,
-    odd_documents,
-    rewinddb,
-    same,
-    status,
-    tables,
-)
+from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, same, status, tables
 
 
 def test_everything_arrives_and_stays_in_step_while_others_write(source, there, conn):

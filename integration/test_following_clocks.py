@@ -9,8 +9,8 @@ from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
 from integration.console_kit import now
-from integration.following_kit import SHOP, Rewind, follow, in_step, rewinddb, same, status, tables
 from integration.own_clock import OwnClock
+from integration.replication_kit import SHOP, Rewind, follow, in_step, rewinddb, same, status, tables
 
 HOUR_S = 3600
 USERS = SHOP.table("users")

@@ -4,10 +4,10 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.following_kit import SHOP, follow, in_step, same, status, tables
+from integration.replication_kit import SHOP, follow, in_step, same, status, tables
 from integration.small_disk import SmallDisk
-from rewinddb.backup.following.packing import MOST_DOCUMENT_BYTES
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
+from rewinddb.migration.replication.worker.outbox import MAX_DOCUMENT_BYTES
 from tests import pem
 
 
@@ -45,7 +45,7 @@ def test_a_source_that_is_a_copy_itself(start, conn, tmp_path):
 @pytest.mark.parametrize("is_there_before", [True, False])
 def test_a_document_over_the_limit(start, conn, tmp_path, is_there_before):
     source = start(data_dir=tmp_path / "source")
-    huge = {"id": "huge", "text": "x" * MOST_DOCUMENT_BYTES}
+    huge = {"id": "huge", "text": "x" * MAX_DOCUMENT_BYTES}
     with source.connect() as there:
         r.db_create("shop").run(there)
         for name in ("large", "others"):

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
-from integration.following_kit import SHOP, follow, in_step, rewinddb, status
+from integration.replication_kit import SHOP, follow, in_step, rewinddb, status
 
 
 @pytest.fixture

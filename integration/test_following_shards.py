@@ -5,7 +5,7 @@ import threading
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.following_kit import SHOP, in_step, rewinddb, same, status
+from integration.replication_kit import SHOP, in_step, rewinddb, same, status
 from integration.rethinkdb_process import RethinkDB
 from integration.test_following_storm import COUNTED, DELETED, KEYS, WRITERS, write
 

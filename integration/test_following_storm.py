@@ -14,7 +14,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
 from integration.backup_kit import until
-from integration.following_kit import SHOP, follow, in_step, rewinddb, same, status
+from integration.replication_kit import SHOP, follow, in_step, rewinddb, same, status
 
 KEYS = 300
 WRITERS = 3

@@ -16,7 +16,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from integration import ROOT
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 PROGRAM = """
 import sys

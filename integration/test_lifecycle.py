@@ -14,7 +14,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S, ROOT
 from integration.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
-from rewinddb.server.process.server_process import DRIVER_PORT, FREE_PORTS, DidNotStart
+from rewinddb.app.server_process import DRIVER_PORT, FREE_PORTS, StartupFailed
 
 
 def rewinddb(*arguments, environment=None):
@@ -124,7 +124,7 @@ def test_an_open_changefeed_sees_its_connection_close(start):
 
 def test_a_second_server_on_the_same_folder_is_refused(start):
     first = start()
-    with pytest.raises(DidNotStart) as caught:
+    with pytest.raises(StartupFailed) as caught:
         start()
     assert f"is in use by process {first.pid}" in str(caught.value)
     assert r.db_list().run(first.connect()) == ["rethinkdb", "test"]
@@ -133,7 +133,7 @@ def test_a_second_server_on_the_same_folder_is_refused(start):
 def test_a_port_in_use_is_named(start):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        with pytest.raises(DidNotStart, match=f"driver.*{port}.*in use"):
+        with pytest.raises(StartupFailed, match=f"driver.*{port}.*in use"):
             start("--driver-port", str(port))
 
 

@@ -11,7 +11,7 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.backup_kit import add_vault, shipped
 from integration.cluster_kit import Cluster
-from rewinddb.server.process.server_process import DidNotStart
+from rewinddb.app.server_process import StartupFailed
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def test_a_member_without_its_disk_does_not_serve_before_it_is_told_to(cluster):
     member = cluster.followers()[0]
     unmount(member)
     for _ in range(2):  # a supervisor starts it again and again
-        with pytest.raises(DidNotStart, match=r"calls this server as its member .* was empty.*--as-new-cluster"):
+        with pytest.raises(StartupFailed, match=r"calls this server as its member .* was empty.*--as-new-cluster"):
             member.start()
     member.start("--as-new-cluster")
     with member.connect() as conn:
@@ -54,7 +54,7 @@ def test_it_stops_when_the_others_come_later(cluster):
 
 
 def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):
-    with pytest.raises(DidNotStart, match="There are no data in"):
+    with pytest.raises(StartupFailed, match="There are no data in"):
         start("--expect-data", data_dir=tmp_path / "empty")
     assert not (tmp_path / "empty").exists()
     start(data_dir=tmp_path / "data").kill()

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.cluster_kit import wait_until
-from integration.raw_driver import CONTINUE, Crowd, RawDriver, encode, resident_bytes
+from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
 
 MIB = 1 << 20
 CONNECTIONS, FEEDS_EACH = 20, 500
@@ -53,7 +53,7 @@ def test_ten_thousand_feeds_are_told_within_one_gibibyte(start, kind):
         r.table_create("t").run(conn)
         r.table("t").insert([{"id": n, "n": n, "stamp": "", "filling": "x" * 500} for n in range(100)]).run(conn)
         before = resident_bytes(server.pid)
-        crowd = Crowd(server.port, CONNECTIONS)
+        crowd = DriverPool(server.port, CONNECTIONS)
         try:
             open_s = open_feeds(crowd, QUERIES[kind])
             opened = resident_bytes(server.pid)

@@ -10,7 +10,7 @@ import pytest
 from rethinkdb import r
 
 from integration.cluster_kit import Cluster, wait_until
-from rewinddb.server.process.server_process import DidNotStart
+from rewinddb.app.server_process import StartupFailed
 
 MEMBERS = r.db("rethinkdb").table("members")
 
@@ -27,10 +27,10 @@ def test_a_removed_member_that_is_started_again_ends_with_the_reason(cluster):
     member.kill()
     with cluster.leader().connect() as conn:
         MEMBERS.get(member.id).delete().run(conn)
-    with pytest.raises(DidNotStart, match=f"Member {member.id} was removed from the cluster"):
+    with pytest.raises(StartupFailed, match=f"Member {member.id} was removed from the cluster"):
         member.start()
         assert member.process.wait() == 1  # it was ready before it could ask anybody
-        raise DidNotStart(member.process.output)
+        raise StartupFailed(member.process.output)
 
 
 def test_a_member_is_renamed_by_the_name_it_is_started_with(cluster):

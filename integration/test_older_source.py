@@ -9,9 +9,9 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlServerCompileError
 
 from integration.backup_kit import SYSTEM, until
-from integration.following_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, rows, same, status
-from rewinddb.model.function_blob import decode_index_function
-from rewinddb.server.process.server_process import ServerProcess
+from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, rows, same, status
+from rewinddb.app.server_process import ServerProcess
+from rewinddb.model.rethinkdb.function_blob import decode_index_function
 
 OLDER = {
     "command": (sys.executable, "-m", "integration.older_server"),

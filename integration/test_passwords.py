@@ -9,7 +9,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError
 
 from integration.test_companion import command
-from rewinddb.backup.following.reaching import reached
+from rewinddb.migration.replication.worker.connect import find_reachable_server
 
 USERS = r.db("rethinkdb").table("users")
 PASSWORDS = ["pässwort", "p€ßwort", "пароль", "密码"]
@@ -60,7 +60,7 @@ def test_a_lost_password_is_replaced_at_a_start(start, tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_password_for_another_cluster_is_the_first_line(server, conn, password, encoding, tmp_path):
     (tmp_path / "secret").write_bytes(f"{password}\r\nof bob\r\n".encode(encoding))
-    target = reached(f"rethinkdb://bob@127.0.0.1:{server.port}", str(tmp_path / "secret"), "")
+    target = find_reachable_server(f"rethinkdb://bob@127.0.0.1:{server.port}", str(tmp_path / "secret"), "")
     with target.connect() as bob:
         assert r.expr(1).run(bob) == 1
 

@@ -8,7 +8,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped
-from integration.following_kit import rewinddb
+from integration.replication_kit import rewinddb
 
 
 def now():

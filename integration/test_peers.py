@@ -14,7 +14,7 @@ import pytest
 from integration.cluster_kit import wait_until
 from integration.manifests import of_compose, of_kubernetes
 from integration.named_hosts import Hosts
-from rewinddb.server.process.server_process import COMMAND, DidNotStart, ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 
 PASSWORD = "correct horse battery staple"
 PROBE = """
@@ -201,7 +201,7 @@ def test_a_lost_majority_is_founded_anew_by_nobody(peers):
     assert peers.servers["db1"].stop() == 0, peers.servers["db1"].output
     for name in peers.names:
         peers.servers[name].kill()
-    with pytest.raises(DidNotStart):
+    with pytest.raises(StartupFailed):
         begun[0].result()
 
 

@@ -15,11 +15,11 @@ from integration import DEADLINE_S, ROOT
 from integration.cluster_kit import free_port, wait_until
 from integration.stateful_set import DIRECT, StatefulSet
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.alarms import Delays
-from rewinddb.server.alerts.messages import Sender
-from rewinddb.server.alerts.sending import send
-from rewinddb.server.alerts.service import Alerts, LocalBook
-from rewinddb.server.alerts.table import target_document
+from rewinddb.server.alerts.delivery import send
+from rewinddb.server.alerts.messages import AlertSource
+from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.targets_table import target_document
 
 
 @pytest.fixture
@@ -56,10 +56,10 @@ def test_alertmanager_has_one_alert_for_an_alarm_whatever_its_severity(run, tmp_
     issues, stored = [], [""]
 
     def service(cluster_id):
-        book, sender = LocalBook(stored[-1], stored.append, cluster_id), Sender("a", cluster_id)
+        book, sender = LocalAlertStore(stored[-1], stored.append, cluster_id), AlertSource("a", cluster_id)
         clocks = time.monotonic, lambda: time.time_ns() // 1_000_000
         deliver = lambda *arguments: maybeDeferred(send, *arguments)  # noqa: E731
-        return Alerts(book, lambda: issues, lambda: targets, lambda: sender, deliver, *clocks, Delays(0, 0))
+        return AlertService(book, lambda: issues, lambda: targets, lambda: sender, deliver, *clocks, AlertDelays(0, 0))
 
     def wait_for(alerts, severities):
         def is_so():

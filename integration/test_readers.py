@@ -17,8 +17,16 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError, ReqlPermissionError
 
 from integration.cluster_kit import wait_until
-from integration.raw_driver import Crowd, encode
-from integration.readers_kit import BY_READERS, DEADLINE_S, PROCESSES, ROOT, Watchers, readers_of, wait_for_readers
+from integration.raw_driver import DriverPool, encode
+from integration.readers_kit import (
+    BY_READERS,
+    DEADLINE_S,
+    PROCESSES,
+    ROOT,
+    FreshnessChecker,
+    readers_of,
+    wait_for_readers,
+)
 from integration.test_web import asker
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from tests import pem
@@ -51,7 +59,7 @@ def connect_until(server):
 def test_no_read_misses_an_acknowledged_write(start, rng, rounds):
     server = start("--readers", "3", *CACHE)
     wait_for_readers(server, 3)
-    watchers = Watchers(server, rng, 8, 24)
+    watchers = FreshnessChecker(server, rng, 8, 24)
     watchers.run(READS_PER_ROUND * rounds, kill_every_s=1.5)
     watchers.close()
     assert watchers.stale == 0
@@ -62,7 +70,7 @@ def test_without_a_look_at_the_page_reads_miss_writes(start, rng):
     """The control: the test above can fail."""
     server = start("--readers", "3", *CACHE, **BLIND)
     wait_for_readers(server, 3)
-    watchers = Watchers(server, rng, 8, 24)
+    watchers = FreshnessChecker(server, rng, 8, 24)
     watchers.run(READS_PER_ROUND)
     watchers.close()
     assert watchers.stale > 0
@@ -334,7 +342,7 @@ def test_connections_go_where_their_queries_run(start):
     with server.connect() as conn:
         r.table_create("rows").run(conn)
         ROWS.insert(r.range(100).map({"id": r.row, "n": 0})).run(conn)
-        crowd = Crowd(server.port, 8)
+        crowd = DriverPool(server.port, 8)
         heard = dict.fromkeys(map(id, crowd.drivers), 0)
 
         def connections():

@@ -15,7 +15,7 @@ import pytest
 from integration import DEADLINE_S, ROOT
 from integration.cluster_kit import wait_until
 from integration.named_hosts import Hosts, Namespace
-from rewinddb.server.process.server_process import COMMAND, READY, ServerProcess
+from rewinddb.app.server_process import COMMAND, READY, ServerProcess
 
 PLACES = ("/etc/rethinkdb", "/var/lib/rethinkdb", "/var/run/rethinkdb", "/var/log/rethinkdb", "/srv")
 

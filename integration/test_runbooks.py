@@ -61,6 +61,15 @@ def wait_until_archived(servers):
     wait_until(lambda: query(servers, SYSTEM.table("vaults").nth(0)["shipped_index"].ge(last_index)), "archiving")
 
 
+def wait_until_live_and_unready(servers):
+    """Each pod opens its ports, and notices that it has no leader, in its own time."""
+
+    def probes():
+        return {(pod.probe("live"), pod.probe("ready")) for pod in servers.pods}
+
+    wait_until(lambda: probes() == {(True, False)}, "all pods live and none ready")
+
+
 def lose_disks(servers, *numbers):
     for number in numbers:
         servers.run(f"kubectl delete pvc data-rewinddb-{number} --wait=false")
@@ -74,7 +83,7 @@ def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
 
     lose_disks(servers, 0, 1)
     wait_until(lambda: "--as-new-cluster" in servers.pods[0].output, "the advice")
-    assert [(pod.probe("live"), pod.probe("ready")) for pod in servers.pods] == [(True, False)] * 3
+    wait_until_live_and_unready(servers)
     recover, _ = runbook("The majority is lost")
     servers.run(*recover)
     second = one_cluster(servers, "first")
@@ -153,7 +162,7 @@ def test_servers_stay_unready_without_their_vault_and_drop_the_connections_of_th
         servers.run(APPLY)
         wait_until(lambda: str(servers.vault) in first.output and "Not ready" in first.output, "the reason")
         assert status() == 503
-        assert [(pod.probe("live"), pod.probe("ready")) for pod in servers.pods] == [(True, False)] * 3
+        wait_until_live_and_unready(servers)
         servers.vault.mkdir()
         servers.run(ROLL_OUT)
         wait_until(lambda: status() == 200, "an answer of the running server")

@@ -17,7 +17,7 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import moment, stuck
 from integration.cli import run_cli
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 NODES = 20
 MONEY = 100

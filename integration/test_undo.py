@@ -16,7 +16,7 @@ import rewinddb  # noqa: F401  (adds `undo` to the driver)
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import SYSTEM, until
 from integration.cluster_kit import Cluster, free_port
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 ITEMS = r.db("shop").table("items")
 ORDERS = r.db("shop").table("orders")

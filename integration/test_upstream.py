@@ -11,8 +11,8 @@ from rethinkdb import errors, r
 import rewinddb  # noqa: F401 - adds backup() to the driver
 from integration.backup_kit import until
 from integration.test_drivers import tell
+from rewinddb.app.server_process import ServerProcess
 from rewinddb.proxy.handshake import MAGIC_V1_0
-from rewinddb.server.process.server_process import ServerProcess
 from tests import pem
 
 SYSTEM = r.db("rethinkdb")

@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from integration.cluster_kit import Cluster, wait_until
 from integration.readers_kit import BY_READERS, readers_of
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 
 CLIENT = "127.0.0.9"  # another address than that of the servers
 TABLE = r.table("items")
@@ -21,7 +21,7 @@ def writes(conn):
 
 
 def test_who_wrote_is_known_through_readers_and_other_members(tmp_path, monkeypatch):
-    cluster = Cluster(tmp_path, "--readers", "1", is_wired=False, commands=(COMMAND, BY_READERS, COMMAND))
+    cluster = Cluster(tmp_path, "--readers", "1", is_proxied=False, commands=(COMMAND, BY_READERS, COMMAND))
     try:
         leader, follower, _ = cluster.grow(3).members
         assert cluster.leader() is leader

@@ -9,7 +9,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S, backup_kit
 from integration.backup_kit import add_vault, done, shipped, until
-from integration.following_kit import SHOP, follow, in_step, odd_documents, rewinddb, rows
+from integration.replication_kit import SHOP, follow, in_step, odd_documents, rewinddb, rows
 
 USERS = SHOP.table("users")
 

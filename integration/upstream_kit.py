@@ -3,7 +3,7 @@
 import pytest
 
 from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 
 @pytest.fixture(scope="module")

@@ -62,7 +62,7 @@ class Catalog:
 
     def apply(self, effect: Effect) -> None:
         """Applies one catalog effect. Row effects must not be passed."""
-        _RULES[effect[0]](self, *effect[1:])
+        _HANDLERS[effect[0]](self, *effect[1:])
         self.revision += 1
 
     def _create_database(self, uuid: str, name: str) -> None:
@@ -139,7 +139,7 @@ class Catalog:
         self.system.get(collection, {}).pop(key, None)
 
 
-_RULES: Final[dict[int, Callable[..., None]]] = {
+_HANDLERS: Final[dict[int, Callable[..., None]]] = {
     Kind.CREATE_DATABASE: Catalog._create_database,
     Kind.DROP_DATABASE: Catalog._drop_database,
     Kind.RENAME_DATABASE: Catalog._rename_database,

@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Database, Table
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.origin import done_beside, is_catalog_mark
-from rewinddb.model.scratch import is_scratch
+from rewinddb.model.origin import external_change, is_catalog_mark
+from rewinddb.model.scratch_databases import is_scratch
 
 CREATED: Final = "created"
 CHANGED: Final = "changed"
@@ -22,7 +22,7 @@ DATABASE: Final = "database"
 TABLE: Final = "table"
 INDEX: Final = "index"
 WRITE_HOOK: Final = "write hook"
-KEPT_BESIDE: Final = frozenset({"backup_log", "dropped_rights"})  # derived collections, not reported
+DERIVED_COLLECTIONS: Final = frozenset({"backup_log", "dropped_rights"})  # derived collections, not reported
 
 
 class CatalogChange(NamedTuple):
@@ -40,28 +40,28 @@ class CatalogChange(NamedTuple):
     definition: dict[str, Any] | None = None
 
 
-def described(catalog: Catalog, effect: Effect) -> CatalogChange | None:
+def describe_change(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     """Describes `effect`, given the catalog before it. None for hidden objects, such as unfinished restores."""
     kind = effect[0]
     if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-        return _of_document(catalog, effect)
+        return _describe_document(catalog, effect)
     if kind in (Kind.CREATE_DATABASE, Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
-        return _of_database(catalog, effect)
+        return _describe_database(catalog, effect)
     if kind == Kind.CREATE_TABLE:
         home = catalog.databases_by_uuid.get(effect[3])
         if home is None or is_scratch(home):
             return None
         return CatalogChange(CREATED, TABLE, f"{home.name}.{effect[4]}")
     table = catalog.tables.get(effect[1])
-    return None if table is None else _of_table(catalog, table, effect)
+    return None if table is None else _describe_table(catalog, table, effect)
 
 
-def _of_document(catalog: Catalog, effect: Effect) -> CatalogChange | None:
+def _describe_document(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     collection, key = effect[1], effect[2]
     if is_catalog_mark(effect):
-        done = done_beside(effect)
+        done = external_change(effect)
         return CatalogChange(done[0], done[1], done[2]) if done else None
-    if collection in KEPT_BESIDE:
+    if collection in DERIVED_COLLECTIONS:
         return None
     before = catalog.documents(collection).get(key)
     change = DROPPED if effect[0] == Kind.DELETE_SYSTEM else CREATED if before is None else CHANGED
@@ -70,7 +70,7 @@ def _of_document(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     return CatalogChange(change, collection, name if isinstance(name, str) and name else key)
 
 
-def _of_database(catalog: Catalog, effect: Effect) -> CatalogChange | None:
+def _describe_database(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     database = catalog.databases_by_uuid.get(effect[1])
     if effect[0] == Kind.CREATE_DATABASE:
         return None if is_scratch(Database(effect[1], effect[2])) else CatalogChange(CREATED, DATABASE, effect[2])
@@ -81,7 +81,7 @@ def _of_database(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     return CatalogChange(DROPPED, DATABASE, database.name)
 
 
-def _of_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogChange | None:
+def _describe_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogChange | None:
     home, kind = catalog.databases_by_uuid[table.database], effect[0]
     name = f"{home.name}.{table.name}"
     if kind == Kind.ALTER_TABLE:

@@ -16,8 +16,8 @@ from rewinddb.model.effect import Effect, Kind
 
 CLOCK_STEPS: Final = "clock_steps"
 """The system collection of clock steps. Older versions preserve it and use timestamps as recorded."""
-MOST_STEPS: Final = 200
-SAME_MS: Final = 5000  # steps whose sum is within this tolerance cancel out
+MAX_STEPS: Final = 200
+TOLERANCE_MS: Final = 5000  # steps whose sum is within this tolerance cancel out
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -36,7 +36,7 @@ class ClockStep:
 
 
 @dataclass(frozen=True, slots=True)
-class Wrong:
+class SkewedRange:
     """A range of entries whose timestamps are `ahead_ms` too late (too early if negative)."""
 
     first_index: int
@@ -44,7 +44,7 @@ class Wrong:
     ahead_ms: int
 
 
-def steps_in(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
+def parse_steps(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
     """Parses step documents, in log order. Invalid ones are skipped, since a vault's contents are untrusted."""
     found = []
     for document in documents:
@@ -55,20 +55,20 @@ def steps_in(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
     return sorted(found)
 
 
-def steps_told(effects: Iterable[Effect], known: Iterable[ClockStep] = ()) -> list[ClockStep]:
+def merge_steps(effects: Iterable[Effect], known: Iterable[ClockStep] = ()) -> list[ClockStep]:
     """Merges `known` with the steps recorded by effects from the log or from a base backup's catalog."""
     put = (effect[3] for effect in effects if effect[0] == Kind.PUT_SYSTEM and effect[1] == CLOCK_STEPS)
-    return sorted({*known, *steps_in(put)})
+    return sorted({*known, *parse_steps(put)})
 
 
 def step_effects(known: Mapping[str, object], step: ClockStep) -> list[Effect]:
     """The effects that record `step` and prune the oldest of the existing documents `known`."""
-    surplus = sorted(known)[: max(len(known) + 1 - MOST_STEPS, 0)]
+    surplus = sorted(known)[: max(len(known) + 1 - MAX_STEPS, 0)]
     told: Effect = (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
     return [*((int(Kind.DELETE_SYSTEM), CLOCK_STEPS, key) for key in surplus), told]
 
 
-def wrong_times(steps: Sequence[ClockStep]) -> list[Wrong]:
+def skewed_ranges(steps: Sequence[ClockStep]) -> list[SkewedRange]:
     """The ranges of entries with wrong timestamps, newest first.
 
     If a series of steps returns to an earlier setting, that setting was right and those in between were wrong.
@@ -78,23 +78,25 @@ def wrong_times(steps: Sequence[ClockStep]) -> list[Wrong]:
     found, end, ahead_ms = [], len(steps), 0
     while end:
         sums = list(accumulate(step.by_ms for step in reversed(steps[:end])))
-        same = max((count for count, by_ms in enumerate(sums, 1) if abs(by_ms) <= SAME_MS), default=0)
+        same = max((count for count, by_ms in enumerate(sums, 1) if abs(by_ms) <= TOLERANCE_MS), default=0)
         for count, by_ms in enumerate(sums[:same], 1):
             step = steps[end - count]
             first = step.first_index if count == same else steps[end - count - 1].last_index + 1
-            found.append(Wrong(first, step.last_index, ahead_ms - by_ms))
+            found.append(SkewedRange(first, step.last_index, ahead_ms - by_ms))
         end -= same
         if not end or same:
             continue
         end -= 1
         step = steps[end]
         is_back = step.by_ms < 0
-        found.append(Wrong(step.first_index if is_back else step.doubted_index, step.last_index, ahead_ms - step.by_ms))
+        found.append(
+            SkewedRange(step.first_index if is_back else step.doubted_index, step.last_index, ahead_ms - step.by_ms)
+        )
         is_joined = end > 0 and steps[end - 1].last_index + 1 == step.first_index
         ahead_ms = ahead_ms - step.by_ms if is_back and is_joined else 0
     return found
 
 
-def right_ms(wrong: Iterable[Wrong], log_index: int, time_ms: int) -> int:
+def corrected_ms(wrong: Iterable[SkewedRange], log_index: int, time_ms: int) -> int:
     """The corrected timestamp of an entry."""
     return time_ms - next((one.ahead_ms for one in wrong if one.first_index <= log_index <= one.last_index), 0)

@@ -19,8 +19,7 @@ import msgspec
 import orjson
 
 from rewinddb.model import pseudo_binary, pseudo_geometry, pseudo_time
-from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.kinds import (
+from rewinddb.model.datum_types import (
     BINARY,
     GEOMETRY,
     GROUPED_DATA,
@@ -39,16 +38,17 @@ from rewinddb.model.kinds import (
     raw_type_name,
     type_name,
 )
+from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.json_size import CHECK_JSON_SIZE, check_json_size
 from rewinddb.model.printing import (
+    extremum_error,
     json_text,
     number_text,
     pretty_text,
     print_datum,
     printf_g,
-    refuse_extremum,
     trunc_print,
 )
-from rewinddb.model.text_size import CAREFUL, check_text
 
 __all__ = [
     "ABSENT",
@@ -206,8 +206,8 @@ def dumps(datum: Datum) -> bytes:
     """
     if datum.__class__ is str:
         return _text(datum)
-    if CAREFUL.get():
-        check_text(datum)
+    if CHECK_JSON_SIZE.get():
+        check_json_size(datum)
     try:
         return orjson.dumps(datum, option=orjson.OPT_SORT_KEYS)
     except TypeError:
@@ -223,7 +223,7 @@ def dumps(datum: Datum) -> bytes:
 
 def _find_extremum(datum: Datum) -> None:
     if type(datum) is Extremum:
-        raise refuse_extremum(datum)
+        raise extremum_error(datum)
     if type(datum) is list:
         for item in datum:
             _find_extremum(item)
@@ -300,7 +300,7 @@ def merge(left: Datum, right: Datum) -> Datum:
     return checked_object(merged) if PTYPE_KEY in merged else merged
 
 
-def check_layer(layer: Datum) -> None:
+def check_mergeable(layer: Datum) -> None:
     """Raises RethinkDB's error if a pseudo-type object is to be merged into another object."""
     if type(layer) is dict and PTYPE_KEY in layer and is_object(layer) and layer[PTYPE_KEY] != LITERAL:
         raise ReqlQueryLogicError(f"Cannot merge objects of type `{type_name(layer)}`.")

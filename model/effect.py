@@ -83,9 +83,9 @@ _ITEM_TYPES: Final[dict[int | None, tuple[Any, ...]]] = {
 _STORED_ITEMS: Final = 3  # of a PUT_ROWS effect
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
-_PACKED_HEAD: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of three items, in MessagePack
+_PACKED_HEADER: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of three items, in MessagePack
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[tuple[Any, ...]]])
-_HEAD_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
+_HEADER_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
 _MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 
 
@@ -115,16 +115,16 @@ def decode(payload: bytes) -> Batch:
     """
     batch = decode_stored(payload)
     effects = batch.effects
-    return Batch(batch.time_ms, rows_of(effects[0])) if effects and effects[0][0] == PUT_ROWS else batch
+    return Batch(batch.time_ms, expand_packed(effects[0])) if effects and effects[0][0] == PUT_ROWS else batch
 
 
-def decode_of(payload: bytes, table_ids: Container[int]) -> Batch:
+def decode_for_tables(payload: bytes, table_ids: Container[int]) -> Batch:
     """Like `decode`, but omits packed rows of tables that are not in `table_ids`."""
     batch = decode_stored(payload)
     effects = batch.effects
     if not effects or effects[0][0] != PUT_ROWS:
         return batch
-    return Batch(batch.time_ms, rows_of(effects[0]) if effects[0][1] in table_ids else [])
+    return Batch(batch.time_ms, expand_packed(effects[0]) if effects[0][1] in table_ids else [])
 
 
 def decode_stored(payload: bytes) -> Batch:
@@ -162,12 +162,12 @@ def _check_effect(effect: Effect, version: int) -> None:
 
 def is_packed(payload: bytes) -> bool:
     """Whether a payload holds packed rows, which are already compressed."""
-    return payload.startswith(_PACKED_HEAD)
+    return payload.startswith(_PACKED_HEADER)
 
 
-def rows_of(effect: Effect) -> list[Effect]:
+def expand_packed(effect: Effect) -> list[Effect]:
     """Expands a PUT_ROWS effect into PUT_ROW effects. Raises Corrupt."""
-    return [(PUT_ROW, effect[1], key, row) for key, row in zip(*unpacked(effect), strict=True)]
+    return [(PUT_ROW, effect[1], key, row) for key, row in zip(*packed_contents(effect), strict=True)]
 
 
 def with_rows(effect: Effect, keys: list[bytes], rows: list[bytes]) -> Effect:
@@ -175,18 +175,18 @@ def with_rows(effect: Effect, keys: list[bytes], rows: list[bytes]) -> Effect:
     return (*effect, keys, rows)
 
 
-def unpacked(effect: Effect) -> tuple[list[bytes], list[bytes]]:
+def packed_contents(effect: Effect) -> tuple[list[bytes], list[bytes]]:
     """The keys and rows of a PUT_ROWS effect. Raises Corrupt."""
     return (effect[3], effect[4]) if len(effect) > _STORED_ITEMS else unpack_rows(effect[2])
 
 
-def holds_rows(payload: bytes) -> bool:
+def has_row_effects(payload: bytes) -> bool:
     """Whether a payload holds row effects, without decoding them. Raises Corrupt.
 
     Only the first effect is checked: if it is a row effect, all are.
     """
     try:
-        effects = memoryview(_HEAD_DECODER.decode(payload)[2])
+        effects = memoryview(_HEADER_DECODER.decode(payload)[2])
     except UNDECODABLE as error:
         raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error
     first = {0xDC: 3, 0xDD: 5}.get(effects[0], 1)  # skip the MessagePack array header
@@ -196,6 +196,6 @@ def holds_rows(payload: bytes) -> bool:
 def time_of(payload: bytes) -> int:
     """The `time_ms` of the batch in a log entry's payload, without decoding its effects; raises Corrupt."""
     try:
-        return _HEAD_DECODER.decode(payload)[1]
+        return _HEADER_DECODER.decode(payload)[1]
     except UNDECODABLE as error:
         raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error

@@ -33,7 +33,7 @@ MAX_MESSAGE: Final = 64 << 10  # characters of any other error
 _KEPT_CHARACTERS: Final = 300
 
 
-def shortened(message: str, limit: int) -> str:
+def shorten(message: str, limit: int) -> str:
     """Returns only the start and the end of a message over the limit, which echoes some very long input."""
     if len(message) <= limit:
         return message
@@ -55,7 +55,7 @@ class ReqlError(Exception):
 
     def __init__(self, message: str, path: Path | None = None, at: Frame | None = None) -> None:
         if len(message) > MAX_REQL_MESSAGE and not isinstance(self, ReqlUserError):  # `r.error` gives its own text
-            message = shortened(message, MAX_REQL_MESSAGE)
+            message = shorten(message, MAX_REQL_MESSAGE)
         super().__init__(message)
         self.message = message
         self.path = path
@@ -123,8 +123,8 @@ class RewindError(Exception):
     is_of_source = False
 
     def __init__(self, message: str, hint: str = "") -> None:
-        self.message = shortened(message, MAX_MESSAGE)
-        self.hint = shortened(hint, MAX_MESSAGE)
+        self.message = shorten(message, MAX_MESSAGE)
+        self.hint = shorten(hint, MAX_MESSAGE)
         super().__init__(self.message)
 
     def __str__(self) -> str:

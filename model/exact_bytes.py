@@ -9,6 +9,6 @@ from __future__ import annotations
 _join = b"".join
 
 
-def exact(data: bytes) -> bytes:
+def compact_copy(data: bytes) -> bytes:
     """A copy of `data` without spare capacity; 0.2 µs for 1.4 KB."""
     return _join((data, b""))  # `join` of a single item would return the same object

@@ -25,7 +25,7 @@ MAX_ARRAY: Final = 100_000  # items of a stored array
 MAX_EXACT: Final = 1 << 53  # integers up to here are exact in ReQL
 
 
-class How(IntEnum):
+class FieldChangeKind(IntEnum):
     """How a field was changed. Of several changes, the highest counts."""
 
     COUNTED = 0  # from one number to another
@@ -34,18 +34,18 @@ class How(IntEnum):
     REPLACED = 3  # anything else, including creation and removal
 
 
-class Change(NamedTuple):
+class FieldChange(NamedTuple):
     """A change of one field. items: the JSON of the array items that were added, removed, changed or moved."""
 
-    how: How
+    kind: FieldChangeKind
     items: frozenset[bytes] = frozenset()
 
 
-REPLACED: Final = Change(How.REPLACED)
-COUNTED: Final = Change(How.COUNTED)
+REPLACED: Final = FieldChange(FieldChangeKind.REPLACED)
+COUNTED: Final = FieldChange(FieldChangeKind.COUNTED)
 
 
-def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Change]]:
+def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, FieldChange]]:
     """The fields in which two versions differ."""
     if is_plain_object(old) and is_plain_object(new):
         for name in {**old, **new}:
@@ -57,17 +57,17 @@ def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Chan
     elif old.__class__ is new.__class__ is list:
         begin, old_end, new_end = _changed_part(old, new)
         items = frozenset(map(d.dumps, (*old[begin:old_end], *new[begin:new_end])))
-        is_edited = keep_positions(old, new)
-        yield path, Change(How.EDITED if is_edited else How.RESHAPED, items)
+        is_edited = have_same_positions(old, new)
+        yield path, FieldChange(FieldChangeKind.EDITED if is_edited else FieldChangeKind.RESHAPED, items)
         for at in range(begin, old_end) if is_edited else ():
             yield from changes_between(old[at], new[at], (*path, str(at)))
     else:
         yield path, COUNTED if _is_number(old) and _is_number(new) else REPLACED
 
 
-def add_changes(changed: dict[Path, Change], more: Iterable[tuple[Path, Change]]) -> None:
+def add_changes(changed: dict[Path, FieldChange], more: Iterable[tuple[Path, FieldChange]]) -> None:
     for path, change in more:
-        changed[path] = combined(changed.get(path), change)
+        changed[path] = combine_changes(changed.get(path), change)
     while len(changed) > MAX_PATHS:
         depth = max(map(len, changed))
         for path in [path for path in changed if len(path) == depth]:
@@ -75,9 +75,9 @@ def add_changes(changed: dict[Path, Change], more: Iterable[tuple[Path, Change]]
             changed[path[:-1]] = REPLACED
 
 
-def combined(one: Change | None, other: Change) -> Change:
-    both = other if one is None else Change(max(one.how, other.how), one.items | other.items)
-    return REPLACED if both.how == How.REPLACED or len(both.items) > MAX_ITEMS else both
+def combine_changes(one: FieldChange | None, other: FieldChange) -> FieldChange:
+    both = other if one is None else FieldChange(max(one.kind, other.kind), one.items | other.items)
+    return REPLACED if both.kind == FieldChangeKind.REPLACED or len(both.items) > MAX_ITEMS else both
 
 
 def holds_old_value(before: Any, after: Any, now: Any) -> bool:
@@ -99,7 +99,7 @@ def holds_old_value(before: Any, after: Any, now: Any) -> bool:
     return bool(removed) != bool(added) and removed <= sides[2] and not added & sides[2] and old_order == order
 
 
-def merged_array(before: Any, after: Any, now: Any, touched: Collection[bytes]) -> list[Any] | None:
+def merge_array(before: Any, after: Any, now: Any, touched: Collection[bytes]) -> list[Any] | None:
     """The array without the write's change and with the later ones; None unless there is exactly one such array.
 
     touched: the items that later writes changed. Items that both sides put at the end keep their order in time.
@@ -143,7 +143,7 @@ def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
     return front, len(one) - behind, len(other) - behind
 
 
-def keep_positions(*arrays: Any) -> bool:
+def have_same_positions(*arrays: Any) -> bool:
     """Whether these are arrays of the same objects in the same order: some field identifies each, in all arrays."""
     first = arrays[0]
     if not all(array.__class__ is list and len(array) == len(first) for array in arrays) or not first:
@@ -158,7 +158,7 @@ def keep_positions(*arrays: Any) -> bool:
     return False
 
 
-def subtracted(before: Any, after: Any, now: Any) -> int | float | None:
+def subtract_delta(before: Any, after: Any, now: Any) -> int | float | None:
     """now - (after - before) in decimal arithmetic, so that cents stay exact; None unless all are finite numbers."""
     if not (_is_number(before) and _is_number(after) and _is_number(now)):
         return None

@@ -16,7 +16,7 @@ _POSIX_ZONE: Final = re.compile(r"([A-Za-z<>]*)(?:([+-])?([0-9]+)(?::([0-9]+))?)
 
 
 @dataclass(slots=True)
-class Parts:
+class DateTimeParts:
     """The parsed fields. `day_of_year` is set for `2020-123`; `zone` is None if the text has none."""
 
     year: int
@@ -69,9 +69,9 @@ class _Reader:
             )
 
 
-def _date(text: str) -> Parts:
+def _date(text: str) -> DateTimeParts:
     reader = _Reader(text)
-    parts = Parts(int(reader.digits(4)))
+    parts = DateTimeParts(int(reader.digits(4)))
     if reader.done:
         return parts
     first_hyphen = reader.skip("-")
@@ -95,7 +95,7 @@ def _date(text: str) -> Parts:
     return parts
 
 
-def _time(text: str, parts: Parts) -> None:
+def _time(text: str, parts: DateTimeParts) -> None:
     reader = _Reader(text)
     parts.hours = int(reader.digits(2))
     if reader.done:
@@ -161,7 +161,7 @@ def default_zone(text: str) -> str:
     raise ReqlQueryLogicError(f"Invalid ISO 8601 timezone: `{shown}`.")
 
 
-def parse(text: str, default_timezone: str) -> Parts:
+def parse(text: str, default_timezone: str) -> DateTimeParts:
     """Parses a date, or a date and time separated by `T`."""
     day, separator, rest = text.partition("T")
     parts = _date(day)

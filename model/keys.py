@@ -17,8 +17,7 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
-from rewinddb.model.errors import Corrupt, ReqlError, ReqlQueryLogicError
-from rewinddb.model.kinds import (
+from rewinddb.model.datum_types import (
     BINARY,
     GEOMETRY,
     MAXVAL,
@@ -30,12 +29,13 @@ from rewinddb.model.kinds import (
     fail_typed,
     type_name,
 )
+from rewinddb.model.errors import Corrupt, ReqlError, ReqlQueryLogicError
 from rewinddb.model.printing import print_datum, printf_g, quoted_bytes, trunc_print
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.pseudo_time import make_time
 
 MAX_PRIMARY_KEY: Final = 128  # bytes in RethinkDB's key encoding; its message says 127, excluding the type letter
-_LOOKED_AT: Final = 250  # RethinkDB ignores array items beyond this many bytes
+_MAX_COUNTED_BYTES: Final = 250  # RethinkDB ignores array items beyond this many bytes
 
 _pack_double: Final = struct.Struct(">d").pack
 _unpack_double: Final = struct.Struct(">d").unpack
@@ -150,7 +150,7 @@ def _rethinkdb_size(datum: Datum, before: int = 0) -> int:
     if kind is list:
         size = before + 1
         for item in datum:
-            if size >= _LOOKED_AT:
+            if size >= _MAX_COUNTED_BYTES:
                 break
             size = _rethinkdb_size(item, size) + 1
         return size

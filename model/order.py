@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from rewinddb.model.datum_types import BINARY, GEOMETRY, PTYPE_KEY, TIME, Datum
 from rewinddb.model.keys import (
     bound_key,
     index_key_bytes,
@@ -25,7 +26,6 @@ from rewinddb.model.keys import (
     prefix_range,
     primary_key_bytes,
 )
-from rewinddb.model.kinds import BINARY, GEOMETRY, PTYPE_KEY, TIME, Datum
 from rewinddb.model.pseudo_binary import binary_bytes
 
 __all__ = [

@@ -31,16 +31,16 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind
 from rewinddb.model.errors import BadSetting
 
-CHAPTER_ENTRIES: Final = 4096
-CHAPTER_BYTES: Final = 8 << 20
-ENTRY_BYTES: Final = CHAPTER_BYTES // CHAPTER_ENTRIES  # counted per entry, in addition to its size
+WINDOW_ENTRIES: Final = 4096
+WINDOW_BYTES: Final = 8 << 20
+ENTRY_BYTES: Final = WINDOW_BYTES // WINDOW_ENTRIES  # counted per entry, in addition to its size
 ORIGINS: Final = "origins"
 KEY_DIGEST_BYTES: Final = 6
 
 _DELETE_SYSTEM: Final = int(Kind.DELETE_SYSTEM)
 _UNMARKED_ITEMS: Final = {PUT_ROW: 4, DELETE_ROW: 3}
 _MARK_ITEMS: Final = 5
-_NAME: Final = re.compile(
+_QUERY_ID: Final = re.compile(
     r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18}))?"
     r"(?::t(\d{1,18}(?:\+\d{1,18})*))?(?::k([0-9a-f]{12}))?(?::e(\d{1,18})-(\d{1,18}))?",
     re.ASCII,
@@ -61,7 +61,7 @@ UNKNOWN: Final = Origin()
 UNKNOWN_MARK: Final = 0
 
 
-class QueryName(NamedTuple):
+class QueryId(NamedTuple):
     """A query ID: the log index of a query's first write, and the position of that effect in the entry.
 
     It is the same on every server, in every vault and after any restart.
@@ -74,34 +74,34 @@ class QueryName(NamedTuple):
     """
 
     entry: int
-    place: int = 0
+    position: int = 0
     last: int = 0
     tables: tuple[int, ...] = ()
     key: str = ""
     entries: tuple[int, ...] = ()
 
     @classmethod
-    def parse(cls, text: str) -> QueryName:
+    def parse(cls, text: str) -> QueryId:
         """Parses 48210, 48210.3 or 48210..51733, optionally followed by :t4+7, :kHEX and :e48300-48400.
 
         Raises BadSetting.
         """
-        found = _NAME.fullmatch(text.strip())
+        found = _QUERY_ID.fullmatch(text.strip())
         if found is None:
             raise BadSetting(
                 f"{text!r} is not a query ID: they look like 48210, 48210.3, 48210..51733 or 48210..51733:t4.",
                 "`rewinddb writes` lists them.",
             )
-        entry, place, last = (int(number or 0) for number in found.groups()[:3])
+        entry, position, last = (int(number or 0) for number in found.groups()[:3])
         tables = tuple(map(int, found[4].split("+"))) if found[4] else ()
         entries = (int(found[6]), int(found[7])) if found[6] else ()
         if (found[3] is not None and last < entry) or (entries and entries[1] < entries[0]):
             raise BadSetting(f"{text!r} ends before it begins.")
-        return cls(entry, place, last, tables, found[5] or "", entries)
+        return cls(entry, position, last, tables, found[5] or "", entries)
 
     def __str__(self) -> str:
         parts = (
-            f".{self.place}" if self.place else "",
+            f".{self.position}" if self.position else "",
             f"..{self.last}" if self.last else "",
             f":t{'+'.join(map(str, self.tables))}" if self.tables else "",
             f":k{self.key}" if self.key else "",
@@ -109,7 +109,7 @@ class QueryName(NamedTuple):
         )
         return f"{self.entry}{''.join(parts)}"
 
-    def covers(self, query: QueryName) -> bool:
+    def covers(self, query: QueryId) -> bool:
         """Whether a query of the same origin is among those of this ID."""
         if not self.last:
             return self[:2] == query[:2]
@@ -132,7 +132,7 @@ def key_digest(key: bytes) -> str:
 class QueryEffects(NamedTuple):
     """The effects of one query in one log entry. `new` counts the rows that did not exist before."""
 
-    query: QueryName
+    query: QueryId
     origin: Origin
     new: int
     effects: list[Effect]
@@ -141,48 +141,48 @@ class QueryEffects(NamedTuple):
 class WritingQuery:
     """A write query in progress. `client` is (user, address).
 
-    `entry` and `place` locate its first write in the log, and are 0 until then. Queries that write only once need no
+    `entry` and `position` locate its first write in the log, and are 0 until then. Queries that write only once need no
     position, so those with the same client and text may share one object.
     """
 
-    __slots__ = ("chapter", "client", "entry", "marks", "place", "text")
+    __slots__ = ("client", "entry", "marks", "position", "text", "window")
 
     def __init__(self, user: str, address: str, text: str) -> None:
         self.client = (user, address)
         self.text = text
         self.entry = 0
-        self.place = 0
-        self.chapter: object = None  # the chapter for which `marks` (for zero and one new row) is valid
+        self.position = 0
+        self.window: object = None  # the chapter for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 
-    def began(self, entry: int, place: int) -> None:
+    def began(self, entry: int, position: int) -> None:
         """Records the position of a write, if it is the query's first."""
         if not self.entry:
-            self.entry, self.place = entry, place
+            self.entry, self.position = entry, position
 
 
 class OriginMarks:
     """Generates origin marks. Must be called in the order in which the effects enter the log."""
 
     def __init__(self) -> None:
-        self.begin_chapter()
+        self.begin_window()
 
-    def begin_chapter(self) -> None:
+    def begin_window(self) -> None:
         """Resets the definitions. Must also be called when marked effects did not reach the log."""
-        self._chapter = object()
+        self._window = object()
         self._clients: dict[tuple[str, str], int] = {}
         self._texts: dict[str, int] = {}
-        self._left_bytes = CHAPTER_BYTES
+        self._left_bytes = WINDOW_BYTES
 
     def count_entry(self, size: int) -> None:
         """Counts an entry with `size` payload bytes towards the chapter limit. Call for every entry."""
         self._left_bytes -= size + ENTRY_BYTES
         if self._left_bytes < 0:
-            self.begin_chapter()
+            self.begin_window()
 
     def mark(self, query: WritingQuery, new: int) -> Mark:
         """The mark for the query's first effect in an entry, in which it adds `new` rows."""
-        if query.chapter is self._chapter and new < 2 and not query.entry:
+        if query.window is self._window and new < 2 and not query.entry:
             return query.marks[new]  # the common case
         clients, texts = self._clients, self._texts
         client: Any = clients.get(query.client)
@@ -190,25 +190,27 @@ class OriginMarks:
         if client is None:
             client = (clients.setdefault(query.client, len(clients) + 1), *query.client)
         elif text is not None:
-            query.chapter, query.marks = self._chapter, ((client, text), (client, text, 1))
+            query.window, query.marks = self._window, ((client, text), (client, text, 1))
         if text is None:
             text = (texts.setdefault(query.text, len(texts) + 1), query.text)
         if query.entry:
-            return (client, text, new, query.entry, query.place) if query.place else (client, text, new, query.entry)
+            return (
+                (client, text, new, query.entry, query.position) if query.position else (client, text, new, query.entry)
+            )
         return (client, text, new) if new else (client, text)
 
 
-def marked(effect: Effect, mark: Mark) -> Effect:
+def with_mark(effect: Effect, mark: Mark) -> Effect:
     return (*effect, mark)
 
 
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
     """The marker that precedes a query's catalog effects, or by itself records `done` (change, what, name)."""
-    key: list[Any] = [*query.client, query.text, query.entry, query.place, *([list(done)] if done else ())]
+    key: list[Any] = [*query.client, query.text, query.entry, query.position, *([list(done)] if done else ())]
     return (_DELETE_SYSTEM, ORIGINS, json.dumps(key, separators=(",", ":")))
 
 
-KnownOrigins = tuple[int, dict[int, tuple[str, str]], dict[int, str]]
+OriginReaderState = tuple[int, dict[int, tuple[str, str]], dict[int, str]]
 """The state needed to resume reading: the next log index, and the clients and texts by number."""
 
 
@@ -222,7 +224,7 @@ def origin_of(effect: Effect) -> Origin:
     return Origin(*json.loads(effect[2])[:3])
 
 
-def done_beside(effect: Effect) -> Sequence[str]:
+def external_change(effect: Effect) -> Sequence[str]:
     """The (change, what, name) recorded in a catalog marker, or an empty sequence."""
     items = json.loads(effect[2])
     return items[_MARK_ITEMS] if len(items) > _MARK_ITEMS else ()
@@ -231,13 +233,13 @@ def done_beside(effect: Effect) -> Sequence[str]:
 class OriginReader:
     """Decodes origin marks entry by entry. `known` resumes from another reader's state."""
 
-    def __init__(self, known: KnownOrigins = (0, {}, {})) -> None:
+    def __init__(self, known: OriginReaderState = (0, {}, {})) -> None:
         self._next_index = known[0]
         self._clients = dict(known[1])
         self._texts = dict(known[2])
 
     @property
-    def known(self) -> KnownOrigins:
+    def known(self) -> OriginReaderState:
         """The state from which another reader can resume after the last entry read."""
         return self._next_index, self._clients, self._texts
 
@@ -252,13 +254,13 @@ class OriginReader:
         self._next_index = log_index + 1
         found: list[QueryEffects] = []
         current: list[Effect] | None = None
-        for place, effect in enumerate(effects):
+        for position, effect in enumerate(effects):
             unmarked_items = _UNMARKED_ITEMS.get(effect[0])
             if unmarked_items is not None and len(effect) > unmarked_items:
-                part = self._begin(log_index, place, effect[unmarked_items])
+                part = self._begin(log_index, position, effect[unmarked_items])
             elif is_catalog_mark(effect):
-                user, address, text, entry, first_place = json.loads(effect[2])[:_MARK_ITEMS]
-                name = QueryName(entry, first_place) if entry else QueryName(log_index, place)
+                user, address, text, entry, first_position = json.loads(effect[2])[:_MARK_ITEMS]
+                name = QueryId(entry, first_position) if entry else QueryId(log_index, position)
                 part = QueryEffects(name, Origin(user, address, text), 0, [])
                 found.append(part)
                 current = part.effects
@@ -267,18 +269,18 @@ class OriginReader:
                 current.append(effect)
                 continue
             else:
-                part = QueryEffects(QueryName(log_index, place), UNKNOWN, 0, [])
+                part = QueryEffects(QueryId(log_index, position), UNKNOWN, 0, [])
             part.effects.append(effect)
             found.append(part)
             current = part.effects
         return found
 
-    def _begin(self, log_index: int, place: int, mark: Any) -> QueryEffects:
-        name = QueryName(log_index, place)
+    def _begin(self, log_index: int, position: int, mark: Any) -> QueryEffects:
+        name = QueryId(log_index, position)
         if mark == UNKNOWN_MARK:
             return QueryEffects(name, UNKNOWN, 0, [])
         items: list[Any] = [*mark, 0, 0, 0]
-        client, text, new, entry, first_place = items[:_MARK_ITEMS]
+        client, text, new, entry, first_position = items[:_MARK_ITEMS]
         if client.__class__ is not int:
             number, *described = client
             self._clients[number] = (described[0], described[1])
@@ -287,5 +289,5 @@ class OriginReader:
             self._texts[text[0]] = text[1]
             text = text[0]
         if entry:
-            name = QueryName(entry, first_place)
+            name = QueryId(entry, first_position)
         return QueryEffects(name, Origin(*self._clients.get(client, ("", "")), self._texts.get(text, "")), new, [])

@@ -22,25 +22,25 @@ _DECODER: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]])
 
 
 def pack_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
-    return pack_plain(plain_rows(keys, rows))
+    return compress_rows(encode_rows(keys, rows))
 
 
 def unpack_rows(packed: bytes) -> tuple[list[bytes], list[bytes]]:
     """Returns (keys, rows) of equal length. Raises Corrupt."""
-    return rows_in(unpack_plain(packed))
+    return decode_rows(decompress_rows(packed))
 
 
-def plain_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
+def encode_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
     """Encodes rows without compressing them."""
     return _ENCODER.encode((keys, rows))
 
 
-def pack_plain(plain: bytes) -> bytes:
-    """Compresses the output of `plain_rows`."""
+def compress_rows(plain: bytes) -> bytes:
+    """Compresses the output of `encode_rows`."""
     return zstandard.ZstdCompressor(level=PACK_LEVEL).compress(plain)
 
 
-def unpack_plain(packed: bytes) -> bytes:
+def decompress_rows(packed: bytes) -> bytes:
     """Decompresses a frame. Raises Corrupt."""
     try:
         size = zstandard.frame_content_size(packed)
@@ -51,7 +51,7 @@ def unpack_plain(packed: bytes) -> bytes:
         raise Corrupt(f"{len(packed)} bytes are no packed rows: {error}") from error
 
 
-def rows_in(plain: bytes | memoryview) -> tuple[list[bytes], list[bytes]]:
+def decode_rows(plain: bytes | memoryview) -> tuple[list[bytes], list[bytes]]:
     """Decodes (keys, rows) from a decompressed frame. Raises Corrupt."""
     try:
         keys, rows = _DECODER.decode(plain)

@@ -13,17 +13,17 @@ from typing import Final
 
 import orjson
 
+from rewinddb.model.datum_types import BINARY, MINVAL, PTYPE_KEY, Datum, Extremum
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.model.grisu import digits_of
-from rewinddb.model.kinds import BINARY, MINVAL, PTYPE_KEY, Datum, Extremum
-from rewinddb.model.text_size import CAREFUL, MAX_SHOWN_BYTES, can_be_shown, check_text
+from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_SHOWN_BYTES, can_be_shown, check_json_size
+from rewinddb.model.rethinkdb.grisu import digits_of
 
 TRUNCATE_AT: Final = 300  # bytes of a datum that fit in a message
 
-MOST_KNOWN: Final = 1 << 16
-LONGEST_KNOWN: Final = 64  # bytes
-BYTES_BY_POINT: Final = 64  # with more bytes per decimal point, a text has more strings than fractions
-_SAME: Final[set[bytes]] = set()  # fractions that RethinkDB writes with the same digits as orjson
+MAX_CACHED: Final = 1 << 16
+MAX_CACHED_BYTES: Final = 64  # bytes
+BYTES_PER_POINT: Final = 64  # with more bytes per decimal point, a text has more strings than fractions
+_UNCHANGED_FRACTIONS: Final[set[bytes]] = set()  # fractions that RethinkDB writes with the same digits as orjson
 _SEPARATED: Final = bytes.maketrans(b":[]{}", b",,,,,")
 _NO_NUMBER: Final = bytes(set(range(256)) - set(b'0123456789.e+-:,[]{}"'))  # the bytes to delete
 _FRACTION: Final = re.compile(rb",(-?\d++[.e][^,]*+)")
@@ -62,7 +62,7 @@ def string_text(text: str) -> str:
     return raw
 
 
-def refuse_extremum(datum: Extremum) -> ReqlQueryLogicError:
+def extremum_error(datum: Extremum) -> ReqlQueryLogicError:
     """The error for `r.minval` or `r.maxval` where JSON is required."""
     return ReqlQueryLogicError(f"Cannot convert `r.{'minval' if datum is MINVAL else 'maxval'}` to JSON.")
 
@@ -74,8 +74,8 @@ def json_text(datum: Datum, stored: bytes | None = None) -> str:
     if stored is not None:
         raw = stored
     else:
-        if CAREFUL.get():
-            check_text(datum)
+        if CHECK_JSON_SIZE.get():
+            check_json_size(datum)
         try:
             raw = orjson.dumps(datum, option=orjson.OPT_SORT_KEYS)
         except TypeError:
@@ -89,12 +89,12 @@ def json_text(datum: Datum, stored: bytes | None = None) -> str:
 
 def _like_rapidjson(raw: bytes) -> bytes:
     """Rewrites the floats in orjson's output for an array or object with RethinkDB's digits."""
-    if len(raw) > BYTES_BY_POINT * raw.count(b".") and _has_same_numbers(raw):
+    if len(raw) > BYTES_PER_POINT * raw.count(b".") and _has_same_numbers(raw):
         return raw
     pieces = raw.split(b'"')
     if b'\\"' in raw:
-        pieces = _joined(pieces)
-    pieces[::2] = map(_BETWEEN.__getitem__, pieces[::2])  # the odd pieces are string contents
+        pieces = _rejoin(pieces)
+    pieces[::2] = map(_GAP_CACHE.__getitem__, pieces[::2])  # the odd pieces are string contents
     return b'"'.join(pieces)
 
 
@@ -104,36 +104,36 @@ def _has_same_numbers(raw: bytes) -> bool:
     Number-like text inside a string may cause a false negative.
     """
     found = _FRACTION.findall(raw.translate(_SEPARATED, _NO_NUMBER))
-    return _SAME.issuperset(found) or all(map(_is_same, found))
+    return _UNCHANGED_FRACTIONS.issuperset(found) or all(map(_is_same, found))
 
 
 def _is_same(number: bytes) -> bool:
-    if number in _SAME:
+    if number in _UNCHANGED_FRACTIONS:
         return True
-    if len(number) > LONGEST_KNOWN or not _NO_INTEGER.fullmatch(number) or _BETWEEN[number] != number:
+    if len(number) > MAX_CACHED_BYTES or not _NO_INTEGER.fullmatch(number) or _GAP_CACHE[number] != number:
         return False
-    if len(_SAME) >= MOST_KNOWN:
-        _SAME.clear()
-    _SAME.add(number)
+    if len(_UNCHANGED_FRACTIONS) >= MAX_CACHED:
+        _UNCHANGED_FRACTIONS.clear()
+    _UNCHANGED_FRACTIONS.add(number)
     return True
 
 
-class _Between(dict[bytes, bytes]):
+class _GapCache(dict[bytes, bytes]):
     """Caches the RethinkDB formatting of the JSON text between two strings."""
 
     def __missing__(self, piece: bytes) -> bytes:
         text = _NO_INTEGER.sub(_digits, piece) if b"." in piece or b"e" in piece else piece
-        if len(piece) <= LONGEST_KNOWN:
-            if len(self) >= MOST_KNOWN:
+        if len(piece) <= MAX_CACHED_BYTES:
+            if len(self) >= MAX_CACHED:
                 self.clear()
             self[piece] = text
         return text
 
 
-_BETWEEN: Final = _Between()
+_GAP_CACHE: Final = _GapCache()
 
 
-def _joined(pieces: list[bytes]) -> list[bytes]:
+def _rejoin(pieces: list[bytes]) -> list[bytes]:
     """Rejoins the pieces that were split at escaped quotes."""
     out = [pieces[0]]
     is_open = False  # whether the last piece ends in an escaped quote
@@ -180,7 +180,7 @@ def _scalar_text(datum: Datum) -> str:
     if datum is False:
         return "false"
     if type(datum) is Extremum:
-        raise refuse_extremum(datum)
+        raise extremum_error(datum)
     return number_text(datum)
 
 
@@ -198,7 +198,7 @@ def pretty_text(datum: Datum) -> str:
         return string_text(datum)
     if kind is not list and kind is not dict:
         return _scalar_text(datum)
-    check_text(datum)
+    check_json_size(datum)
     out: list[str] = []
     _write_pretty(datum, out, 0)
     return "".join(out)

@@ -11,8 +11,8 @@ import re
 import string
 from typing import Any, Final
 
+from rewinddb.model.datum_types import BINARY, PTYPE_KEY, expect
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.model.kinds import BINARY, PTYPE_KEY, expect
 
 _SPACE: Final = b"\r\n \t"
 _LETTERS: Final = (string.ascii_letters + string.digits + "+/").encode()

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from rewinddb.model.datum_types import PTYPE_KEY, expect
 from rewinddb.model.errors import ReqlNonExistenceError, ReqlQueryLogicError
-from rewinddb.model.kinds import PTYPE_KEY, expect
 
 
 def validated(datum: dict[str, Any]) -> dict[str, Any]:

@@ -15,8 +15,8 @@ from functools import lru_cache
 from typing import Any, Final
 
 from rewinddb.model import iso8601
+from rewinddb.model.datum_types import PTYPE_KEY, TIME, expect, is_number, type_name
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.model.kinds import PTYPE_KEY, TIME, expect, is_number, type_name
 from rewinddb.model.printing import trunc_print
 
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
@@ -25,7 +25,7 @@ _DAY: Final = 86_400 * _SECOND
 _FIRST: Final = (date(1400, 1, 1).toordinal() - _EPOCH_DAY) * _DAY
 _END: Final = (date(9999, 12, 31).toordinal() + 1 - _EPOCH_DAY) * _DAY
 _CLEAN_ZONE: Final = re.compile(r"[+-](?:[01][0-9]|2[0-4]):[0-5][0-9]\Z")
-_LAST_INT: Final = 2**53
+_MAX_INT: Final = 2**53
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _PLAIN_ISO8601: Final = re.compile(
     r"(?:1[4-9]|[2-9]\d)\d\d-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(?:\.\d{1,6})?[+-](?:0\d|1[0-1]):[0-5]\d\Z", re.ASCII
@@ -37,7 +37,7 @@ def _number(value: float) -> int | float:
     if not math.isfinite(value):
         text = "nan" if value != value else "inf" if value > 0 else "-inf"
         raise ReqlQueryLogicError(f"Non-finite number: {text}")
-    if abs(value) <= _LAST_INT and value == int(value) and (value or math.copysign(1.0, value) > 0):
+    if abs(value) <= _MAX_INT and value == int(value) and (value or math.copysign(1.0, value) > 0):
         return int(value)
     return value
 
@@ -59,7 +59,7 @@ def to_milliseconds(seconds: float) -> float:
 
 def make_time(epoch: float, timezone: str = "+00:00") -> dict[str, Any]:
     """A time datum from seconds since 1970 and a normalized zone."""
-    if 1 <= epoch < _SURELY:  # fast path for the common case
+    if 1 <= epoch < _SAFE_EPOCH:  # fast path for the common case
         millis = int(epoch * 1000.0 + 0.5)
         seconds = millis / 1000.0 if millis % 1000 else millis // 1000
         return {PTYPE_KEY: TIME, "epoch_time": seconds, "timezone": timezone}
@@ -69,7 +69,7 @@ def make_time(epoch: float, timezone: str = "+00:00") -> dict[str, Any]:
 def validated(datum: dict[str, Any]) -> dict[str, Any]:
     """Returns the normalized time, or raises `Invalid time object constructed (...)`."""
     epoch, zone = datum.get("epoch_time"), datum.get("timezone")
-    if len(datum) == 3 and type(zone) is str and (zone == "+00:00" or _clean(zone)):
+    if len(datum) == 3 and type(zone) is str and (zone == "+00:00" or _is_normalized_zone(zone)):
         if type(epoch) is int:
             return datum
         if type(epoch) is float and -1e12 < epoch < 1e12 and math.floor(epoch * 1000.0 + 0.5) / 1000.0 == epoch:
@@ -77,7 +77,7 @@ def validated(datum: dict[str, Any]) -> dict[str, Any]:
     return _validated_slowly(datum)
 
 
-def _clean(zone: str) -> bool:
+def _is_normalized_zone(zone: str) -> bool:
     return zone != "-00:00" and _CLEAN_ZONE.match(zone) is not None
 
 
@@ -95,7 +95,7 @@ def _validated_slowly(datum: dict[str, Any]) -> dict[str, Any]:
             if type(value) is not str:
                 problem = f"field `timezone` must be a string (got `{trunc_print(value)}` of type {type_name(value)})"
                 break
-            zone = value if _clean(value) else iso8601.zone_or_none(value)
+            zone = value if _is_normalized_zone(value) else iso8601.zone_or_none(value)
             if zone is None:
                 problem = f"invalid timezone string `{trunc_print(value)}`"
                 break
@@ -147,7 +147,7 @@ def _local(time: dict[str, Any]) -> tuple[int, int]:
     """Returns (local time in microseconds since 1970, UTC offset in microseconds)."""
     offset = _offset(time["timezone"])
     epoch = time["epoch_time"]
-    if 0 <= epoch < _SURELY:
+    if 0 <= epoch < _SAFE_EPOCH:
         utc = int(epoch * 1000.0 + 0.5) * 1000
         return utc + offset, offset
     epoch = float(epoch)
@@ -157,7 +157,7 @@ def _local(time: dict[str, Any]) -> tuple[int, int]:
     return _checked(utc + offset), offset
 
 
-_SURELY: Final = 1e11  # epochs from 0 up to this are within the calendar's range in every zone
+_SAFE_EPOCH: Final = 1e11  # epochs from 0 up to this are within the calendar's range in every zone
 
 
 def _date_of(micros: int) -> date:

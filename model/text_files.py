@@ -12,8 +12,8 @@ from typing import Final
 
 from rewinddb.model.errors import BadSetting
 
-MARK_BYTES_MAX: Final = 4
-_MARKS: Final = (  # UTF-32 before UTF-16, whose BOM is a prefix
+MAX_BOM_BYTES: Final = 4
+_BOMS: Final = (  # UTF-32 before UTF-16, whose BOM is a prefix
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -22,15 +22,15 @@ _MARKS: Final = (  # UTF-32 before UTF-16, whose BOM is a prefix
 )
 
 
-def marked_encoding(start: bytes) -> tuple[str | None, int]:
+def detect_bom(start: bytes) -> tuple[str | None, int]:
     """Returns (encoding, BOM length) for a file that starts with `start`, or (None, 0) without a BOM."""
-    return next(((encoding, len(mark)) for mark, encoding in _MARKS if start.startswith(mark)), (None, 0))
+    return next(((encoding, len(mark)) for mark, encoding in _BOMS if start.startswith(mark)), (None, 0))
 
 
 def read_text(path: Path | str) -> str:
     """The text of a small file, such as settings or a password. Raises OSError, and BadSetting naming file and line."""
     data = Path(path).read_bytes()
-    encoding, mark = marked_encoding(data)
+    encoding, mark = detect_bom(data)
     try:
         return data[mark:].decode(encoding or "utf-8")
     except UnicodeDecodeError as error:

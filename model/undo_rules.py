@@ -21,18 +21,18 @@ from rewinddb.model import datum as d
 from rewinddb.model.field_changes import (
     MISSING,
     REPLACED,
-    Change,
-    How,
+    FieldChange,
+    FieldChangeKind,
     Path,
     add_changes,
     changes_between,
-    combined,
+    combine_changes,
+    have_same_positions,
     holds_old_value,
     is_plain_object,
     is_same,
-    keep_positions,
-    merged_array,
-    subtracted,
+    merge_array,
+    subtract_delta,
 )
 
 Row = bytes | None
@@ -52,7 +52,7 @@ class Reverted(NamedTuple):
     path: Path = ()
 
 
-class Run(msgspec.Struct, array_like=True):
+class WriteRun(msgspec.Struct, array_like=True):
     """Consecutive writes to a row, at the log positions `first` to `last`, that are all targeted or all not.
 
     before, after: the row around a targeted run. changed: the fields that the writes of another run changed.
@@ -64,14 +64,14 @@ class Run(msgspec.Struct, array_like=True):
     is_target: bool
     before: Row = None
     after: Row = None
-    changed: dict[Path, Change] = {}
+    changed: dict[Path, FieldChange] = {}
     reverts: tuple[Reverted, ...] = ()
 
 
 class RowHistory(msgspec.Struct, array_like=True):
     """The writes to a row, oldest first, and the row after the last of them."""
 
-    runs: list[Run]
+    runs: list[WriteRun]
     row: Row
 
     def replace(self, row: Row, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
@@ -85,9 +85,11 @@ class RowHistory(msgspec.Struct, array_like=True):
         changed = {path: REPLACED for path, _ in changes_between(_loaded(self.row), _loaded(row), ())}
         for run in self.runs:
             if run.last >= discarded_from:
-                changed |= {path: REPLACED for path, change in run.changed.items() if change.how == How.COUNTED}
+                changed |= {
+                    path: REPLACED for path, change in run.changed.items() if change.kind == FieldChangeKind.COUNTED
+                }
         if changed:
-            self.runs.append(Run(position, position, False, changed=changed))
+            self.runs.append(WriteRun(position, position, False, changed=changed))
         self.row = row
 
     def append(self, row: Row, position: int) -> None:
@@ -120,7 +122,7 @@ class HistoryBuilder:
             or position in self._firsts
             or run.last in self._lasts
         ):
-            run = Run(position, position, is_target, history.row if is_target else None, reverts=tuple(reverts))
+            run = WriteRun(position, position, is_target, history.row if is_target else None, reverts=tuple(reverts))
             history.runs.append(run)
         if is_target:
             run.last = position
@@ -129,7 +131,7 @@ class HistoryBuilder:
             history.append(row, position)
 
 
-class Conflict(NamedTuple):
+class FieldConflict(NamedTuple):
     """A field that a targeted write changed and a later write changed again."""
 
     path: Path
@@ -143,15 +145,15 @@ class Conflict(NamedTuple):
         return ".".join(self.path)
 
 
-class Undone(NamedTuple):
+class UndoResult(NamedTuple):
     """The row after the undo, the conflicts that remain, and what the undo has to record if it writes the row."""
 
     row: Row
-    conflicts: list[Conflict]
+    conflicts: list[FieldConflict]
     reverted: list[Reverted]
 
 
-def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collection[str] = ()) -> Undone:
+def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collection[str] = ()) -> UndoResult:
     """Reverts the targeted writes.
 
     overwrite: fields that get their old value despite a conflict. delta: numeric fields that are reverted by their
@@ -159,7 +161,7 @@ def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collec
     """
     if len(history.runs) == 1:  # nothing was written since, as with most rows
         [run] = history.runs
-        return Undone(run.before, [], [Reverted(run.first, run.last)])
+        return UndoResult(run.before, [], [Reverted(run.first, run.last)])
     return _RowUndo(history, overwrite, delta).run()
 
 
@@ -167,16 +169,16 @@ class _LaterWrites:
     """What a set of writes changed, and the position of the newest write that did."""
 
     def __init__(self) -> None:
-        self.changed: dict[Path, Change] = {}
+        self.changed: dict[Path, FieldChange] = {}
         self._within: dict[Path, int] = {}  # at or below the path
         self._replaced: dict[Path, int] = {}
 
-    def add(self, path: Path, change: Change, position: int) -> None:
+    def add(self, path: Path, change: FieldChange, position: int) -> None:
         """Writes are added newest first."""
-        self.changed[path] = combined(self.changed.get(path), change)
+        self.changed[path] = combine_changes(self.changed.get(path), change)
         for prefix in _prefixes(path):
             self._within.setdefault(prefix, position)
-        if change.how == How.REPLACED:
+        if change.kind == FieldChangeKind.REPLACED:
             self._replaced.setdefault(path, position)
 
     def touches(self, path: Path) -> bool:
@@ -201,14 +203,14 @@ class _RowUndo:
         self._run = history.runs[0]  # the one that is being reverted
         self._later = _LaterWrites()  # other than undos
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
-        self._conflicts: dict[Path, Conflict] = {}
+        self._conflicts: dict[Path, FieldConflict] = {}
         self._reverted: list[Reverted] = []
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
         self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
         self._in_effect: dict[Path, dict[int, int]] = {}  # caches `_reverted_at`, by path and first position
         self._oldest_reverted: dict[tuple[int, Path], int] = {}  # by the position of an undo, and path
 
-    def run(self) -> Undone:
+    def run(self) -> UndoResult:
         row = _loaded(self._history.row)
         for run in reversed(self._history.runs):
             if run.is_target:
@@ -220,11 +222,11 @@ class _RowUndo:
                 for path, change in run.changed.items():
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
-        return Undone(None if row is MISSING else d.dumps(row), list(self._conflicts.values()), self._reverted)
+        return UndoResult(None if row is MISSING else d.dumps(row), list(self._conflicts.values()), self._reverted)
 
     # -- earlier undos
 
-    def _reverted_at(self, run: Run, path: Path) -> int:
+    def _reverted_at(self, run: WriteRun, path: Path) -> int:
         """The position of the newest undo that reverted this field of the run and was not undone itself; else 0."""
         if not self._undos:
             return 0
@@ -240,7 +242,7 @@ class _RowUndo:
                         positions.setdefault(reverted.first, position)
         return positions.get(run.first, 0)
 
-    def _runs_of(self, writes: Reverted) -> list[Run]:
+    def _runs_of(self, writes: Reverted) -> list[WriteRun]:
         runs = self._history.runs
         return runs[bisect_left(runs, writes.first, key=_FIRST) : bisect_right(runs, writes.last, key=_FIRST)]
 
@@ -271,7 +273,7 @@ class _RowUndo:
             return {name: value for name, value in fields.items() if value is not MISSING} or (
                 MISSING if before is MISSING else {}
             )
-        if keep_positions(before, after):
+        if have_same_positions(before, after):
             pairs = enumerate(zip(before, after, strict=True))
             return [self._still_to_revert(old, new, (*path, str(at))) for at, (old, new) in pairs]
         return after if self._is_settled(path) else before
@@ -296,21 +298,21 @@ class _RowUndo:
             return now
         change = self._later.changed.get(path)
         if path in self._later_undos.changed:
-            change = combined(change, self._later_undos.changed[path])
-        if path not in self._conflicts and (change is None or change.how != How.REPLACED):
+            change = combine_changes(change, self._later_undos.changed[path])
+        if path not in self._conflicts and (change is None or change.kind != FieldChangeKind.REPLACED):
             if is_plain_object(before) and is_plain_object(after) and is_plain_object(now):
                 return self._object(before, after, now, path)
             if not self._later.touches(path) and not self._later_undos.touches(path) and is_same(after, now):
                 return self._revert(path, before)
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 return self._object({}, after, now, path) or self._revert(path, MISSING)
-            if self._is_counter(path) and (number := subtracted(before, after, now)) is not None:
+            if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)
-            if (change is None or change.how == How.EDITED) and keep_positions(before, after, now):
+            if (change is None or change.kind == FieldChangeKind.EDITED) and have_same_positions(before, after, now):
                 items = enumerate(zip(before, after, now, strict=True))
                 return [self._value(*values, (*path, str(at))) for at, values in items]
             if change is not None and not any(_is_prefix(path, other) for other in self._conflicts):
-                merged = merged_array(before, after, now, change.items)
+                merged = merge_array(before, after, now, change.items)
                 if merged is not None:
                     return self._revert(path, merged)
         if holds_old_value(before, after, now):
@@ -320,7 +322,9 @@ class _RowUndo:
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
             return self._revert(path, before)
-        self._conflicts[path] = self._conflicts.get(path, Conflict(path, before, after, now))._replace(before=before)
+        self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(
+            before=before
+        )
         return now
 
     def _object(self, before: Any, after: Any, now: Any, path: Path) -> dict[str, Any]:

@@ -10,19 +10,19 @@ from rewinddb.model.errors import ReqlQueryLogicError
 _SMALLEST = {2: 0x80, 3: 0x800, 4: 0x10000}
 
 
-def as_text(raw: bytes) -> str:
+def decode_utf8(raw: bytes) -> str:
     """Decodes `raw`, or raises ReqlQueryLogicError with the reason and position."""
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
-        at, reason = _first_fault(raw, error.start)
+        at, reason = _first_error(raw, error.start)
         begin = raw[: min(at, 20)].decode(errors="ignore")
         raise ReqlQueryLogicError(
             f"String `{begin}` (truncated) is not a UTF-8 string; {reason} at position {at}."
         ) from None
 
 
-def _first_fault(raw: bytes, start: int) -> tuple[int, str]:
+def _first_error(raw: bytes, start: int) -> tuple[int, str]:
     """Returns (position, reason) of the error in the character at `start`.
 
     As in RethinkDB, the position is that of the last byte consumed as part of the character.

@@ -17,16 +17,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from rewinddb.open_files import PLACES
+from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.connection import refusal_text
 
 log = logging.getLogger("rewinddb.proxy")
 
 BACKLOG: Final = 1024
-ACCEPTED_AT_ONCE: Final = 32
-REST_S: Final = 1.0  # pause after a failed accept, such as for too many open files
-LOOK_S: Final = 1.0
-PLACES_EVERY: Final = 4  # check the file descriptor budget once per this many connections accepted by the loop
+MAX_ACCEPTS_PER_EVENT: Final = 32
+ACCEPT_RETRY_S: Final = 1.0  # pause after a failed accept, such as for too many open files
+STALL_CHECK_INTERVAL_S: Final = 1.0
+FD_CHECK_EVERY: Final = 4  # check the file descriptor budget once per this many connections accepted by the loop
 
 
 class Acceptor:
@@ -38,46 +38,49 @@ class Acceptor:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, make: Callable[[], Any], serve: Callable[[socket.socket], object]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        protocol_factory: Callable[[], Any],
+        serve: Callable[[socket.socket], object],
     ) -> None:
         self.listening: list[socket.socket] = []
         self._loop = loop
-        self._make = make
+        self._protocol_factory = protocol_factory
         self._serve = serve
         self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # by listening socket
-        self._beginning: set[asyncio.Task[None]] = set()
-        self._is_by_loop = False
+        self._starting_tasks: set[asyncio.Task[None]] = set()
+        self._uses_loop_server = False
         self._refusal: str | None = None
         self._accepted = 0  # connections accepted by the loop
-        self._waited_at = -1  # value of `_accepted` when a pending connection was last seen
-        self._next_look: asyncio.TimerHandle | None = None
+        self._accepted_at_last_backlog = -1  # value of `_accepted` when a pending connection was last seen
+        self._stall_check_timer: asyncio.TimerHandle | None = None
 
     def add(self, listening: socket.socket) -> None:
         """Starts accepting on an additional socket."""
         self.listening.append(listening)
         self._loop.add_reader(listening.fileno(), self._accept, listening)
-        if self._is_by_loop:
-            self._begin_by_loop(listening)
+        if self._uses_loop_server:
+            self._start_loop_server(listening)
 
     def stop(self) -> None:
         """Stops accepting and closes the sockets."""
-        self.leave_to_loop(False)
+        self.use_loop_server(False)
         for listening in self.listening:
             self._loop.remove_reader(listening.fileno())
             listening.close()
         self.listening.clear()
 
-    def leave_to_loop(self, is_wanted: bool) -> None:
+    def use_loop_server(self, enabled: bool) -> None:
         """Switches between accepting through the event loop (True) and explicit accepts."""
-        if is_wanted == self._is_by_loop:
+        if enabled == self._uses_loop_server:
             return
-        self._is_by_loop = is_wanted
-        if self._next_look is not None:
-            self._next_look.cancel()
-        if is_wanted:
+        self._uses_loop_server = enabled
+        if self._stall_check_timer is not None:
+            self._stall_check_timer.cancel()
+        if enabled:
             for listening in self.listening:
-                self._begin_by_loop(listening)
-            self._next_look = self._loop.call_later(LOOK_S, self._look)
+                self._start_loop_server(listening)
+            self._stall_check_timer = self._loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
             return
         for listening, server in self._servers.items():
             server.close()
@@ -86,49 +89,49 @@ class Acceptor:
 
     # -- accepting through the event loop
 
-    def _begin_by_loop(self, listening: socket.socket) -> None:
-        beginning = self._loop.create_task(self._serve_by_loop(listening))
-        self._beginning.add(beginning)
-        beginning.add_done_callback(self._beginning.discard)
+    def _start_loop_server(self, listening: socket.socket) -> None:
+        task = self._loop.create_task(self._create_loop_server(listening))
+        self._starting_tasks.add(task)
+        task.add_done_callback(self._starting_tasks.discard)
 
-    async def _serve_by_loop(self, listening: socket.socket) -> None:
+    async def _create_loop_server(self, listening: socket.socket) -> None:
         try:
-            same = socket.socket(fileno=socket.dup(listening.fileno()))
-            server = await self._loop.create_server(self._made, sock=same, backlog=BACKLOG)
+            duplicate = socket.socket(fileno=socket.dup(listening.fileno()))
+            server = await self._loop.create_server(self._build_protocol, sock=duplicate, backlog=BACKLOG)
         except OSError as error:
             log.warning("the event loop cannot accept connections, which goes on without it: %s", error)
             return
-        if self._is_by_loop and listening in self.listening:
+        if self._uses_loop_server and listening in self.listening:
             self._servers[listening] = server
             self._loop.remove_reader(listening.fileno())
         else:  # the mode changed or the acceptor stopped in the meantime
             server.close()
 
-    def _made(self) -> Any:
+    def _build_protocol(self) -> Any:
         self._accepted += 1
-        if self._refusal is not None or self._accepted % PLACES_EVERY == 0:
-            self._refusal = PLACES.refusal()
-        return self._make() if self._refusal is None else _Refused(self._refusal)
+        if self._refusal is not None or self._accepted % FD_CHECK_EVERY == 0:
+            self._refusal = DESCRIPTORS.refusal()
+        return self._protocol_factory() if self._refusal is None else _RejectingProtocol(self._refusal)
 
-    def _look(self) -> None:
+    def _check_for_stall(self) -> None:
         """Falls back to explicit accepts if connections are pending and the loop accepted none since the last check."""
-        waiting = select.poll()
+        poller = select.poll()
         for listening in self._servers:
-            waiting.register(listening, select.POLLIN)
-        if not waiting.poll(0):
-            self._waited_at = -1
-        elif self._waited_at == self._accepted:
+            poller.register(listening, select.POLLIN)
+        if not poller.poll(0):
+            self._accepted_at_last_backlog = -1
+        elif self._accepted_at_last_backlog == self._accepted:
             log.warning("the event loop has stopped to accept connections, which goes on without it")
-            self.leave_to_loop(False)
+            self.use_loop_server(False)
             return
         else:
-            self._waited_at = self._accepted
-        self._next_look = self._loop.call_later(LOOK_S, self._look)
+            self._accepted_at_last_backlog = self._accepted
+        self._stall_check_timer = self._loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
 
     # -- explicit accepts
 
     def _accept(self, listening: socket.socket) -> None:
-        for _ in range(ACCEPTED_AT_ONCE):
+        for _ in range(MAX_ACCEPTS_PER_EVENT):
             try:
                 connection, _ = listening.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
@@ -136,9 +139,9 @@ class Acceptor:
             except OSError as error:
                 log.error("connections cannot be accepted: %s", error)
                 self._loop.remove_reader(listening.fileno())
-                self._loop.call_later(REST_S, self._go_on_accepting, listening)
+                self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting, listening)
                 return
-            refusal = PLACES.refusal(connection.fileno())
+            refusal = DESCRIPTORS.refusal(connection.fileno())
             if refusal is None:
                 self._serve(connection)
                 continue
@@ -147,17 +150,17 @@ class Acceptor:
                 connection.send(refusal_text(refusal))
             connection.close()
 
-    def _go_on_accepting(self, listening: socket.socket) -> None:
-        if listening in self.listening and not self._is_by_loop:
+    def _resume_accepting(self, listening: socket.socket) -> None:
+        if listening in self.listening and not self._uses_loop_server:
             self._loop.add_reader(listening.fileno(), self._accept, listening)
 
 
-class _Refused(asyncio.Protocol):
+class _RejectingProtocol(asyncio.Protocol):
     """Sends the reason for a refusal and closes the connection."""
 
-    def __init__(self, why: str) -> None:
-        self._why = why
+    def __init__(self, reason: str) -> None:
+        self._reason = reason
 
     def connection_made(self, transport: Any) -> None:
-        transport.write(refusal_text(self._why))
+        transport.write(refusal_text(self._reason))
         transport.close()

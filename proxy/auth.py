@@ -22,7 +22,7 @@ V = TypeVar("V")
 LOCKED: Final = "is_locked"  # user document field: all logins fail until a password is set
 DEFAULT_ITERATIONS: Final = 4096  # as in RethinkDB; also reported for unknown users
 _SALT_BYTES: Final = 16
-_MAX_RIGHT_KEYS: Final = 64
+_MAX_CACHED_KEYS: Final = 64
 
 
 Keys = tuple[bytes, bytes]
@@ -52,7 +52,7 @@ class Credential:
 
     def fits(self, password: str | bytes) -> bool:
         """Checks a password. Costs `iterations` rounds of PBKDF2 (about 0.4 µs each)."""
-        stored_key, _ = _keys(password, self.salt, self.iterations)
+        stored_key, _ = _derive_keys(password, self.salt, self.iterations)
         return any(hmac.compare_digest(stored_key, own) for own, _ in self.keys)
 
     def __repr__(self) -> str:
@@ -67,7 +67,7 @@ class Credential:
             document["latin1"] = {"salt": salt, **_keys_document(self.latin1)}
         return document
 
-    def put_into(self, document: Mapping[str, Any]) -> dict[str, Any]:
+    def applied_to(self, document: Mapping[str, Any]) -> dict[str, Any]:
         """Returns a copy of a user document with its credential replaced by this one."""
         others = {name: value for name, value in document.items() if name not in ("latin1", LOCKED)}
         return {**others, **self.to_document()}
@@ -79,8 +79,8 @@ class Credential:
         return cls(
             base64.b64decode(document["salt"]),
             document["iterations"],
-            *_keys_in(document),
-            _keys_in(latin1) if latin1 is not None and latin1["salt"] == document["salt"] else None,
+            *_keys_from_document(document),
+            _keys_from_document(latin1) if latin1 is not None and latin1["salt"] == document["salt"] else None,
         )
 
 
@@ -88,7 +88,7 @@ def _keys_document(keys: Keys) -> dict[str, Any]:
     return {name: base64.b64encode(key).decode() for name, key in zip(("stored_key", "server_key"), keys, strict=True)}
 
 
-def _keys_in(document: Mapping[str, Any]) -> Keys:
+def _keys_from_document(document: Mapping[str, Any]) -> Keys:
     return base64.b64decode(document["stored_key"]), base64.b64decode(document["server_key"])
 
 
@@ -102,8 +102,8 @@ def make_credential(
     return Credential(
         salt,
         iterations,
-        *_keys(password, salt, iterations),
-        _keys(latin1, salt, iterations) if latin1 is not None and is_latin1 else None,
+        *_derive_keys(password, salt, iterations),
+        _derive_keys(latin1, salt, iterations) if latin1 is not None and is_latin1 else None,
     )
 
 
@@ -112,7 +112,7 @@ def passwordless_admin(random_bytes: Callable[[int], bytes] = os.urandom) -> Cre
     return make_credential("", 1, random_bytes)
 
 
-def _keys(password: str | bytes, salt: bytes, iterations: int) -> Keys:
+def _derive_keys(password: str | bytes, salt: bytes, iterations: int) -> Keys:
     """See RFC 5802, section 3."""
     secret = password.encode("utf-8", "surrogatepass") if isinstance(password, str) else password
     salted = hashlib.pbkdf2_hmac("sha256", secret, salt, iterations)
@@ -123,11 +123,11 @@ def _keys(password: str | bytes, salt: bytes, iterations: int) -> Keys:
 @dataclass(slots=True)
 class _Failures:
     count: int
-    counted_from: float  # start of the current decay interval
+    decay_start_s: float  # start of the current decay interval
     blocked_until: float = 0.0
 
 
-class Backoff:
+class LoginThrottle:
     """Throttles password guessing. After a few failures, attempts are delayed; the delay doubles with each failure.
 
     Failures are counted per (address, user) pair, per address and per user. The per-address delay applies only to users
@@ -141,10 +141,10 @@ class Backoff:
     TRUSTED: Final = (5, 0.5, 60.0)
     ADDRESS: Final = (20, 60.0, 5.0)
     USER: Final = (50, 2.0, 5.0)
-    FIRST_WAIT_S: Final = 0.25
-    MISTAKES: Final = 3  # failures of a user at an address before the per-address delay applies
+    INITIAL_DELAY_S: Final = 0.25
+    FAILURES_BEFORE_ADDRESS_DELAY: Final = 3  # failures of a user at an address before the per-address delay applies
     MAX_ENTRIES: Final = 10_000
-    COMPARED: Final = 32  # eviction picks the entry with the fewest failures among this many oldest
+    EVICTION_SAMPLE: Final = 32  # eviction picks the entry with the fewest failures among this many oldest
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self._seconds = seconds
@@ -156,66 +156,68 @@ class Backoff:
         if not self._failures:
             return 0.0
         now = self._seconds()
-        return max([0.0, *(entry.blocked_until - now for entry in self._about(address, user))])
+        return max([0.0, *(entry.blocked_until - now for entry in self._applicable_failures(address, user))])
 
-    def join_queue(self, address: str, user: str) -> float:
+    def queue_attempt(self, address: str, user: str) -> float:
         """Like `wait_s`, but also queues the attempt, so that later attempts wait behind it."""
         wait_s = self.wait_s(address, user)
         if wait_s <= 0.0:
             return 0.0
         now = self._seconds()
-        for entry in self._about(address, user):
+        for entry in self._applicable_failures(address, user):
             if entry.blocked_until > now:
-                entry.blocked_until += self.FIRST_WAIT_S
+                entry.blocked_until += self.INITIAL_DELAY_S
         return wait_s
 
-    def _about(self, address: str, user: str) -> list[_Failures]:
+    def _applicable_failures(self, address: str, user: str) -> list[_Failures]:
         own = self._failures.get((address, user))
         found = [own]
         if (address, user) not in self._trusted:
             found.append(self._failures.get((None, user)))
-            if own is not None and own.count >= self.MISTAKES:
+            if own is not None and own.count >= self.FAILURES_BEFORE_ADDRESS_DELAY:
                 found.append(self._failures.get((address, None)))
         return [entry for entry in found if entry is not None]
 
-    def note(self, address: str, user: str, success: bool) -> None:
+    def record_attempt(self, address: str, user: str, success: bool) -> None:
         """Records the outcome of an attempt."""
         if success:
             self._failures.pop((address, user), None)
-            _keep(self._trusted, (address, user), None, self.MAX_ENTRIES)
+            _lru_put(self._trusted, (address, user), None, self.MAX_ENTRIES)
             return
-        for key, (free, longest_s, forgiven_s) in (
+        for key, (free_attempts, max_wait_s, decay_s) in (
             ((address, user), self.TRUSTED if (address, user) in self._trusted else self.PAIR),
             ((address, None), self.ADDRESS),
             ((None, user), self.USER),
         ):
-            self._fail(key, free, longest_s, forgiven_s)
+            self._fail(key, free_attempts, max_wait_s, decay_s)
 
-    def _fail(self, key: tuple[str | None, str | None], free: int, longest_s: float, forgiven_s: float) -> None:
+    def _fail(self, key: tuple[str | None, str | None], free_attempts: int, max_wait_s: float, decay_s: float) -> None:
         now = self._seconds()
         entry = self._failures.get(key)
         if entry is None:
             entry = _Failures(0, now)
-        forgiven = int((now - entry.counted_from) / forgiven_s)
-        entry.counted_from += forgiven * forgiven_s
-        entry.count = max(0, entry.count - forgiven) + 1
-        if entry.count >= free:
-            entry.blocked_until = now + min(longest_s, self.FIRST_WAIT_S * 2.0 ** min(entry.count - free, 30))
+        expired = int((now - entry.decay_start_s) / decay_s)
+        entry.decay_start_s += expired * decay_s
+        entry.count = max(0, entry.count - expired) + 1
+        if entry.count >= free_attempts:
+            entry.blocked_until = now + min(
+                max_wait_s, self.INITIAL_DELAY_S * 2.0 ** min(entry.count - free_attempts, 30)
+            )
         self._failures[key] = entry
         self._failures.move_to_end(key)
         if len(self._failures) > self.MAX_ENTRIES:  # random names must not evict those under attack
-            oldest = islice(self._failures, self.COMPARED)
+            oldest = islice(self._failures, self.EVICTION_SAMPLE)
             del self._failures[min(oldest, key=lambda one: self._failures[one].count)]
 
 
-def _keep(table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
+def _lru_put(table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
     table[key] = value
     table.move_to_end(key)
     if len(table) > limit:
         table.popitem(last=False)
 
 
-class Credentials:
+class CredentialCache:
     """Looks up credentials by user name, parsing each user document once.
 
     Args:
@@ -224,18 +226,18 @@ class Credentials:
 
     def __init__(self, documents: Callable[[], Mapping[str, Mapping[str, Any]]]) -> None:
         self._documents = documents
-        self._known: dict[str, tuple[Mapping[str, Any], Credential]] = {}
+        self._cache: dict[str, tuple[Mapping[str, Any], Credential]] = {}
 
-    def of(self, user: str) -> Credential | None:
+    def lookup(self, user: str) -> Credential | None:
         """Returns the user's credential, or None for an unknown user."""
         document = self._documents().get(user)
         if document is None:
-            self._known.pop(user, None)
+            self._cache.pop(user, None)
             return None
-        known = self._known.get(user)
-        if known is None or known[0] is not document:
-            known = self._known[user] = document, Credential.from_document(document)
-        return known[1]
+        cached = self._cache.get(user)
+        if cached is None or cached[0] is not document:
+            cached = self._cache[user] = document, Credential.from_document(document)
+        return cached[1]
 
 
 class UserDirectory:
@@ -254,9 +256,9 @@ class UserDirectory:
     ) -> None:
         self._lookup = lookup
         self._secret = secret
-        self._backoff = Backoff(seconds)
-        self._right_keys: OrderedDict[bytes, Credential] = OrderedDict()  # by key digest; avoids repeating PBKDF2
-        self._is_empty: dict[Credential, bool] = {}  # for the current credential only
+        self._throttle = LoginThrottle(seconds)
+        self._verified_keys: OrderedDict[bytes, Credential] = OrderedDict()  # by key digest; avoids repeating PBKDF2
+        self._is_empty_password: dict[Credential, bool] = {}  # for the current credential only
 
     def verifier(self, user: str) -> Credential:
         """Returns the user's credential. An unknown user gets a stable dummy that matches no password."""
@@ -267,37 +269,37 @@ class UserDirectory:
         salt = self._mac(b"salt " + name)[:_SALT_BYTES]
         return Credential(salt, DEFAULT_ITERATIONS, self._mac(b"stored " + name), self._mac(b"server " + name))
 
-    def refusal(self, address: str, user: str, patience_s: float = 0.0) -> str | None:
+    def refusal(self, address: str, user: str, max_delay_s: float = 0.0) -> str | None:
         """Returns the reason to reject an attempt unchecked, or None. It is rejected if its delay exceeds
         patience_s.
         """
-        wait_s = self._backoff.wait_s(address, user)
-        return f"Too many failed logins; try again in {wait_s:.1f} seconds." if wait_s > patience_s else None
+        wait_s = self._throttle.wait_s(address, user)
+        return f"Too many failed logins; try again in {wait_s:.1f} seconds." if wait_s > max_delay_s else None
 
-    def join_queue(self, address: str, user: str) -> float:
+    def queue_attempt(self, address: str, user: str) -> float:
         """Queues an attempt and returns the seconds that it must wait before it is checked."""
-        return self._backoff.join_queue(address, user)
+        return self._throttle.queue_attempt(address, user)
 
-    def note(self, address: str, user: str, success: bool) -> None:
+    def record_attempt(self, address: str, user: str, success: bool) -> None:
         """Records the outcome of an attempt."""
-        self._backoff.note(address, user, success)
+        self._throttle.record_attempt(address, user, success)
 
-    def key_fits(self, user: str, key: bytes) -> bool:
-        """Whether `key` is the user's password. May cost `iterations` rounds of PBKDF2: see `key_is_cheap`."""
+    def verify_key(self, user: str, key: bytes) -> bool:
+        """Whether `key` is the user's password. May cost `iterations` rounds of PBKDF2: see `is_cheap_to_verify`."""
         credential = self.verifier(user)
         named = user.encode("utf-8", "surrogatepass") + b"\0" + key
         digest = hashlib.blake2b(
             named, key=self._secret[: hashlib.blake2b.MAX_KEY_SIZE]
         ).digest()  # five times as fast as an HMAC
-        if self._right_keys.get(digest) == credential:
+        if self._verified_keys.get(digest) == credential:
             return True
         fits = credential.fits(key)
         if fits:
-            _keep(self._right_keys, digest, credential, _MAX_RIGHT_KEYS)
+            _lru_put(self._verified_keys, digest, credential, _MAX_CACHED_KEYS)
         return fits
 
-    def key_is_cheap(self, user: str) -> bool:
-        """Whether `key_fits` takes a few milliseconds at most, so that it may run on the reactor's thread."""
+    def is_cheap_to_verify(self, user: str) -> bool:
+        """Whether `verify_key` takes a few milliseconds at most, so that it may run on the reactor's thread."""
         return self.verifier(user).iterations <= 2 * DEFAULT_ITERATIONS
 
     def needs_password(self, user: str = "admin") -> bool:
@@ -305,9 +307,9 @@ class UserDirectory:
         credential = self._lookup(user)
         if credential is None:
             return False
-        if credential not in self._is_empty:
-            self._is_empty = {credential: credential.fits("")}
-        return not self._is_empty[credential]
+        if credential not in self._is_empty_password:
+            self._is_empty_password = {credential: credential.fits("")}
+        return not self._is_empty_password[credential]
 
     def _mac(self, data: bytes) -> bytes:
         return hmac.digest(self._secret, data, "sha256")

@@ -18,23 +18,23 @@ from typing import Any, Final, Protocol
 import orjson
 from twisted.internet import defer
 
-from rewinddb.proxy.answers import Evaluator
+from rewinddb.proxy.connection_scheduler import ConnectionScheduler
+from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import FiberPool, Timers
 from rewinddb.proxy.frames import MAX_QUERY_BYTES
 from rewinddb.proxy.handshake import Authenticator
-from rewinddb.proxy.latencies import Latencies
-from rewinddb.proxy.pacing import Pacer
+from rewinddb.proxy.latencies import LatencyHistogram
 from rewinddb.proxy.query_log import QueryLog
+from rewinddb.proxy.scan_throttle import ScanThrottle
 from rewinddb.proxy.session import KILLED, MAX_RUNNING, Query, Session
-from rewinddb.proxy.turns import Turns
-from rewinddb.proxy.upstream.passed_login import NO_OTHER_SERVERS, OtherServers
-from rewinddb.proxy.user_connections import ABORT_AFTER_S, LimitsOf, UserConnections, no_limits
+from rewinddb.proxy.user_connections import ABORT_AFTER_S, UserConnections, UserLimitsLookup, no_limits
+from rewinddb.reql.responses import Evaluator
 
 log = logging.getLogger("rewinddb.proxy")
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class ClientLimits:
     """Per-connection and server-wide limits."""
 
     max_connections: int = 10_000
@@ -51,8 +51,8 @@ class Limits:
 class LoginService(Authenticator, Protocol):
     """The part of `proxy.auth.UserDirectory` that connections use."""
 
-    def key_fits(self, user: str, key: bytes) -> bool: ...
-    def key_is_cheap(self, user: str) -> bool: ...
+    def verify_key(self, user: str, key: bytes) -> bool: ...
+    def is_cheap_to_verify(self, user: str) -> bool: ...
     def needs_password(self, user: str = "admin") -> bool: ...
 
 
@@ -87,7 +87,7 @@ class RunningQuery:
     body: bytes
 
 
-class OtherClients(Protocol):
+class PeerProcessClients(Protocol):
     """Statistics of the connections that other processes serve on the same port."""
 
     @property
@@ -101,12 +101,12 @@ class OtherClients(Protocol):
         """Connection counts by user."""
 
 
-class _NoOthers:
+class _NoPeerProcesses:
     connection_count = active = queries_total = 0
     users: Final[Mapping[str, int]] = {}
 
 
-NO_OTHERS: Final = _NoOthers()
+NO_PEER_PROCESSES: Final = _NoPeerProcesses()
 
 
 class Clients:
@@ -120,21 +120,21 @@ class Clients:
         timers: Timers,
         server_id: str,
         server_name: str,
-        limits: Limits | None = None,
+        limits: ClientLimits | None = None,
         server_version: str = "2.4.4",
         random_bytes: Callable[[int], bytes] = os.urandom,
         seconds: Callable[[], float] = time.monotonic,
         waited_s: Callable[[], float] = lambda: 0.0,
         query_log: QueryLog | None = None,
-        limits_of: LimitsOf = no_limits,
-        other_servers: OtherServers = NO_OTHER_SERVERS,
-        others: OtherClients = NO_OTHERS,
-        feeds_go: Callable[[], Any] | None = None,
+        limits_of: UserLimitsLookup = no_limits,
+        other_servers: AuthServers = NO_AUTH_SERVERS,
+        others: PeerProcessClients = NO_PEER_PROCESSES,
+        feed_target: Callable[[], Any] | None = None,
     ) -> None:
         """Creates an empty registry.
 
         Args:
-            waited_s: See `Pacer`.
+            waited_s: See `ScanThrottle`.
             feeds_go: Selects the process to which a connection moves before it opens a changefeed (see
                 `Connection.move`). None keeps connections in this process.
         """
@@ -145,26 +145,26 @@ class Clients:
         self.other_servers = other_servers
         self.fibers = fibers
         self.timers = timers
-        self.limits = limits or Limits()
+        self.limits = limits or ClientLimits()
         self.server_version = server_version
         self.random_bytes = random_bytes
         self.seconds = seconds
         self.connections: dict[int, ClientConnection] = {}
         self.others = others
-        self.feeds_go = feeds_go
+        self.feed_target = feed_target
         self.users = UserConnections(self, limits_of)
-        self.newcomers: dict[int, ClientConnection] = {}  # not yet authenticated, oldest first
+        self.pending_logins: dict[int, ClientConnection] = {}  # not yet authenticated, oldest first
         self.receiving_bytes = 0
         self.queries_total = 0
-        self.latencies = Latencies()
+        self.latencies = LatencyHistogram()
         self.connections_total = 0
         self.is_draining = False
-        self.pacer = Pacer(fibers, lambda: self.queries_total, waited_s)
+        self.throttle = ScanThrottle(fibers, lambda: self.queries_total, waited_s)
         self.set_server(server_id, server_name)
         self._secret = random_bytes(16)
         self._next_id = 0
         self._when_empty: defer.Deferred[None] | None = None
-        self.turns = Turns(timers, fibers.seconds)
+        self.scheduler = ConnectionScheduler(timers, fibers.seconds)
 
     def set_server(self, server_id: str, server_name: str) -> None:
         """Sets the SERVER_INFO response. Call it again when the server is renamed."""
@@ -195,19 +195,19 @@ class Clients:
     @property
     def unauthenticated(self) -> int:
         """How many connections have not logged in yet."""
-        return len(self.newcomers)
+        return len(self.pending_logins)
 
-    def make_room(self) -> None:
+    def evict_unauthenticated(self) -> None:
         """Evicts an unauthenticated connection if a connection limit has been reached.
 
         It picks the oldest from the address that has the most, so clients that log in promptly get in even while others
         hold idle connections open.
         """
         is_full = self.connection_count >= self.limits.max_connections
-        if self.newcomers and (is_full or self.unauthenticated >= self.limits.max_unauthenticated):
-            addresses = Counter(connection.address[0] for connection in self.newcomers.values())
-            [(fullest, count)] = addresses.most_common(1)
-            oldest = next(one for one in self.newcomers.values() if one.address[0] == fullest)
+        if self.pending_logins and (is_full or self.unauthenticated >= self.limits.max_unauthenticated):
+            addresses = Counter(connection.address[0] for connection in self.pending_logins.values())
+            [(busiest_host, count)] = addresses.most_common(1)
+            oldest = next(one for one in self.pending_logins.values() if one.address[0] == busiest_host)
             log.info("connection from %s:%d is cut: %d from there have not logged in yet", *oldest.address, count)
             oldest.abort()
 
@@ -256,7 +256,7 @@ class Clients:
         """Returns the connection of a fiber's item, or None if the item is not a client query."""
         return next((connection for connection, query in self._queries() if query is item), None)
 
-    def name_of(self, item: Any) -> str | None:
+    def describe_item(self, item: Any) -> str | None:
         """Describes a fiber's item for the log. Returns None if the item is not a client query."""
         for connection, query in self._queries():
             if query is item:
@@ -301,16 +301,16 @@ class Clients:
         self._when_empty = when_empty
         for connection in list(self.connections.values()):
             connection.finish(None)
-        late = self.timers.callLater(grace_s, self._end_remaining)
+        grace_timer = self.timers.callLater(grace_s, self._cancel_remaining)
 
         def stop_waiting(result: Any) -> Any:
-            if late.active():
-                late.cancel()
+            if grace_timer.active():
+                grace_timer.cancel()
             return result
 
         return when_empty.addBoth(stop_waiting)
 
-    def _end_remaining(self) -> None:
+    def _cancel_remaining(self) -> None:
         log.warning("%d connections did not end in time: their queries are ended", len(self.connections))
         for connection in list(self.connections.values()):
             connection.finish("Server is shutting down.")

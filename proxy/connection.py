@@ -16,31 +16,39 @@ from twisted.internet import threads
 
 from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.proxy.clients import Clients
+from rewinddb.proxy.delegated_login import DelegatedLogin, LoginClient
 from rewinddb.proxy.fibers import DelayedCall
-from rewinddb.proxy.forward_terms import CHANGES
-from rewinddb.proxy.frames import Pieces, datum_frame, error_frame, frame, frame_header
-from rewinddb.proxy.handshake import CheckKey, Elsewhere, Event, Handshake, Hold, Ready, Refuse
+from rewinddb.proxy.frames import ChunkedFrame, datum_frame, error_frame, frame, frame_header
+from rewinddb.proxy.handshake import (
+    CheckKey,
+    DelayLogin,
+    DelegateLogin,
+    Handshake,
+    HandshakeDone,
+    HandshakeEvent,
+    HandshakeFailed,
+)
+from rewinddb.proxy.query_analysis import CHANGES_MARKER
 from rewinddb.proxy.session import CONTINUE_BYTES, Action, Query, Session
 from rewinddb.proxy.session_runner import SessionRunner
-from rewinddb.proxy.upstream.passed_login import Client, PassedLogin
 
 log = logging.getLogger("rewinddb.proxy")
 
-_JOINED_BYTES: Final = 128 << 10  # maximum size of responses coalesced into one write
+_MAX_COALESCED_BYTES: Final = 128 << 10  # maximum size of responses coalesced into one write
 _SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
-_REFUSED_S: Final = 1.0  # a refused connection is aborted after this time
+_REFUSED_ABORT_S: Final = 1.0  # a refused connection is aborted after this time
 
-_SHARED_BYTES: Final = 16384  # feed responses from this size on are shared between readers, not copied
+_MIN_SHARED_BODY_BYTES: Final = 16384  # feed responses from this size on are shared between readers, not copied
 
-_MOVED_BYTES: Final = 8192  # largest query that can be handed to another process with its connection
+_MAX_HANDOFF_QUERY_BYTES: Final = 8192  # largest query that can be handed to another process with its connection
 
 
-class LoggedIn(msgspec.Struct, frozen=True, array_like=True):
+class HandoffState(msgspec.Struct, frozen=True, array_like=True):
     """The state of an authenticated connection that is handed to another process.
 
     Attributes:
-        one_at_a_time: See `Ready`.
+        one_at_a_time: See `HandshakeDone`.
         since_s: When the connection was opened.
         address: The driver's address, if the socket does not reveal it.
         is_near: Whether that address belongs to this machine.
@@ -51,11 +59,11 @@ class LoggedIn(msgspec.Struct, frozen=True, array_like=True):
     one_at_a_time: bool
     since_s: float = 0.0
     address: tuple[str, int] | None = None
-    is_near: bool = False
+    is_local_client: bool = False
     rest: bytes = b""
 
 
-Send = Callable[[int, LoggedIn], bool]
+SendConnection = Callable[[int, HandoffState], bool]
 """Sends a file descriptor and its connection state to another process. Returns False if that is not possible now."""
 
 
@@ -64,7 +72,7 @@ def refusal_text(why: str) -> bytes:
     return b"ERROR: " + why.encode() + b"\n\0"
 
 
-class Wire(Protocol):
+class ConnectionTransport(Protocol):
     """The subset of asyncio's transport interface that a connection uses."""
 
     def write(self, data: bytes, /) -> None: ...
@@ -78,23 +86,23 @@ class Wire(Protocol):
 class Connection(SessionRunner, asyncio.Protocol):
     """A driver's connection from accept to close. `session` is None until the handshake is done."""
 
-    tells_of_its_end = False  # as in RethinkDB: clients reconnect after a close, but not after an error
+    reports_shutdown = False  # as in RethinkDB: clients reconnect after a close, but not after an error
 
-    def __init__(self, clients: Clients, moved: LoggedIn | None = None) -> None:
-        """`moved` is the state of a connection handed over by another process; it is kept in `came_with`."""
+    def __init__(self, clients: Clients, moved: HandoffState | None = None) -> None:
+        """`moved` is the state of a connection handed over by another process; it is kept in `handoff_state`."""
         super().__init__(clients)
-        self.came_with = moved
+        self.handoff_state = moved
         self._wire: Any = None
         self._own_host: Callable[[], str] = str
-        self._handshake: Handshake | PassedLogin | None = None
+        self._handshake: Handshake | DelegatedLogin | None = None
         self._timer: DelayedCall | None = None
         self._is_processing = False
-        self._has_turn = False
+        self._is_scheduled_run = False
         self._is_paused = False
         self._is_lost = False
         self._outbox: list[bytes] = []  # see _write_out
         self._outbox_bytes = 0
-        self.received_part_bytes = 0  # of a partially received query; included in clients.receiving_bytes
+        self.partial_query_bytes = 0  # of a partially received query; included in clients.receiving_bytes
 
     # -- called by the transport ----------------------------------------------------------------------------------
 
@@ -107,26 +115,26 @@ class Connection(SessionRunner, asyncio.Protocol):
         )
         transport.set_write_buffer_limits(self.clients.limits.write_high_bytes)
 
-    def connected(self, wire: Wire, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
+    def connected(self, wire: ConnectionTransport, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
         """Starts the handshake. `address` is the client's; `own_host` returns the local address of the socket."""
         clients = self.clients
         self._wire = wire
         self.address = address
         self._own_host = own_host
-        if self.came_with is not None:
-            self.address = self.came_with.address or address
-            self._go_on(self.came_with)
+        if self.handoff_state is not None:
+            self.address = self.handoff_state.address or address
+            self._resume_after_handoff(self.handoff_state)
             return
-        clients.make_room()
+        clients.evict_unauthenticated()
         refusal = clients.refusal()
         if refusal is not None:
             self._is_lost = True
             wire.write(refusal_text(refusal))
             wire.close()
-            self._timer = clients.timers.callLater(_REFUSED_S, wire.abort)  # TLS would wait for a silent client
+            self._timer = clients.timers.callLater(_REFUSED_ABORT_S, wire.abort)  # TLS would wait for a silent client
             return
         clients.enter(self)
-        clients.newcomers[self.connection_id] = self
+        clients.pending_logins[self.connection_id] = self
         self._handshake = self._make_handshake(clients.other_servers.have)
         self._timer = clients.timers.callLater(clients.limits.handshake_timeout_s, self.time_out)
 
@@ -168,7 +176,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         if self._is_lost:
             return
         self._is_lost = True
-        self._count_received(0)
+        self._set_partial_query_bytes(0)
         if self._handshake is not None:
             self._end_handshake()
         if self.session is not None:
@@ -177,7 +185,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     # -- moving to another process --------------------------------------------------------------------------------
 
-    def _go_on(self, moved: LoggedIn) -> None:
+    def _resume_after_handoff(self, moved: HandoffState) -> None:
         """Resumes a connection handed over by another process."""
         self.clients.enter(self, is_new=False)
         self.since_s = moved.since_s or self.since_s
@@ -188,34 +196,34 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.data_received(moved.rest)
 
     def _move(self) -> None:
-        if self.moves_to is not None:
-            self.move(self.moves_to)
+        if self.handoff_target is not None:
+            self.move(self.handoff_target)
 
-    def move(self, send: Send, rest: bytes = b"") -> bool:
+    def move(self, send: SendConnection, rest: bytes = b"") -> bool:
         """Hands the connection to another process if it is idle. Returns True on success.
 
-        `rest` is a query for the other process to start. To move after the current query, set `moves_to` instead.
+        `rest` is a query for the other process to start. To move after the current query, set `handoff_target` instead.
         """
         session, wire = self.session, self._wire
         if session is None or not session.is_idle or self._is_processing or self._is_lost or self._is_finishing:
             return False
         if wire.get_write_buffer_size():
             return False
-        known = LoggedIn(self.user, self._context.returns_empty_batches, self.since_s, rest=rest)
-        has_keys = hasattr(wire, "pass_on")  # TLS session keys cannot leave this process
-        if has_keys or (self.came_with is not None and self.came_with.address is not None):
-            known = msgspec.structs.replace(known, address=self.address, is_near=self._comes_from_here())
+        state = HandoffState(self.user, self._context.returns_empty_batches, self.since_s, rest=rest)
+        is_tls = hasattr(wire, "open_tunnel")  # TLS session keys cannot leave this process
+        if is_tls or (self.handoff_state is not None and self.handoff_state.address is not None):
+            state = msgspec.structs.replace(state, address=self.address, is_local_client=self._has_local_address())
         if wire.is_closing():
             is_sent = False
-        elif has_keys:
-            is_sent = wire.pass_on(lambda handle: send(handle, known))
+        elif is_tls:
+            is_sent = wire.open_tunnel(lambda fd: send(fd, state))
         else:
-            is_sent = send(wire.get_extra_info("socket").fileno(), known)
+            is_sent = send(wire.get_extra_info("socket").fileno(), state)
         if not is_sent:
-            self.moves_to = None  # otherwise every later response would retry the move
+            self.handoff_target = None  # otherwise every later response would retry the move
             return False
         self.connection_lost(None)
-        if not has_keys:
+        if not is_tls:
             wire.abort()  # closes only this process's descriptor
         return True
 
@@ -228,91 +236,91 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     # -- handshake ------------------------------------------------------------------------------------------------
 
-    def _make_handshake(self, is_elsewhere: Callable[[str], bool]) -> Handshake:
+    def _make_handshake(self, is_upstream_user: Callable[[str], bool]) -> Handshake:
         clients = self.clients
-        about = (clients.server_version, clients.users.refusal, is_elsewhere)
+        about = (clients.server_version, clients.users.refusal, is_upstream_user)
         return Handshake(clients.login, clients.random_bytes, self.address[0], *about)
 
     def _receive_handshake(self, data: bytes) -> None:
         if self._handshake is not None:
             self._handle(self._handshake.receive(data))
 
-    def _handle(self, events: list[Event]) -> None:
+    def _handle(self, events: list[HandshakeEvent]) -> None:
         """Handles handshake events. Consecutive messages are sent in one write."""
-        words: list[bytes] = []
+        messages: list[bytes] = []
         for event in events:
             if isinstance(event, bytes):
-                words.append(event)
+                messages.append(event)
                 continue
-            if words:
-                self._wire.write(b"".join(words))
-                words = []
+            if messages:
+                self._wire.write(b"".join(messages))
+                messages = []
             if isinstance(event, CheckKey):
                 self._check_key(event)
-            elif isinstance(event, Elsewhere):
-                self._pass_on(event)
-            elif isinstance(event, Hold):
+            elif isinstance(event, DelegateLogin):
+                self._delegate_login(event)
+            elif isinstance(event, DelayLogin):
                 self._pause(True)
                 self.clients.timers.callLater(event.seconds, self._end_hold)
-            elif isinstance(event, Ready):
+            elif isinstance(event, HandshakeDone):
                 self._begin_session(event)
-            elif isinstance(event, Refuse):
+            elif isinstance(event, HandshakeFailed):
                 log.info("connection from %s:%d refused: %s", *self.address, event.reason)
                 self._wire.close()
-        if words:
-            self._wire.write(b"".join(words))
+        if messages:
+            self._wire.write(b"".join(messages))
 
-    def _pass_on(self, begun: Elsewhere) -> None:
-        clients, user, address = self.clients, begun.user, self.address[0]
-        client = Client(
+    def _delegate_login(self, event: DelegateLogin) -> None:
+        clients, user, address = self.clients, event.user, self.address[0]
+        client = LoginClient(
             self._pause,
             self._handle,
-            lambda is_right: clients.login.note(address, user, is_right),
+            lambda is_valid: clients.login.record_attempt(address, user, is_valid),
             lambda: clients.users.refusal(user),
-            self._check_here,
+            self._authenticate_locally,
         )
         self._pause(True)
-        self._handshake = PassedLogin(begun, clients.other_servers, client)
+        self._handshake = DelegatedLogin(event, clients.other_servers, client)
 
-    def _check_here(self, said: bytes) -> None:
+    def _authenticate_locally(self, received: bytes) -> None:
         """Falls back to local authentication if no upstream server can check. The greeting was already sent."""
         self._handshake = handshake = self._make_handshake(lambda user: False)
         self._pause(False)
-        self._handle(handshake.receive(said)[1:])
+        self._handle(handshake.receive(received)[1:])
 
     def _end_hold(self) -> None:
         if isinstance(self._handshake, Handshake):
             self._pause(False)
-            self._handle(self._handshake.held())
+            self._handle(self._handshake.resume_after_delay())
 
     def _check_key(self, event: CheckKey) -> None:
         login = self.clients.login
-        if login.key_is_cheap(event.user):
-            self._key_checked(login.key_fits(event.user, event.key))
+        if login.is_cheap_to_verify(event.user):
+            self._key_checked(login.verify_key(event.user, event.key))
             return
         self._pause(True)
-        threads.deferToThread(login.key_fits, event.user, event.key).addCallbacks(self._key_checked, self._key_failed)
+        threads.deferToThread(login.verify_key, event.user, event.key).addCallbacks(self._key_checked, self._key_failed)
 
-    def _key_checked(self, is_right: bool) -> None:
+    def _key_checked(self, is_valid: bool) -> None:
         if isinstance(self._handshake, Handshake):
             self._pause(False)
-            self._handle(self._handshake.key_checked(is_right))
+            self._handle(self._handshake.key_checked(is_valid))
 
     def _key_failed(self, failure: Any) -> None:
         log.error("a key could not be checked: %s", failure)
         self._wire.abort()
 
-    def _begin_session(self, event: Ready) -> None:
+    def _begin_session(self, event: HandshakeDone) -> None:
         self._end_handshake()
         self._open_session(event.user, event.one_at_a_time, returns_empty_batches=event.one_at_a_time)
         if event.rest:
             self.data_received(event.rest)
 
     def _end_handshake(self) -> None:
-        if isinstance(self._handshake, PassedLogin):
+        if isinstance(self._handshake, DelegatedLogin):
             self._handshake.close()
         self._handshake = None
-        del self.clients.newcomers[self.connection_id]
+        del self.clients.pending_logins[self.connection_id]
         self._stop_timer()
 
     def time_out(self) -> None:
@@ -328,38 +336,38 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     # -- queries --------------------------------------------------------------------------------------------------
 
-    def _has_to_queue(self, token: int, body: bytes) -> bool:
+    def _queue_if_busy(self, token: int, body: bytes) -> bool:
         clients = self.clients
         if self._is_processing:
             return False
-        if clients.feeds_go is not None and CHANGES in body and len(body) <= _MOVED_BYTES:
-            send = clients.feeds_go()
+        if clients.feed_target is not None and CHANGES_MARKER in body and len(body) <= _MAX_HANDOFF_QUERY_BYTES:
+            send = clients.feed_target()
             if send is not None and self.move(send, frame(token, body)):
                 return True
-        if not clients.turns.is_busy:
+        if not clients.scheduler.is_busy:
             return False
         assert self.session is not None
         self.session.hold_start(token, body)
-        clients.turns.enqueue(self._take_turn)
+        clients.scheduler.enqueue(self._run_scheduled)
         return True
 
     def _run(self, query: Query) -> None:
         super()._run(query)
         if not self._is_processing:  # `_process` accounts for its own time
-            self.clients.turns.has_worked(self._pool.seconds() - query.started_s)
+            self.clients.scheduler.charge(self._pool.seconds() - query.started_s)
 
-    def _comes_from_here(self) -> bool:
-        if self.came_with is not None and self.came_with.address is not None:
-            return self.came_with.is_near
+    def _has_local_address(self) -> bool:
+        if self.handoff_state is not None and self.handoff_state.address is not None:
+            return self.handoff_state.is_local_client
         return self.address[0] == self._own_host()
 
     def _receive(self, session: Session, data: bytes) -> None:
         """Handles input outside the fast paths of `data_received`: partial or multiple frames, other query types."""
         session.hold(data)
-        if not session.held or self.received_part_bytes:
-            self._receive_in_part(session)
-        if session.held and self.clients.turns.is_busy:
-            self.clients.turns.enqueue(self._take_turn)
+        if not session.held or self.partial_query_bytes:
+            self._track_partial_query(session)
+        if session.held and self.clients.scheduler.is_busy:
+            self.clients.scheduler.enqueue(self._run_scheduled)
         else:
             self._process(session, session.process_next())
 
@@ -370,27 +378,27 @@ class Connection(SessionRunner, asyncio.Protocol):
         """
         self._is_processing = True
         clients, seconds = self.clients, self._pool.seconds
-        begun_s = seconds()
-        ends_s = begun_s + (_SLICE_S if not clients.turns.has_queue or self._has_turn else 0.0)
+        start_s = seconds()
+        deadline_s = start_s + (_SLICE_S if not clients.scheduler.has_queue or self._is_scheduled_run else 0.0)
         try:
             while actions is not None:
                 self._perform(actions)
-                if session.held and seconds() >= ends_s:
-                    clients.turns.enqueue(self._take_turn)
+                if session.held and seconds() >= deadline_s:
+                    clients.scheduler.enqueue(self._run_scheduled)
                     break
                 actions = session.process_next()
         finally:
             self._is_processing = False
             self._write_out()
-            clients.turns.has_worked(seconds() - begun_s)
+            clients.scheduler.charge(seconds() - start_s)
         self._update_reading(session)
 
-    def _take_turn(self) -> None:
-        self._has_turn = True
+    def _run_scheduled(self) -> None:
+        self._is_scheduled_run = True
         try:
             self._resume()
         finally:
-            self._has_turn = False
+            self._is_scheduled_run = False
 
     def _resume(self) -> None:
         """Resumes processing held frames, if possible."""
@@ -404,7 +412,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             return
         self._outbox.append(data)
         self._outbox_bytes += len(data)
-        if self._outbox_bytes >= _JOINED_BYTES:
+        if self._outbox_bytes >= _MAX_COALESCED_BYTES:
             self._write_out()
 
     def _write_out(self) -> None:
@@ -424,7 +432,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._wire.abort()
 
     def _send_body(self, token: int, body: bytes) -> None:
-        if len(body) < _SHARED_BYTES:
+        if len(body) < _MIN_SHARED_BODY_BYTES:
             self._send(frame(token, body))
         else:
             self._send(frame_header(token, body))
@@ -432,10 +440,10 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._send(body)  # not copied, so all its readers share one buffer
             self._write_out()
 
-    def _send_pieces(self, pieces: Pieces) -> None:
+    def _send_chunks(self, chunks: ChunkedFrame) -> None:
         self._write_out()
-        for piece in pieces:
-            self._write(piece)
+        for chunk in chunks:
+            self._write(chunk)
 
     def _disconnect(self) -> None:
         self._write_out()
@@ -454,13 +462,13 @@ class Connection(SessionRunner, asyncio.Protocol):
             else:
                 self._wire.resume_reading()
 
-    def _receive_in_part(self, session: Session) -> None:
+    def _track_partial_query(self, session: Session) -> None:
         """Accounts for a partially received query, and closes a connection if the server-wide limit is exceeded."""
-        self._count_received(session.received_bytes)
+        self._set_partial_query_bytes(session.received_bytes)
         if session.is_draining and self._timer is None:
             self._timer = self.clients.timers.callLater(self.clients.limits.drain_timeout_s, self.time_out)
-        if self.received_part_bytes and self.clients.receiving_bytes > self.clients.limits.max_receiving_bytes:
-            self.clients.users.most_received(self).refuse_large_query()
+        if self.partial_query_bytes and self.clients.receiving_bytes > self.clients.limits.max_receiving_bytes:
+            self.clients.users.pick_largest_receiver(self).refuse_large_query()
 
     def refuse_large_query(self) -> None:
         """Closes the connection with an error because partially received queries exceed the server-wide limit."""
@@ -472,6 +480,6 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.close()
         self.connection_lost(None)
 
-    def _count_received(self, count: int) -> None:
-        self.clients.receiving_bytes += count - self.received_part_bytes
-        self.received_part_bytes = count
+    def _set_partial_query_bytes(self, count: int) -> None:
+        self.clients.receiving_bytes += count - self.partial_query_bytes
+        self.partial_query_bytes = count

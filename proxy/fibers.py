@@ -30,24 +30,24 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     RewindError,
 )
-from rewinddb.proxy.answers import Answer, Done, Ended, Interrupted, Promised, WaitTimeout
+from rewinddb.reql.responses import DeferredResponse, DoneCallback, Interrupted, QueryAborted, Response, WaitTimeout
 
 log = logging.getLogger("rewinddb.proxy")
 
 T = TypeVar("T")
 
 SLICE_S: Final = 0.001  # doubling this delays a get beside a scan by 0.5 ms and does not speed up the scan
-LATE_SLICES: Final = 10
+OVERRUN_SLICES: Final = 10
 _MAX_IDLE: Final = 64  # fibers kept for reuse
-_SURELY_NOT_DONE: Final = (NotLeader, Overloaded)
+_ERRORS_WITHOUT_EFFECT: Final = (NotLeader, Overloaded)
 
 _REPORT_FAILED: Final = "the end of a query could not be told"
 
-Outcome = Callable[[Any, Any, ReqlError | Interrupted | None], None]
+CompletionCallback = Callable[[Any, Any, ReqlError | Interrupted | None], None]
 """Called with (item, result, error) at the end of a run."""
 
 
-class Item(Protocol):
+class WorkItem(Protocol):
     """A fiber's work item. The pool sets `fiber` while it runs."""
 
     fiber: Any
@@ -76,13 +76,13 @@ class _Failed:
 class Fiber:
     """One run of a function. `interruption` is raised in it when it next waits or yields."""
 
-    __slots__ = ("__weakref__", "deadline", "done", "interruption", "item", "switch", "taken_bytes", "wait", "work")
+    __slots__ = ("__weakref__", "allocated_bytes", "deadline", "done", "interruption", "item", "switch", "wait", "work")
 
     def __init__(self, pool: FiberPool) -> None:
         self.switch = greenlet(pool._loop).switch
         self.work: Any = None  # the function that the next run calls with the item
         self.item: Any = None
-        self.taken_bytes = 0  # memory that `QueryGuard` attributes to the current run
+        self.allocated_bytes = 0  # memory that `QueryGuard` attributes to the current run
         self.done: Any = None
         self.interruption: Interrupted | None = None
         self.wait: _Wait | None = None  # set while the fiber is blocked
@@ -95,14 +95,14 @@ class Fiber:
             self.wait.done(interruption)
 
 
-class _Promise:
+class _PendingResponse:
     """A pending response that needs no fiber. Only the first call of `done` counts."""
 
     __slots__ = ("answer", "item", "outcome", "pool")
 
-    def __init__(self, pool: FiberPool, item: Item, answer: Answer, outcome: Outcome) -> None:
+    def __init__(self, pool: FiberPool, item: WorkItem, answer: Response, outcome: CompletionCallback) -> None:
         self.pool = pool
-        self.item: Item | None = item
+        self.item: WorkItem | None = item
         self.answer = answer
         self.outcome = outcome
 
@@ -143,7 +143,7 @@ class _Wait:
         self.timer: DelayedCall | None = None
 
     def done(self, error: BaseException | None = None, value: Any = None) -> Callable[[], bool] | None:
-        """Wakes the fiber. Returns a check for whether it is still busy (`answers.IsWorking`)."""
+        """Wakes the fiber. Returns a check for whether it is still busy (`answers.IsBusy`)."""
         if self.is_over:
             return None
         self.is_over = True
@@ -172,23 +172,25 @@ class FiberPool:
     def __init__(self, timers: Timers, seconds: Callable[[], float] = time.monotonic, slice_s: float = SLICE_S) -> None:
         self.seconds = seconds
         self.current: Fiber | None = None
-        self.slice_began_s = 0.0  # when the current fiber was last switched to
+        self.slice_start_s = 0.0  # when the current fiber was last switched to
         self._timers = timers
         self._slice_s = slice_s
         self._hub: Any = None  # the greenlet that switched to the current fiber
         self._result: Any = None  # of the fiber that has just ended
         self._idle: list[Fiber] = []
         self._ready: deque[Fiber] = deque()  # run queue; one fiber resumes per reactor iteration
-        self._turn: DelayedCall | None = None
+        self._run_timer: DelayedCall | None = None
 
     # -- for callers outside fibers -------------------------------------------------------------------------------
 
-    def promise(self, item: Item, answer: Promised, done: Outcome) -> None:
+    def promise(self, item: WorkItem, answer: DeferredResponse, done: CompletionCallback) -> None:
         """Calls `done(item, its Answer, None)` once the promise is fulfilled, or `done` with its error."""
-        item.fiber = promise = _Promise(self, item, answer.answer, done)
+        item.fiber = promise = _PendingResponse(self, item, answer.answer, done)
         answer.begin(promise.done)
 
-    def run(self, work: Callable[[Any], Any], item: Item, done: Outcome, deadline_s: float | None = None) -> None:
+    def run(
+        self, work: Callable[[Any], Any], item: WorkItem, done: CompletionCallback, deadline_s: float | None = None
+    ) -> None:
         """Runs `work(item)` in a fiber until it first suspends. Calls `done(item, result, error)` when it ends.
 
         The error is a ReqlError, or Interrupted after `interrupt` or the deadline (on the `seconds` clock).
@@ -217,17 +219,17 @@ class FiberPool:
         self.run(_Task.call, _Task(work), done)
         return answer
 
-    def interrupt(self, item: Item, message: str) -> None:
+    def interrupt(self, item: WorkItem, message: str) -> None:
         """Raises Interrupted in the item's fiber at its current or next suspension. No effect if it has ended."""
         if item.fiber is not None:
             item.fiber.interrupt(Interrupted(message))
 
-    def is_ready(self, item: Item) -> bool:
+    def is_ready(self, item: WorkItem) -> bool:
         """Whether the item's fiber is runnable."""
         return item.fiber is not None and item.fiber.wait is None
 
     @property
-    def waiting_for_a_turn(self) -> int:
+    def run_queue_length(self) -> int:
         """The length of the run queue."""
         return len(self._ready)
 
@@ -236,7 +238,7 @@ class FiberPool:
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
         """Suspends until the Deferred fires, and returns its result or raises. Raises WaitTimeout after timeout_s."""
 
-        def begin(done: Done) -> None:
+        def begin(done: DoneCallback) -> None:
             def succeed(value: Any) -> None:
                 done(None, value)
 
@@ -252,7 +254,7 @@ class FiberPool:
                 deferred.cancel()
             raise
 
-    def wait_for(self, begin: Callable[[Done], object], timeout_s: float | None = None) -> Any:
+    def wait_for(self, begin: Callable[[DoneCallback], object], timeout_s: float | None = None) -> Any:
         """Like `wait`, with a callback: `begin(done)` starts an operation that calls `done(error, value)` once."""
         fiber = self.current
         if fiber is None:
@@ -277,7 +279,7 @@ class FiberPool:
         return wait.value
 
     def maybe_yield(self) -> bool | None:
-        """Yields to the reactor if the time slice has expired. Returns True if the fiber ran for `LATE_SLICES`.
+        """Yields to the reactor if the time slice has expired. Returns True if the fiber ran for `OVERRUN_SLICES`.
 
         Long computations must call this often, about every 50 rows.
         """
@@ -286,22 +288,22 @@ class FiberPool:
             return None
         if fiber.interruption is not None:
             self._raise_interruption(fiber)
-        taken_s = self.seconds() - self.slice_began_s
-        if taken_s < self._slice_s:
+        elapsed_s = self.seconds() - self.slice_start_s
+        if elapsed_s < self._slice_s:
             return None
         self._enqueue(fiber)
         self._hub.switch()
         if fiber.interruption is not None:
             self._raise_interruption(fiber)
-        return taken_s >= LATE_SLICES * self._slice_s or None
+        return elapsed_s >= OVERRUN_SLICES * self._slice_s or None
 
-    def rest(self, seconds: float) -> None:
+    def sleep(self, seconds: float) -> None:
         """Sleeps while other fibers run."""
         self.wait_for(partial(self._timers.callLater, seconds))
 
     def run_s(self) -> float:
         """Returns the seconds that the fiber has run since it last yielded."""
-        return self.seconds() - self.slice_began_s
+        return self.seconds() - self.slice_start_s
 
     # -- internals ------------------------------------------------------------------------------------------------
 
@@ -324,8 +326,8 @@ class FiberPool:
             work, fiber.work = fiber.work, None
             try:
                 self._result = work(fiber.item)
-            except Ended as ended:
-                _forget_frames(ended)
+            except QueryAborted as ended:
+                _drop_tracebacks(ended)
                 self._result = _failure(ended.error)
             except (ReqlError, Interrupted) as error:
                 self._result = _failure(error)
@@ -338,7 +340,7 @@ class FiberPool:
         """Runs a fiber until it blocks, yields or ends. Must be called from outside all fibers."""
         self._hub = getcurrent()
         self.current = fiber
-        self.slice_began_s = self.seconds()
+        self.slice_start_s = self.seconds()
         try:
             is_over = fiber.switch()
         finally:
@@ -349,7 +351,7 @@ class FiberPool:
     def _finish(self, fiber: Fiber) -> None:
         item, done, result = fiber.item, fiber.done, self._result
         fiber.item = fiber.done = fiber.interruption = item.fiber = self._result = None
-        fiber.taken_bytes = 0
+        fiber.allocated_bytes = 0
         if fiber.deadline is not None:
             if fiber.deadline.active():
                 fiber.deadline.cancel()
@@ -369,23 +371,23 @@ class FiberPool:
 
     def _enqueue(self, fiber: Fiber) -> None:
         self._ready.append(fiber)
-        if self._turn is None:
-            self._turn = self._timers.callLater(0, self._run_next)
+        if self._run_timer is None:
+            self._run_timer = self._timers.callLater(0, self._run_next)
 
     def _run_next(self) -> None:
-        self._turn = None
+        self._run_timer = None
         fiber = self._ready.popleft()
         if self._ready:
-            self._turn = self._timers.callLater(0, self._run_next)
+            self._run_timer = self._timers.callLater(0, self._run_next)
         self._switch_to(fiber)
 
 
 def _failure(error: ReqlError | Interrupted) -> _Failed:
-    _forget_frames(error)
+    _drop_tracebacks(error)
     return _Failed(error)
 
 
-def _forget_frames(error: BaseException) -> None:
+def _drop_tracebacks(error: BaseException) -> None:
     """Drops the tracebacks of an error and its causes, which frees the locals of their frames.
 
     Those frames often refer back to the error. The cycle would keep the query's data alive until the next garbage
@@ -401,7 +403,7 @@ def _forget_frames(error: BaseException) -> None:
             errors += (found.__context__, found.__cause__)
 
 
-def _report(done: Outcome, item: Item, result: Any, error: ReqlError | Interrupted | None) -> None:
+def _report(done: CompletionCallback, item: WorkItem, result: Any, error: ReqlError | Interrupted | None) -> None:
     try:
         done(item, result, error)
     except Exception:
@@ -435,10 +437,10 @@ def as_reql_error(error: Exception) -> ReqlError:
     if isinstance(error, ReqlError):
         return error
     if isinstance(error, RewindError):
-        kind = ReqlOpFailedError if isinstance(error, _SURELY_NOT_DONE) else ReqlOpIndeterminateError
-        told = kind(str(error))
-        told.__cause__ = error  # a forwarding server may retry, depending on the cause
-        return told
+        kind = ReqlOpFailedError if isinstance(error, _ERRORS_WITHOUT_EFFECT) else ReqlOpIndeterminateError
+        reql_error = kind(str(error))
+        reql_error.__cause__ = error  # a forwarding server may retry, depending on the cause
+        return reql_error
     if isinstance(error, RecursionError):
         return ReqlResourceLimitError("The query is nested too deeply to be run.")
     if isinstance(error, MemoryError):

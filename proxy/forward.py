@@ -30,14 +30,23 @@ from rewinddb.model.errors import (
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
-from rewinddb.proxy.answers import ATOM, Answer, Cursor, Done, Evaluator, Interrupted, Promised, QueryContext
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.forward_errors import error_from, error_parts
-from rewinddb.proxy.forward_terms import for_anybody, is_repair, may_write
+from rewinddb.proxy.forward_errors import decode_error, encode_error
 from rewinddb.proxy.frames import as_atom
-from rewinddb.proxy.query_start import Entrance
+from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
+from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.session import KILLED
+from rewinddb.reql.responses import (
+    ATOM,
+    Cursor,
+    DeferredResponse,
+    DoneCallback,
+    Evaluator,
+    Interrupted,
+    QueryContext,
+    Response,
+)
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -45,13 +54,13 @@ START, MORE, STOP, ANSWER, ERROR = range(5)
 RETURNS_EMPTY: Final = 1
 NOREPLY: Final = 2
 
-QUERIES: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of the ids of forwarded queries
+QUERY_ID_NAMESPACE: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of the ids of forwarded queries
 
 LEADER_WAIT_S: Final = 10.0  # how long a query waits for a leader
-LOOK_AGAIN_S: Final = 0.05
-SILENCE_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
+RETRY_INTERVAL_S: Final = 0.05
+LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
-NO_REPAIR: Final = (
+EMERGENCY_REPAIR_UNSUPPORTED: Final = (
     "No server leads: a majority cannot be reached.  If it is lost for good, all tables are repaired at once: stop the "
     "server that has most of the log, and start it with `rewinddb serve --as-new-cluster`.  It becomes a cluster of "
     "its own with all that it has; what only the lost servers had is lost."
@@ -98,14 +107,14 @@ class Forwarder:
         self._leader = leader
         self._silent_ms = silent_ms
         self._pool = pool
-        self._numbers = 0
+        self._last_number = 0
         self._forwarded: dict[int, _ForwardedQuery] = {}
-        self._serving: dict[tuple[int, int], _Served] = {}
-        self._unsent: set[_UnsentAnswer] = set()
+        self._serving: dict[tuple[int, int], _ServedQuery] = {}
+        self._unsent: set[_UnsentResponse] = set()
 
     # -- for drivers
 
-    def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         """Runs a query here or on the leader; raises ReqlError."""
         try:
             return self._local.start(body, context)
@@ -119,11 +128,11 @@ class Forwarder:
                     return self._local.start(body, context)
                 if leader is not None:
                     return self.forward(leader, body, context)
-                simple = for_anybody(body) if self._silent_ms() > SILENCE_MS else None
-                if simple is not None:
-                    return self._local.start(simple, context)
-                if self._silent_ms() > SILENCE_MS and is_repair(body):
-                    raise ReqlOpFailedError(NO_REPAIR, ())
+                local_body = rewrite_for_any_member(body) if self._silent_ms() > LEADERLESS_AFTER_MS else None
+                if local_body is not None:
+                    return self._local.start(local_body, context)
+                if self._silent_ms() > LEADERLESS_AFTER_MS and is_emergency_repair(body):
+                    raise ReqlOpFailedError(EMERGENCY_REPAIR_UNSUPPORTED, ())
             except NotLeader:
                 pass  # the leader changed; the query had no effect
             except LinkLost:
@@ -133,13 +142,13 @@ class Forwarder:
                     ) from None
             if waited_s >= LEADER_WAIT_S:
                 raise ReqlOpFailedError(NO_LEADER, ())
-            self._pool.rest(LOOK_AGAIN_S)
-            waited_s += LOOK_AGAIN_S
+            self._pool.sleep(RETRY_INTERVAL_S)
+            waited_s += RETRY_INTERVAL_S
 
-    def forward(self, leader: int, body: bytes, context: QueryContext) -> Answer:
+    def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
         """Runs a query on another server. Raises NotLeader (no effect), LinkLost or the query's ReqlError."""
-        self._numbers += 1
-        query = _ForwardedQuery(self, leader, self._numbers, context)
+        self._last_number += 1
+        query = _ForwardedQuery(self, leader, self._last_number, context)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply
         host, port = context.address
         return query.exchange((START, query.number, context.user, host, port, flags, body))
@@ -165,7 +174,7 @@ class Forwarder:
 
     def running(self) -> list[RunningQuery]:
         """Lists the queries and open streams that other servers have forwarded to this one."""
-        return [served.described() for served in self._serving.values()]
+        return [served.as_running_query() for served in self._serving.values()]
 
     def kill(self, query_id: str) -> bool:
         """Cancels a query listed by `running`. Returns False if the ID is unknown."""
@@ -183,7 +192,7 @@ class Forwarder:
         A response in transit may have been lost too, and would not be resent.
         """
         for query in [query for query in self._forwarded.values() if query.leader == member]:
-            query.break_off()
+            query.fail_with_link_lost()
         for key in [key for key in self._serving if key[0] == member]:
             self._serving[key].stop()
         for unsent in [unsent for unsent in self._unsent if unsent.member == member]:
@@ -196,16 +205,16 @@ class Forwarder:
             error = ReqlResourceLimitError(
                 f"The answer has {len(payload)} bytes; servers send each other at most {self._channel.max_bytes}."
             )
-            payload = msgspec.msgpack.encode((ERROR, reply[1], *error_parts(error)))
+            payload = msgspec.msgpack.encode((ERROR, reply[1], *encode_error(error)))
         if not self._channel.send(member, payload):
-            unsent = _UnsentAnswer(self, member, payload)
+            unsent = _UnsentResponse(self, member, payload)
             self._unsent.add(unsent)
-            self._pool.run(_UnsentAnswer.send, unsent, _UnsentAnswer.sent)
+            self._pool.run(_UnsentResponse.send, unsent, _UnsentResponse.sent)
 
     @property
     def forwarded_count(self) -> int:
         """How many queries were forwarded so far."""
-        return self._numbers
+        return self._last_number
 
     def abandon(self, member: int, forwarded_count: int) -> None:
         """Fails the queries that a former leader has not answered.
@@ -219,7 +228,7 @@ class Forwarder:
         ]
         for query in queries:
             if query.is_waiting:
-                query.break_off()
+                query.fail_with_link_lost()
 
     def _serve(self, member: int, message: list[Any]) -> None:
         _, number, user, host, port, flags, body = message
@@ -230,9 +239,9 @@ class Forwarder:
             self._pool,
             returns_empty_batches=bool(flags & RETURNS_EMPTY),
             noreply=bool(flags & NOREPLY),
-            takes_promises=True,
+            accepts_deferred=True,
         )
-        text = _Served(self, member, number, body, context).start(number, body, context)
+        text = _ServedQuery(self, member, number, body, context).start(number, body, context)
         if text is not None:
             self.answer(member, (ANSWER, number, ATOM, [text], [], None, False))
 
@@ -245,14 +254,14 @@ class _ForwardedQuery:
         self.leader = leader
         self.number = number
         self._context = context
-        self._done: Done | None = None
+        self._done: DoneCallback | None = None
         self._is_open = False
         forwarder._forwarded[number] = self
 
-    def exchange(self, message: tuple[Any, ...]) -> Answer:
+    def exchange(self, message: tuple[Any, ...]) -> Response:
         """Sends a message and waits for its answer. Raises LinkLost, NotLeader or the query's ReqlError."""
 
-        def begin(done: Done) -> None:
+        def begin(done: DoneCallback) -> None:
             self._done = done
             if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode(message)):
                 done(NotLeader("there is no link to the server that leads"))
@@ -268,9 +277,9 @@ class _ForwardedQuery:
         if not self._is_open:
             self._forget()
         cursor: Cursor | None = self if self._is_open else None
-        return Answer(kind, items, notes, profile, cursor)
+        return Response(kind, items, notes, profile, cursor)
 
-    def next_batch(self) -> Answer:
+    def next_batch(self) -> Response:
         """Fetches the next batch from the leader."""
         try:
             return self.exchange((MORE, self.number))
@@ -290,13 +299,13 @@ class _ForwardedQuery:
         if message[0] == ANSWER:
             done(None, message[2:])
         else:
-            done(error_from(*message[2:]))
+            done(decode_error(*message[2:]))
 
     @property
     def is_waiting(self) -> bool:
         return self._done is not None
 
-    def break_off(self) -> None:
+    def fail_with_link_lost(self) -> None:
         self._forget()
         done, self._done = self._done, None
         if done is not None:
@@ -306,8 +315,8 @@ class _ForwardedQuery:
         self._forwarder._forwarded.pop(self.number, None)
 
 
-class _Served(Entrance):
-    """A query that another server forwarded to this one. It acts as its own `Entrance`."""
+class _ServedQuery(QueryEntryPoint):
+    """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
 
     def __init__(self, forwarder: Forwarder, member: int, number: int, body: bytes, context: QueryContext) -> None:
         super().__init__(forwarder._local, forwarder._pool)
@@ -318,48 +327,48 @@ class _Served(Entrance):
         self._context = context
         self._cursor: Cursor | None = None
         self._is_stopped = False
-        self._refusal: ReqlError | None = None  # set when the query is killed
-        self._began_s = forwarder.seconds()
+        self._kill_error: ReqlError | None = None  # set when the query is killed
+        self._start_s = forwarder.seconds()
         self.fiber: Any = None  # set by the pool while it runs
 
     @property
     def query_id(self) -> str:
-        return str(uuid5(QUERIES, f"{self._member} {self._number}"))
+        return str(uuid5(QUERY_ID_NAMESPACE, f"{self._member} {self._number}"))
 
-    def described(self) -> RunningQuery:
+    def as_running_query(self) -> RunningQuery:
         """The query as a row of the table `jobs`."""
         context = self._context
-        spent_s = self._forwarder.seconds() - self._began_s
-        return RunningQuery(self.query_id, context.connection_id, context.user, context.address, spent_s, self._body)
+        elapsed_s = self._forwarder.seconds() - self._start_s
+        return RunningQuery(self.query_id, context.connection_id, context.user, context.address, elapsed_s, self._body)
 
     def kill(self, message: str) -> None:
         """Cancels the query. The driver receives the message in its pending or next response."""
-        self._refusal = ReqlOpIndeterminateError(message)
+        self._kill_error = ReqlOpIndeterminateError(message)
         if self.fiber is not None:
             self._forwarder._pool.interrupt(self, message)
         elif self._cursor is not None:
             cursor, self._cursor = self._cursor, None
             cursor.close()
 
-    def _adopt(self, token: int, body: bytes, context: QueryContext) -> _Served:
+    def _adopt(self, token: int, body: bytes, context: QueryContext) -> _ServedQuery:
         self._forwarder._serving[self._member, self._number] = self
         return self
 
-    def _evaluate(self, query: _Served) -> Answer | Promised:
+    def _evaluate(self, query: _ServedQuery) -> Response | DeferredResponse:
         return self._forwarder._local.start(self._body, self._context)
 
-    def _answered(self, query: _Served, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
+    def _answered(self, query: _ServedQuery, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         cause = None if error is None else error.__cause__
         # Pass NotLeader on: the query had no effect, so the sender can retry on the new leader.
         self.finished(answer, cause if isinstance(cause, NotLeader) else error)
 
-    def _more(self) -> Answer:
+    def _next_batch(self) -> Response:
         assert self._cursor is not None
         return self._cursor.next_batch()
 
     def continue_stream(self) -> None:
         if self._cursor is not None and self.fiber is None:
-            self._forwarder._pool.run(_Served._more, self, _Served.finished)
+            self._forwarder._pool.run(_ServedQuery._next_batch, self, _ServedQuery.finished)
         elif self.fiber is None:
             self.finished(None, None)  # killed meanwhile
 
@@ -370,7 +379,7 @@ class _Served(Entrance):
         else:
             self._end()
 
-    def finished(self, answer: Answer | None, error: BaseException | None) -> None:
+    def finished(self, answer: Response | None, error: BaseException | None) -> None:
         """Sends the outcome of a run, unless the driver has stopped the query."""
         if answer is not None and answer.cursor is not None:
             self._cursor = answer.cursor
@@ -378,9 +387,9 @@ class _Served(Entrance):
             self._end()
         if self._is_stopped:
             return
-        error = self._refusal if self._refusal is not None else error
+        error = self._kill_error if self._kill_error is not None else error
         if error is not None:
-            name, message, path = error_parts(error)
+            name, message, path = encode_error(error)
             reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
         else:
             assert answer is not None
@@ -396,7 +405,7 @@ class _Served(Entrance):
             cursor.close()
 
 
-class _UnsentAnswer:
+class _UnsentResponse:
     """A response that is retried because the link is full or still connecting."""
 
     def __init__(self, forwarder: Forwarder, member: int, payload: bytes) -> None:
@@ -409,7 +418,7 @@ class _UnsentAnswer:
         """Retries until the link accepts the response or breaks."""
         forwarder = self._forwarder
         while self in forwarder._unsent:
-            forwarder._pool.rest(LOOK_AGAIN_S)
+            forwarder._pool.sleep(RETRY_INTERVAL_S)
             if self in forwarder._unsent and forwarder._channel.send(self.member, self._payload):
                 return
 

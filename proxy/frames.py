@@ -22,8 +22,8 @@ import orjson
 
 from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.proxy.answers import ARRAY, ATOM, PARTIAL, Answer
-from rewinddb.proxy.large_queries import LARGE_QUERY_BYTES, loads_large, run_on
+from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, loads_large, never_yield
+from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, Response
 
 START: Final = 1
 CONTINUE: Final = 2
@@ -63,7 +63,7 @@ class FrameReader:
         "_oversize",
         "_size",
         "_tail",
-        "is_clear",
+        "at_frame_boundary",
         "refused",
         "token",
     )
@@ -79,7 +79,7 @@ class FrameReader:
         self._discard = 0  # bytes of an oversized body still to be skipped
         self._oversize: tuple[int, int] | None = None
         self.refused: tuple[int, int] | None = None
-        self.is_clear = True  # whether the next byte begins a frame
+        self.at_frame_boundary = True  # whether the next byte begins a frame
 
     @property
     def is_draining(self) -> bool:
@@ -90,28 +90,28 @@ class FrameReader:
         """The bytes of the current body received so far."""
         return self._size - self._missing if self._missing >= 0 else 0
 
-    def take_part(self) -> bytes:
+    def take_partial_frame(self) -> bytes:
         """Removes and returns the incomplete frame, including its header, for another reader to finish."""
         part = self._head
         if self._missing >= 0:
             part = _pack(self.token, self._size) + b"".join(self._chunks) + bytes(self._tail)
-        self._head, self._chunks, self._tail, self._missing, self.is_clear = b"", [], bytearray(), -1, True
+        self._head, self._chunks, self._tail, self._missing, self.at_frame_boundary = b"", [], bytearray(), -1, True
         return part
 
     def feed(self, data: bytes) -> list[Frame]:
         """The frames that `data` completes."""
-        frames = self._cut(data)
-        self.is_clear = self._missing < 0 and not self._head and self._oversize is None
+        frames = self._split_frames(data)
+        self.at_frame_boundary = self._missing < 0 and not self._head and self._oversize is None
         return frames
 
-    def _cut(self, data: bytes) -> list[Frame]:
+    def _split_frames(self, data: bytes) -> list[Frame]:
         frames: list[Frame] = []
         if self._oversize is not None:
             self._skip(len(data))
             return frames
         at = 0
         if self._missing >= 0:
-            at = self._more_body(data, frames)
+            at = self._append_body(data, frames)
         elif self._head:
             data = self._head + data
             self._head = b""
@@ -136,7 +136,7 @@ class FrameReader:
             self._head = data[at:]
         return frames
 
-    def _more_body(self, data: bytes, frames: list[Frame]) -> int:
+    def _append_body(self, data: bytes, frames: list[Frame]) -> int:
         """Adds `data` to the current body; returns how much of it was used."""
         size = len(data)
         if size >= self._missing:
@@ -199,7 +199,7 @@ def is_noreply(body: bytes) -> bool:
     return option is True
 
 
-def parse_query(body: bytes, maybe_yield: Callable[[], object] = run_on) -> list[Any]:
+def parse_query(body: bytes, maybe_yield: Callable[[], object] = never_yield) -> list[Any]:
     """Parses a query into [type, term, optargs], omitting absent parts. Validates the envelope but not the term.
 
     Args:
@@ -271,8 +271,8 @@ def _json_type(value: object) -> str:
     return "ARRAY" if isinstance(value, list) else "OBJECT"
 
 
-PIECE_ITEMS: Final = 256
-LARGE_BYTES: Final = 4 << 20  # responses from this size on are sent in chunks
+CHUNK_ITEMS: Final = 256
+MIN_CHUNKED_BYTES: Final = 4 << 20  # responses from this size on are sent in chunks
 
 _ATOM_BYTES: Final = len(b'{"t":1,"r":[]}')
 _KIND_PREFIX: Final = {
@@ -280,7 +280,7 @@ _KIND_PREFIX: Final = {
 }  # fmt: skip
 
 
-class Pieces:
+class ChunkedFrame:
     """A response frame that is built in chunks as it is sent, so its items are not in memory twice. Single use."""
 
     __slots__ = ("_head", "_items", "_suffix", "size")
@@ -296,27 +296,27 @@ class Pieces:
         items, lead = self._items, self._head
         items.reverse()
         while items:
-            part = items[: -PIECE_ITEMS - 1 : -1]
-            del items[-PIECE_ITEMS:]
+            part = items[: -CHUNK_ITEMS - 1 : -1]
+            del items[-CHUNK_ITEMS:]
             part[0] = lead + part[0]
             yield b",".join(part)
             lead = b","
         yield self._suffix
 
 
-def answer_pieces(token: int, answer: Answer) -> Pieces | None:
+def chunked_answer_frame(token: int, answer: Response) -> ChunkedFrame | None:
     """Returns a chunked frame that consumes the items of a large response, or None for other responses."""
     items = answer.items
-    if len(items) <= PIECE_ITEMS or answer.body is not None:
+    if len(items) <= CHUNK_ITEMS or answer.body is not None:
         return None
     size = sum(map(len, items))
-    if size < LARGE_BYTES:
+    if size < MIN_CHUNKED_BYTES:
         return None
-    head, suffix, size = _around(token, answer, size)
-    return Pieces(head, items, suffix, size) if size < MAX_RESPONSE_BYTES else None
+    head, suffix, size = _envelope(token, answer, size)
+    return ChunkedFrame(head, items, suffix, size) if size < MAX_RESPONSE_BYTES else None
 
 
-def answer_frame(token: int, answer: Answer) -> bytes:
+def answer_frame(token: int, answer: Response) -> bytes:
     """Builds the frame for a response, or for a resource limit error if the response is too large."""
     if answer.body is not None:
         return frame(token, answer.body)
@@ -326,7 +326,7 @@ def answer_frame(token: int, answer: Answer) -> bytes:
         size = len(item) + _ATOM_BYTES
         if size < MAX_RESPONSE_BYTES:
             return datum_frame(token, item)
-    head, suffix, size = _around(token, answer, sum(map(len, items)))
+    head, suffix, size = _envelope(token, answer, sum(map(len, items)))
     if size >= MAX_RESPONSE_BYTES:
         text = f"Response size ({size}) greater than maximum ({MAX_RESPONSE_BYTES - 1})."
         return error_frame(token, ReqlResourceLimitError(text))
@@ -335,7 +335,7 @@ def answer_frame(token: int, answer: Answer) -> bytes:
     return b",".join([head + items[0], *items[1:-1], items[-1] + suffix])  # copies the inner items only once
 
 
-def _around(token: int, answer: Answer, items_bytes: int) -> tuple[bytes, bytes, int]:
+def _envelope(token: int, answer: Response, items_bytes: int) -> tuple[bytes, bytes, int]:
     """Returns the bytes before and after a response's items in its frame, and the length of the body."""
     suffix = b"]]" if answer.kind == ARRAY else b"]"
     if answer.profile is not None:
@@ -353,11 +353,11 @@ def datum_frame(token: int, text: bytes) -> bytes:
     return b"".join((_pack(token, len(text) + _ATOM_BYTES), b'{"t":1,"r":[', text, b"]}"))
 
 
-def as_atom(answer: Answer) -> Answer:
+def as_atom(answer: Response) -> Response:
     """Converts an "array" response to an "atom" for peers that lack that kind. Others are returned unchanged."""
     if answer.kind != ARRAY:
         return answer
-    return Answer(ATOM, [b"[%b]" % b",".join(answer.items)], profile=answer.profile)
+    return Response(ATOM, [b"[%b]" % b",".join(answer.items)], profile=answer.profile)
 
 
 def partial_body(items: list[bytes], notes: list[int]) -> bytes:
@@ -389,12 +389,12 @@ def error_frame(token: int, error: ReqlError) -> bytes:
     return _pack(token, len(body)) + body
 
 
-def _fixed(body: bytes) -> tuple[int, bytes]:
+def _with_length(body: bytes) -> tuple[int, bytes]:
     return len(body), body
 
 
-_END_SIZE, _END = _fixed(b'{"t":2,"r":[],"n":[]}')
-_WAITED_SIZE, _WAITED = _fixed(b'{"t":4,"r":[]}')
+_END_SIZE, _END = _with_length(b'{"t":2,"r":[],"n":[]}')
+_WAITED_SIZE, _WAITED = _with_length(b'{"t":4,"r":[]}')
 
 
 def end_frame(token: int) -> bytes:

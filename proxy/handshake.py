@@ -36,7 +36,7 @@ WIRE_JSON: Final = 0x7E6970C7
 _TLS: Final = 0x0316  # the first bytes of a TLS handshake
 
 MAX_MESSAGE_BYTES: Final = 2048
-PATIENCE_S: Final = 2.0  # attempts that would be delayed longer are refused; drivers time out after 20 s
+MAX_LOGIN_DELAY_S: Final = 2.0  # attempts that would be delayed longer are refused; drivers time out after 20 s
 _NONCE_BYTES: Final = 18
 _KEY_USER: Final = "admin"  # V0_x keys are compared with this user's password
 
@@ -69,18 +69,18 @@ class Authenticator(Protocol):
     def verifier(self, user: str) -> Verifier:
         """Returns the user's keys. An unknown user gets dummy keys that match no password."""
 
-    def refusal(self, address: str, user: str, patience_s: float = 0.0) -> str | None:
+    def refusal(self, address: str, user: str, max_delay_s: float = 0.0) -> str | None:
         """Returns the reason to reject an attempt unchecked (too many failures), or None."""
 
-    def join_queue(self, address: str, user: str) -> float:
+    def queue_attempt(self, address: str, user: str) -> float:
         """Queues an attempt and returns the seconds that it must wait before it is checked."""
 
-    def note(self, address: str, user: str, success: bool) -> None:
+    def record_attempt(self, address: str, user: str, success: bool) -> None:
         """Records the outcome of an attempt."""
 
 
 @dataclass(frozen=True, slots=True)
-class Ready:
+class HandshakeDone:
     """The handshake succeeded. `rest` holds query bytes received with its last message."""
 
     user: str
@@ -97,7 +97,7 @@ class CheckKey:
 
 
 @dataclass(frozen=True, slots=True)
-class Elsewhere:
+class DelegateLogin:
     """Authentication of `user` is delegated to an upstream server, which ends this handshake.
 
     The upstream server receives `message` and all later input. `rest` is what arrived after the message.
@@ -109,24 +109,24 @@ class Elsewhere:
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
-    """Pause reading for this time, then call `held`."""
+class DelayLogin:
+    """Pause reading for this time, then call `resume_after_delay`."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
-class Refuse:
+class HandshakeFailed:
     """The handshake failed: flush and close the connection. `reason` is for the log and contains no secret."""
 
     reason: str
 
 
-Event = bytes | Ready | CheckKey | Elsewhere | Hold | Refuse
+HandshakeEvent = bytes | HandshakeDone | CheckKey | DelegateLogin | DelayLogin | HandshakeFailed
 """A `bytes` event is data to send."""
 
 
-class _Failure(Exception):
+class _HandshakeError(Exception):
     """Ends the handshake with RethinkDB's error code and message."""
 
     def __init__(self, code: int, message: str) -> None:
@@ -145,7 +145,7 @@ class Handshake:
         address: str,
         server_version: str = "2.4.4",
         refusal: Callable[[str], str | None] = lambda user: None,
-        is_elsewhere: Callable[[str], bool] = lambda user: False,
+        is_upstream_user: Callable[[str], bool] = lambda user: False,
     ) -> None:
         """Starts in the state that expects the magic number.
 
@@ -155,14 +155,14 @@ class Handshake:
         """
         self._authenticator = authenticator
         self._refusal = refusal
-        self._is_elsewhere = is_elsewhere
+        self._is_upstream_user = is_upstream_user
         self._random_bytes = random_bytes
         self._address = address
         self._server_version = server_version
         self._data = b""
-        self._step: Callable[[], list[Event] | None] = self._magic
-        self._after_hold: Callable[[], list[Event] | None] = _nothing
-        self._speaks_json = False  # whether errors are sent as JSON
+        self._step: Callable[[], list[HandshakeEvent] | None] = self._magic
+        self._after_delay: Callable[[], list[HandshakeEvent] | None] = _no_step
+        self._uses_json_errors = False  # whether errors are sent as JSON
         self._version = 0
         self._user = ""
         self._client_first_bare = ""
@@ -172,52 +172,52 @@ class Handshake:
         self._keys: Verifier | None = None
         self._server_key = b""
 
-    def receive(self, data: bytes) -> list[Event]:
+    def receive(self, data: bytes) -> list[HandshakeEvent]:
         """The events that follow from `data`. Not to be called after Ready or Refuse."""
         self._data += data
         return self._advance([])
 
-    def key_checked(self, is_right: bool) -> list[Event]:
+    def key_checked(self, is_valid: bool) -> list[HandshakeEvent]:
         """Continues after CheckKey with its result."""
-        self._authenticator.note(self._address, self._user, is_right)
-        if not is_right:
-            return self._refused(_Failure(-1, "Incorrect authorization key."), [])
+        self._authenticator.record_attempt(self._address, self._user, is_valid)
+        if not is_valid:
+            return self._refused(_HandshakeError(-1, "Incorrect authorization key."), [])
         self._step = self._wire_protocol
         return self._advance([])
 
-    def held(self) -> list[Event]:
+    def resume_after_delay(self) -> list[HandshakeEvent]:
         """Continues after the delay of Hold."""
-        self._step = self._after_hold
+        self._step = self._after_delay
         return self._advance([])
 
-    def _attempt(self, step: Callable[[], list[Event] | None]) -> list[Event] | None:
+    def _attempt(self, step: Callable[[], list[HandshakeEvent] | None]) -> list[HandshakeEvent] | None:
         """Runs the authentication `step`, after a delay if earlier attempts failed."""
-        refusal = self._authenticator.refusal(self._address, self._user, PATIENCE_S)
+        refusal = self._authenticator.refusal(self._address, self._user, MAX_LOGIN_DELAY_S)
         if refusal is not None:
-            raise _Failure(20 if self._speaks_json else -1, refusal)
-        seconds = self._authenticator.join_queue(self._address, self._user)
+            raise _HandshakeError(20 if self._uses_json_errors else -1, refusal)
+        seconds = self._authenticator.queue_attempt(self._address, self._user)
         if seconds <= 0:
             return step()
-        self._step = _nothing
-        self._after_hold = step
-        return [Hold(seconds)]
+        self._step = _no_step
+        self._after_delay = step
+        return [DelayLogin(seconds)]
 
-    def _advance(self, events: list[Event]) -> list[Event]:
+    def _advance(self, events: list[HandshakeEvent]) -> list[HandshakeEvent]:
         try:
             while (more := self._step()) is not None:
                 events += more
-        except _Failure as failure:
+        except _HandshakeError as failure:
             return self._refused(failure, events)
         return events
 
-    def _refused(self, failure: _Failure, events: list[Event]) -> list[Event]:
-        if self._speaks_json:
+    def _refused(self, failure: _HandshakeError, events: list[HandshakeEvent]) -> list[HandshakeEvent]:
+        if self._uses_json_errors:
             body = {"error": failure.message, "error_code": failure.code, "success": False}
             events.append(orjson.dumps(body) + b"\0")
         else:
             events.append(b"ERROR: " + failure.message.encode() + b"\n\0")
-        events.append(Refuse(failure.message))
-        self._step = _nothing
+        events.append(HandshakeFailed(failure.message))
+        self._step = _no_step
         self._data = b""
         return events
 
@@ -230,7 +230,7 @@ class Handshake:
 
     # -- steps: each returns None when it needs more bytes --------------------------------------------------------
 
-    def _magic(self) -> list[Event] | None:
+    def _magic(self) -> list[HandshakeEvent] | None:
         magic = self._read_number()
         if magic is None:
             return None
@@ -239,7 +239,7 @@ class Handshake:
             self._step = self._key
             return self._key()
         if magic == MAGIC_V1_0:
-            self._speaks_json = True
+            self._uses_json_errors = True
             self._step = self._first_message
             greeting = {
                 "max_protocol_version": 0,
@@ -249,15 +249,17 @@ class Handshake:
             }
             return [orjson.dumps(greeting) + b"\0"]
         if magic & 0xFFFF == _TLS:
-            raise _Failure(-1, "This port speaks no TLS, the driver does. The settings at driver.tls switch it on.")
-        raise _Failure(-1, _PROTOBUF if magic in (MAGIC_V0_1, MAGIC_V0_2) else _WRONG_PORT)
+            raise _HandshakeError(
+                -1, "This port speaks no TLS, the driver does. The settings at driver.tls switch it on."
+            )
+        raise _HandshakeError(-1, _PROTOBUF if magic in (MAGIC_V0_1, MAGIC_V0_2) else _WRONG_PORT)
 
-    def _key(self) -> list[Event] | None:
+    def _key(self) -> list[HandshakeEvent] | None:
         if len(self._data) < 4:
             return None
         size = struct.unpack_from("<I", self._data)[0]
         if size > MAX_MESSAGE_BYTES:
-            raise _Failure(-1, "Client provided an authorization key that is too long.")
+            raise _HandshakeError(-1, "Client provided an authorization key that is too long.")
         if len(self._data) < 4 + size:
             return None
         key = self._data[4 : 4 + size]
@@ -265,78 +267,78 @@ class Handshake:
         self._user = _KEY_USER
         return self._attempt(lambda: self._check(key))
 
-    def _check(self, key: bytes) -> list[Event]:
-        self._step = _nothing
+    def _check(self, key: bytes) -> list[HandshakeEvent]:
+        self._step = _no_step
         return [CheckKey(_KEY_USER, key)]
 
-    def _wire_protocol(self) -> list[Event] | None:
+    def _wire_protocol(self) -> list[HandshakeEvent] | None:
         number = self._read_number()
         if number is None:
             return None
         if number == WIRE_PROTOBUF:
-            raise _Failure(-1, _PROTOBUF)
+            raise _HandshakeError(-1, _PROTOBUF)
         if number != WIRE_JSON:
             signed = number - (1 << 32) if number >> 31 else number
-            raise _Failure(-1, f"Unrecognized protocol specified: '{signed}'")
+            raise _HandshakeError(-1, f"Unrecognized protocol specified: '{signed}'")
         self._admit()
         return [b"SUCCESS\0", self._ready()]
 
     def _admit(self) -> None:
         refusal = self._refusal(self._user)
         if refusal is not None:
-            raise _Failure(0, refusal)
+            raise _HandshakeError(0, refusal)
 
-    def _ready(self) -> Ready:
+    def _ready(self) -> HandshakeDone:
         rest, self._data = self._data, b""
-        self._step = _nothing
-        return Ready(self._user, self._version == 3, rest)
+        self._step = _no_step
+        return HandshakeDone(self._user, self._version == 3, rest)
 
     def _read_message(self) -> Any:
         """The next JSON message as an object, {} for any other JSON; None when it is not complete."""
         end = self._data.find(b"\0", 0, MAX_MESSAGE_BYTES - 1)
         if end < 0:
             if len(self._data) >= MAX_MESSAGE_BYTES:
-                raise _Failure(7, "Limited read buffer size.")
+                raise _HandshakeError(7, "Limited read buffer size.")
             return None
         text = self._data[:end]
         self._data = self._data[end + 1 :]
         try:
             message = orjson.loads(text)
         except orjson.JSONDecodeError:
-            raise _Failure(8, "Invalid JSON object.") from None
+            raise _HandshakeError(8, "Invalid JSON object.") from None
         return message if isinstance(message, dict) else {}
 
-    def _first_message(self) -> list[Event] | None:
+    def _first_message(self) -> list[HandshakeEvent] | None:
         message = self._read_message()
         if message is None:
             return None
         version = message.get("protocol_version")
         if isinstance(version, bool) or not isinstance(version, int | float):
-            raise _Failure(1, "Expected a number for `protocol_version`.")
+            raise _HandshakeError(1, "Expected a number for `protocol_version`.")
         if version != 0:
-            raise _Failure(2, "Unsupported `protocol_version`.")
+            raise _HandshakeError(2, "Unsupported `protocol_version`.")
         method = message.get("authentication_method")
         if not isinstance(method, str):
-            raise _Failure(3, "Expected a string for `authentication_method`.")
+            raise _HandshakeError(3, "Expected a string for `authentication_method`.")
         if method != "SCRAM-SHA-256":
-            raise _Failure(4, "Unsupported `authentication_method`.")
+            raise _HandshakeError(4, "Unsupported `authentication_method`.")
         text = _authentication(message)
         self._client_first_message(text)
         is_plain = text.startswith(f"n,,n={self._user},r=")  # the upstream server might parse other forms differently
-        if is_plain and self._is_elsewhere(self._user):
-            return self._attempt(lambda: self._pass_on(message))
+        if is_plain and self._is_upstream_user(self._user):
+            return self._attempt(lambda: self._delegate_login(message))
         return self._attempt(self._challenge)
 
-    def _pass_on(self, message: dict[str, Any]) -> list[Event]:
+    def _delegate_login(self, message: dict[str, Any]) -> list[HandshakeEvent]:
         rest, self._data = self._data, b""
-        self._step = _nothing
-        return [Elsewhere(self._user, orjson.dumps(message) + b"\0", rest)]
+        self._step = _no_step
+        return [DelegateLogin(self._user, orjson.dumps(message) + b"\0", rest)]
 
-    def _challenge(self) -> list[Event]:
+    def _challenge(self) -> list[HandshakeEvent]:
         self._step = self._final_message
         return [_success(self._server_first_message())]
 
-    def _final_message(self) -> list[Event] | None:
+    def _final_message(self) -> list[HandshakeEvent] | None:
         message = self._read_message()
         if message is None:
             return None
@@ -347,26 +349,26 @@ class Handshake:
     # -- SCRAM ----------------------------------------------------------------------------------------------------
 
     def _client_first_message(self, text: str) -> None:
-        usual = _CLIENT_FIRST.fullmatch(text)
-        if usual is not None:
-            self._client_first_bare, self._user, self._client_nonce = usual.groups()
+        match = _CLIENT_FIRST.fullmatch(text)
+        if match is not None:
+            self._client_first_bare, self._user, self._client_nonce = match.groups()
             return
         if not text.startswith("n,"):
-            raise _Failure(15, "Channel binding is not supported")
+            raise _HandshakeError(15, "Channel binding is not supported")
         at = text.find(",", 2)
         if at < 0:
-            raise _Failure(10, "Invalid encoding")
+            raise _HandshakeError(10, "Invalid encoding")
         self._client_first_bare = text[at + 1 :]
         attributes = _attributes(self._client_first_bare)
         for name in sorted(attributes):
             if name == "n":
-                self._user = _decoded_user(attributes["n"])
+                self._user = _decode_username(attributes["n"])
             elif name == "m":
-                raise _Failure(11, "Extensions not supported")
+                raise _HandshakeError(11, "Extensions not supported")
             elif name != "r":
-                raise _Failure(10, "Invalid encoding")
+                raise _HandshakeError(10, "Invalid encoding")
         if "n" not in attributes or "r" not in attributes:
-            raise _Failure(10, "Invalid encoding")
+            raise _HandshakeError(10, "Invalid encoding")
         self._client_nonce = attributes["r"]
 
     def _server_first_message(self) -> str:
@@ -376,9 +378,9 @@ class Handshake:
         return self._server_first
 
     def _server_final_message(self, text: str) -> str:
-        usual = _CLIENT_FINAL.fullmatch(text)
-        if usual is not None:
-            without_proof, nonce, proof = usual.groups()
+        match = _CLIENT_FINAL.fullmatch(text)
+        if match is not None:
+            without_proof, nonce, proof = match.groups()
             signed = f"{self._client_first_bare},{self._server_first},{without_proof}".encode()
             self._check_proof(proof, signed)
             self._check_nonce(nonce)
@@ -390,34 +392,34 @@ class Handshake:
     def _check_attributes(self, attributes: dict[str, str], signed: bytes) -> None:
         for name in sorted(attributes):
             if name == "m":
-                raise _Failure(11, "Extensions not supported")
+                raise _HandshakeError(11, "Extensions not supported")
             if name not in ("c", "p", "r") or (name == "c" and attributes["c"] != "biws"):
-                raise _Failure(10, "Invalid encoding")
+                raise _HandshakeError(10, "Invalid encoding")
             if name == "p":
                 self._check_proof(attributes["p"], signed)
             elif name == "r":
                 self._check_nonce(attributes["r"])
         if not {"c", "p", "r"} <= set(attributes):
-            raise _Failure(10, "Invalid encoding")
+            raise _HandshakeError(10, "Invalid encoding")
 
     def _check_proof(self, proof: str, signed: bytes) -> None:
         assert self._keys is not None
-        is_right = False
+        is_valid = False
         for stored_key, server_key in self._keys.keys:  # no early exit, to keep the timing constant
-            if _proof_fits(proof, stored_key, signed):
-                is_right, self._server_key = True, server_key
+            if _verify_proof(proof, stored_key, signed):
+                is_valid, self._server_key = True, server_key
         if self._keys != self._authenticator.verifier(self._user):  # the password was changed, or the user deleted
-            is_right = False
-        self._authenticator.note(self._address, self._user, is_right)
-        if not is_right:
-            raise _Failure(12, "Wrong password")
+            is_valid = False
+        self._authenticator.record_attempt(self._address, self._user, is_valid)
+        if not is_valid:
+            raise _HandshakeError(12, "Wrong password")
 
     def _check_nonce(self, nonce: str) -> None:
         if not hmac.compare_digest(nonce.encode(), self._nonce.encode()):
-            raise _Failure(20, "Other error")
+            raise _HandshakeError(20, "Other error")
 
 
-def _nothing() -> list[Event] | None:
+def _no_step() -> list[HandshakeEvent] | None:
     """The step of a finished handshake. A bound method would create a reference cycle."""
     return None
 
@@ -425,7 +427,7 @@ def _nothing() -> list[Event] | None:
 def _authentication(message: dict[str, Any]) -> str:
     value = message.get("authentication")
     if not isinstance(value, str):
-        raise _Failure(5, "Expected a string for `authentication`.")
+        raise _HandshakeError(5, "Expected a string for `authentication`.")
     return value
 
 
@@ -442,28 +444,28 @@ def _attributes(text: str) -> dict[str, str]:
     attributes: dict[str, str] = {}
     for part in text.removesuffix(",").split(",") if text else ():
         if part[1:2] != "=" or part[0] == "=" or part[0] in attributes:
-            raise _Failure(10, "Invalid encoding")
+            raise _HandshakeError(10, "Invalid encoding")
         attributes[part[0]] = part[2:]
     return attributes
 
 
-def _decoded_user(text: str) -> str:
+def _decode_username(text: str) -> str:
     """Decodes a SCRAM saslname, in which =2C is a comma and =3D an equals sign."""
-    pieces = text.split("=")
-    user = pieces[0]
-    for piece in pieces[1:]:
-        if piece[:2] == "2C":
-            user += "," + piece[2:]
-        elif piece[:2] == "3D":
-            user += "=" + piece[2:]
+    parts = text.split("=")
+    user = parts[0]
+    for part in parts[1:]:
+        if part[:2] == "2C":
+            user += "," + part[2:]
+        elif part[:2] == "3D":
+            user += "=" + part[2:]
         else:
-            raise _Failure(18, "Invalid username encoding")
+            raise _HandshakeError(18, "Invalid username encoding")
     if not user:
-        raise _Failure(18, "Empty username")
+        raise _HandshakeError(18, "Empty username")
     return user
 
 
-def _proof_fits(proof: str, stored_key: bytes, signed: bytes) -> bool:
+def _verify_proof(proof: str, stored_key: bytes, signed: bytes) -> bool:
     """Whether the client knows the key whose hash is `stored_key` (RFC 5802, section 3). In constant time."""
     try:
         given = binascii.a2b_base64(proof, strict_mode=True)
@@ -472,5 +474,5 @@ def _proof_fits(proof: str, stored_key: bytes, signed: bytes) -> bool:
     signature = hmac.digest(stored_key, signed, "sha256")
     key = int.from_bytes(given.ljust(32, b"\0")[:32], "big") ^ int.from_bytes(signature, "big")
     client_key = key.to_bytes(32, "big")
-    fits = hmac.compare_digest(hashlib.sha256(client_key).digest(), stored_key)
-    return fits and len(given) == 32
+    is_match = hmac.compare_digest(hashlib.sha256(client_key).digest(), stored_key)
+    return is_match and len(given) == 32

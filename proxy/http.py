@@ -33,17 +33,17 @@ from twisted.protocols import policies
 from twisted.python.failure import Failure
 from twisted.web import resource, server
 
-from rewinddb.open_files import PLACES
+from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import is_noreply
-from rewinddb.proxy.http_answers import finish, refuse
-from rewinddb.proxy.http_reql import HttpConnections, not_open, split_request
+from rewinddb.proxy.http_reql import HttpConnections, not_open_frame, split_request
+from rewinddb.proxy.http_responses import error_response, finish_request
 from rewinddb.proxy.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
-from rewinddb.proxy.pages import Page, Pages, files
+from rewinddb.proxy.pages import HttpContent, StaticFile, load_static_files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
-from rewinddb.proxy.server_state import State
-from rewinddb.proxy.web_login import Refused, WebLogin, WebRequest
-from rewinddb.proxy.web_place import Place, header, is_loopback
+from rewinddb.proxy.request_origin import RequestOrigin, header, is_loopback
+from rewinddb.proxy.server_state import ServerState
+from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -55,8 +55,8 @@ _ANONYMOUS_BODY_BYTES: Final = 65536  # largest body that is buffered before the
 class _Request(server.Request):
     """A request that may send more than a small body only after its user has been authenticated."""
 
-    is_cut = False
-    is_gone = False
+    is_rejected = False
+    is_disconnected = False
     content: Any
     channel: Any
 
@@ -73,8 +73,8 @@ class _Request(server.Request):
     def handleContentChunk(self, data: bytes) -> None:
         self._check_size(self._buffered_bytes + len(data))
         if self._is_large and self._root.buffered_bytes + len(data) > self._root.max_buffered_bytes:
-            self._cut(503)
-        if not self.is_cut:
+            self._reject(503)
+        if not self.is_rejected:
             self.content.write(data)
             self._buffered_bytes += len(data)
             self._root.buffered_bytes += len(data)
@@ -82,40 +82,42 @@ class _Request(server.Request):
     def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:
         self._is_received = True
         self._release()
-        if not self.is_cut:
+        if not self.is_rejected:
             super().requestReceived(command, path, version)  # type: ignore[no-untyped-call]
 
     def connectionLost(self, reason: Any) -> None:
-        self.is_gone = True
+        self.is_disconnected = True
         self._release()
         super().connectionLost(reason)  # type: ignore[no-untyped-call]
 
     def _check_size(self, size: int) -> None:
         if size > self._root.max_body_bytes:
-            self._cut(413)
+            self._reject(413)
         elif size > _ANONYMOUS_BODY_BYTES and not self._is_large:
             self._is_large = True
             self._authenticate()
 
     def _authenticate(self) -> None:
         """Checks the credentials. Nothing more is read from the socket until the result is known."""
-        gate, transport = self._root.gate, self.channel.transport
+        login, transport = self._root.login, self.channel.transport
 
         def decided(outcome: Any) -> None:
-            if self.is_gone or self.is_cut:
+            if self.is_disconnected or self.is_rejected:
                 return
             transport.resumeProducing()
             if isinstance(outcome, Failure) and not self._is_received:  # a complete request is checked by `Root`
                 has_login = self.requestHeaders.hasHeader(b"authorization")
-                self._cut(_refusal_for(outcome).status if has_login else 413)
+                self._reject(_refusal_for(outcome).status if has_login else 413)
 
         transport.pauseProducing()
-        defer.maybeDeferred(lambda: gate.user(_web_request(self, gate.place(self), may_change=True))).addBoth(decided)
+        defer.maybeDeferred(lambda: login.user(_web_request(self, login.origin(self), may_change=True))).addBoth(
+            decided
+        )
 
-    def _cut(self, status: int) -> None:
+    def _reject(self, status: int) -> None:
         """Rejects the request before its body is complete, and closes the connection."""
-        if not self.is_cut:
-            self.is_cut = True
+        if not self.is_rejected:
+            self.is_rejected = True
             self._release()
             self.content = BytesIO()
             lines = [f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", "Content-Length: 0", "Connection: close"]
@@ -129,9 +131,9 @@ class _Request(server.Request):
         self._buffered_bytes = 0
 
 
-def _web_request(request: Any, place: Place, may_change: bool) -> WebRequest:
+def _web_request(request: Any, origin: RequestOrigin, may_change: bool) -> RequestCredentials:
     authorization, token = header(request, "authorization"), header(request, TOKEN_HEADER)
-    return WebRequest(place, authorization, session_key(request), token, may_change)
+    return RequestCredentials(origin, authorization, session_key(request), token, may_change)
 
 
 class Root(resource.Resource):
@@ -139,18 +141,18 @@ class Root(resource.Resource):
 
     isLeaf = True
 
-    def __init__(self, clients: Clients, gate: WebLogin, pages: Pages, path: str = "") -> None:
+    def __init__(self, clients: Clients, login: WebLogin, pages: HttpContent, path: str = "") -> None:
         """`path` is the URL prefix, for a reverse proxy that does not strip it."""
         super().__init__()  # type: ignore[no-untyped-call]
-        self.gate = gate
+        self.login = login
         self.max_body_bytes = clients.limits.max_query_bytes + 8
         self.max_buffered_bytes = max(clients.limits.max_receiving_bytes, self.max_body_bytes)
         self.buffered_bytes = 0  # total size of all partially received bodies
         self._clients = clients
         self._pages = pages
-        self._files = files()
+        self._files = load_static_files()
         self._path = path.encode()
-        self._sessions = SessionResource(gate, pages.name, pages.environment, path)
+        self._sessions = SessionResource(login, pages.name, pages.environment, path)
         self._connections = HttpConnections(clients)
 
     def render(self, request: Any) -> Any:
@@ -161,24 +163,24 @@ class Root(resource.Resource):
         state = self._pages.state()
         if is_probe(request, self._path):
             return answer_probe(request, state)
-        if state is State.STARTING:
-            return refuse(request, STARTING)
+        if state is ServerState.STARTING:
+            return error_response(request, STARTING)
         try:
-            place = self.gate.place(request)
-            address = (place.address, int(getattr(request.getClientAddress(), "port", 0)))
+            origin = self.login.origin(request)
+            address = (origin.address, int(getattr(request.getClientAddress(), "port", 0)))
             if self._path and request.path == self._path:
                 request.redirect(self._path + b"/")  # the console's links are relative
                 return b""
             if self._path and request.path.startswith(self._path + b"/"):
                 request.path = request.path[len(self._path) :]
             page = self._files.get(request.path)
-            if page is not None and _is_for_a_browser(request):
-                return _send(page, request)
+            if page is not None and _is_browser_request(request):
+                return _send_static_file(page, request)
             if request.path == SESSION_PATH:
-                return self._sessions.render(request, place)
-            user = self.gate.user(_web_request(request, place, request.method not in (b"GET", b"HEAD")))
-        except Refused as refused:
-            return refuse(request, refused)
+                return self._sessions.render(request, origin)
+            user = self.login.user(_web_request(request, origin, request.method not in (b"GET", b"HEAD")))
+        except HttpError as refused:
+            return error_response(request, refused)
         if not isinstance(user, defer.Deferred):
             return self._serve(user, request, address)
         user.addCallbacks(lambda name: self._serve_later(name, request, address), lambda why: _fail_later(why, request))
@@ -187,21 +189,25 @@ class Root(resource.Resource):
     def _serve_later(self, user: str, request: Any, address: tuple[str, int]) -> None:
         body = self._serve(user, request, address)
         if body is not server.NOT_DONE_YET:
-            finish(request, body)
+            finish_request(request, body)
 
     def _serve(self, user: str, request: Any, address: tuple[str, int]) -> Any:
         path = request.path
         if path.startswith(b"/ajax/reql"):
             if request.method != b"POST":
-                return refuse(request, Refused(405, "Only POST is allowed here."))
+                return error_response(request, HttpError(405, "Only POST is allowed here."))
             return self._reql(user, request, address)
         if request.method not in (b"GET", b"HEAD"):
-            return refuse(request, Refused(405, "Only GET is allowed here."))
+            return error_response(request, HttpError(405, "Only GET is allowed here."))
         if path == b"/metrics":
             request.setHeader("content-type", CONTENT_TYPE_LATEST)
-            return generate_latest(self._pages.figures_for(user))
+            return generate_latest(self._pages.metrics_for(user))
         page = self._files.get(path)
-        return refuse(request, Refused(404, "There is nothing here.")) if page is None else _send(page, request)
+        return (
+            error_response(request, HttpError(404, "There is nothing here."))
+            if page is None
+            else _send_static_file(page, request)
+        )
 
     # -- ReQL -----------------------------------------------------------------------------------------------------
 
@@ -210,12 +216,12 @@ class Root(resource.Resource):
         if b"open-new-connection" in request.path:
             refusal = connections.refusal(user)
             if refusal is not None:
-                return refuse(request, Refused(503, refusal))
+                return error_response(request, HttpError(503, refusal))
             request.setHeader("content-type", "text/plain")
             return connections.create(user, address).encode()
         keys = request.args.get(b"conn_id")
         if not keys:
-            return refuse(request, Refused(400, 'Required parameter "conn_id" missing'))
+            return error_response(request, HttpError(400, 'Required parameter "conn_id" missing'))
         connection = connections.find(keys[0].decode("latin-1"), user)
         if b"close-connection" in request.path:
             if connection is not None:
@@ -224,53 +230,53 @@ class Root(resource.Resource):
         try:
             token, query = split_request(request.content.read())
         except ValueError as error:
-            return refuse(request, Refused(400, str(error)))
+            return error_response(request, HttpError(400, str(error)))
         request.setHeader("content-type", "application/octet-stream")
         if connection is None:
-            return not_open(token)
+            return not_open_frame(token)
         if is_noreply(query):
-            return refuse(request, Refused(400, "noreply queries are not supported over HTTP"))
+            return error_response(request, HttpError(400, "noreply queries are not supported over HTTP"))
         if connection.is_full:
-            return refuse(request, Refused(503, "Too many queries are open on this connection."))
+            return error_response(request, HttpError(503, "Too many queries are open on this connection."))
 
         def reply(frame: bytes) -> None:
-            finish(request, frame)
+            finish_request(request, frame)
 
-        request.notifyFinish().addErrback(lambda _: connection.forget(token, reply))
+        request.notifyFinish().addErrback(lambda _: connection.cancel_request(token, reply))
         connection.run_query(token, query, reply)
         return server.NOT_DONE_YET
 
 
-def _is_for_a_browser(request: Any) -> bool:
+def _is_browser_request(request: Any) -> bool:
     """Whether a browser is requesting a console file. Other clients must authenticate first."""
     return request.method in (b"GET", b"HEAD") and (
         request.path.startswith(b"/assets/") or "text/html" in (header(request, "accept") or "")
     )
 
 
-def _send(page: Page, request: Any) -> Any:
+def _send_static_file(page: StaticFile, request: Any) -> Any:
     for name, value in page.headers.items():
         request.setHeader(name, value)
     if request.setETag(page.tag) is not None:
         return b""
     if "gzip" in (header(request, "accept-encoding") or ""):
         request.setHeader("content-encoding", "gzip")
-        if page.is_packed_fast:
+        if page.is_cheap_to_compress:
             return page.packed
-        threads.deferToThread(getattr, page, "packed").addCallback(partial(finish, request))
+        threads.deferToThread(getattr, page, "packed").addCallback(partial(finish_request, request))
         return server.NOT_DONE_YET
     return page.content
 
 
 def _fail_later(failure: Any, request: Any) -> None:
-    finish(request, refuse(request, _refusal_for(failure)))
+    finish_request(request, error_response(request, _refusal_for(failure)))
 
 
-def _refusal_for(failure: Any) -> Refused:
-    if isinstance(failure.value, Refused):
+def _refusal_for(failure: Any) -> HttpError:
+    if isinstance(failure.value, HttpError):
         return failure.value
     log.error("a password could not be checked: %s", failure)
-    return Refused(500, "The password could not be checked.")
+    return HttpError(500, "The password could not be checked.")
 
 
 class _Site(server.Site):
@@ -283,25 +289,25 @@ class _Site(server.Site):
         log.debug("%s %s %d", request.method.decode("latin-1"), request.path.decode("latin-1"), request.code)
 
 
-class _Bounded(policies.WrappingFactory):
+class _ConnectionLimitingFactory(policies.WrappingFactory):
     """Limits open connections. At the limit, evicts the oldest idle connection of the address that has the most."""
 
     noisy = False
     protocols: dict[Any, Any]  # connections that are open
 
     def buildProtocol(self, addr: Any) -> Any:
-        is_full = len(self.protocols) >= _MAX_SOCKETS or PLACES.refusal() is not None
-        return None if is_full and not self._make_room() else super().buildProtocol(addr)
+        is_full = len(self.protocols) >= _MAX_SOCKETS or DESCRIPTORS.refusal() is not None
+        return None if is_full and not self._evict_idle_connection() else super().buildProtocol(addr)
 
-    def _make_room(self) -> bool:
+    def _evict_idle_connection(self) -> bool:
         idle = [
             one for one in self.protocols if one.transport is not None and not one.wrappedProtocol._channel.requests
         ]
         if not idle:
             return False
         hosts = [one.transport.getPeer().host for one in idle]
-        [(fullest, _)] = Counter(hosts).most_common(1)
-        oldest = idle[hosts.index(fullest)]
+        [(busiest_host, _)] = Counter(hosts).most_common(1)
+        oldest = idle[hosts.index(busiest_host)]
         oldest.transport.abortConnection()
         self.protocols.pop(oldest, None)
         return True
@@ -325,7 +331,7 @@ class HttpListener:
     def __init__(
         self,
         clients: Clients,
-        pages: Pages,
+        pages: HttpContent,
         reactor: Any,
         address: str,
         port: int,
@@ -334,20 +340,20 @@ class HttpListener:
         path: str = "",
     ) -> None:
         names = frozenset(name.lower() for name in (socket.gethostname(), address) if name)
-        gate = WebLogin(clients, names, not is_loopback(address), frozenset(name.lower() for name in hosts))
+        login = WebLogin(clients, names, not is_loopback(address), frozenset(name.lower() for name in hosts))
         make_site: Any = _Site
-        root = Root(clients, gate, pages, path)
+        root = Root(clients, login, pages, path)
         site = make_site(root, requestFactory=partial(_Request, root), timeout=_REQUEST_TIMEOUT_S, reactor=reactor)
         site.displayTracebacks = False
-        make_factory: Any = _Bounded
+        make_factory: Any = _ConnectionLimitingFactory
         self._factory = make_factory(site)
-        place = {"interface": address}
+        origin = {"interface": address}
         if tls is None:
             make: Any = endpoints.TCP4ServerEndpoint
-            self._endpoint = make(reactor, port, **place)
+            self._endpoint = make(reactor, port, **origin)
         else:
             make = endpoints.SSL4ServerEndpoint
-            self._endpoint = make(reactor, port, tls, **place)
+            self._endpoint = make(reactor, port, tls, **origin)
         self._listening: Any = None
         self.port = 0
 

@@ -13,14 +13,14 @@ from collections.abc import Callable
 from typing import Final
 
 from rewinddb.model.errors import ReqlClientError, ReqlError
-from rewinddb.proxy.answers import ATOM, Answer, Interrupted
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.fibers import DelayedCall
 from rewinddb.proxy.frames import answer_frame, error_frame, unpack_header
-from rewinddb.proxy.places import Places
 from rewinddb.proxy.session import Query
 from rewinddb.proxy.session_runner import SessionRunner
-from rewinddb.proxy.user_connections import KEPT_FOR_ADMIN
+from rewinddb.proxy.user_connections import RESERVED_FOR_ADMIN
+from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.reql.responses import ATOM, Interrupted, Response
 
 TIMEOUT_S: Final = 300
 MAX_CONNECTIONS: Final = 1000
@@ -32,7 +32,7 @@ Reply = Callable[[bytes], None]
 """Sends one response frame to the client of the request."""
 
 
-def not_open(token: int) -> bytes:
+def not_open_frame(token: int) -> bytes:
     """Builds the error frame for an unknown connection ID."""
     return error_frame(token, ReqlClientError("This HTTP connection is not open."))
 
@@ -40,13 +40,13 @@ def not_open(token: int) -> bytes:
 class HttpConnection(SessionRunner):
     """A session without a socket. It expires when it is not used."""
 
-    def __init__(self, clients: Clients, user: str, address: tuple[str, int], left: Callable[[], None]) -> None:
-        """`left` is called when the connection has ended."""
+    def __init__(self, clients: Clients, user: str, address: tuple[str, int], on_close: Callable[[], None]) -> None:
+        """`on_close` is called when the connection has ended."""
         super().__init__(clients)
         self.address = address
-        self._left = left
+        self._on_close = on_close
         self._waiting: dict[int, deque[tuple[Reply, float]]] = {}  # by token: (reply callback, start time)
-        self._is_over = False
+        self._is_closed = False
         self._last_used_s = clients.seconds()
         self._timer: DelayedCall = clients.timers.callLater(TIMEOUT_S, self._check_idle)
         self._open_session(user, one_at_a_time=False, returns_empty_batches=True)
@@ -64,7 +64,7 @@ class HttpConnection(SessionRunner):
         assert session is not None
         self._last_used_s = self.clients.seconds()
         if self._is_finishing:
-            reply(not_open(token))
+            reply(not_open_frame(token))
             return
         self._waiting.setdefault(token, deque()).append((reply, self._last_used_s))
         actions = session.receive(struct.pack("<qI", token, len(body)) + body)
@@ -74,10 +74,10 @@ class HttpConnection(SessionRunner):
             else:
                 self._perform([action])
 
-    def forget(self, token: int, reply: Reply) -> None:
+    def cancel_request(self, token: int, reply: Reply) -> None:
         """Cancels the query of a request whose client has disconnected."""
         waiting = self._waiting.get(token, deque())
-        if not any(asker is reply for asker, _ in waiting):
+        if not any(waiting_reply is reply for waiting_reply, _ in waiting):
             return
         self._waiting[token] = deque(entry for entry in waiting if entry[0] is not reply)
         session = self.session
@@ -101,45 +101,45 @@ class HttpConnection(SessionRunner):
             self.finish(_TIMED_OUT)
 
     def _disconnect(self) -> None:
-        if self._is_over:
+        if self._is_closed:
             return
-        self._is_over = True
+        self._is_closed = True
         self._is_finishing = True
         if self._timer.active():
             self._timer.cancel()
         assert self.session is not None
         self._perform(self.session.closed())
         self.clients.leave(self)
-        self._left()
+        self._on_close()
 
-    def _answered(self, query: Query, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
-        super()._answered(query, self._timed(query.token, answer), error)
+    def _answered(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
+        super()._answered(query, self._with_duration_profile(query.token, answer), error)
 
-    def _done(self, query: Query, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
-        super()._done(query, self._timed(query.token, answer), error)
+    def _done(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
+        super()._done(query, self._with_duration_profile(query.token, answer), error)
 
     def _send_datum(self, token: int, text: bytes) -> None:
-        answer = self._timed(token, Answer(ATOM, [text]))
+        answer = self._with_duration_profile(token, Response(ATOM, [text]))
         assert answer is not None
         self._send(answer_frame(token, answer))
 
-    def _timed(self, token: int, answer: Answer | None) -> Answer | None:
+    def _with_duration_profile(self, token: int, answer: Response | None) -> Response | None:
         """Adds a profile with the request's duration. Returns a copy, since responses may be shared."""
         waiting = self._waiting.get(token)
         if answer is None or answer.profile is not None or not waiting:
             return answer
         profile = b'[{"duration(ms)":%.3f}]' % ((self.clients.seconds() - waiting[0][1]) * 1000)
-        return Answer(answer.kind, answer.items, answer.notes, profile, answer.cursor, answer.body)
+        return Response(answer.kind, answer.items, answer.notes, profile, answer.cursor, answer.body)
 
     def _send(self, data: bytes) -> None:
         token, _ = unpack_header(data)
         if self._waiting.get(token):
             self._pop_request(token, 0)(data)
 
-    def _pop_request(self, token: int, place: int) -> Reply:
-        """Removes and returns the token's oldest (`place` 0) or newest (-1) pending request."""
+    def _pop_request(self, token: int, position: int) -> Reply:
+        """Removes and returns the token's oldest (`position` 0) or newest (-1) pending request."""
         waiting = self._waiting[token]
-        reply, _ = waiting.popleft() if place == 0 else waiting.pop()
+        reply, _ = waiting.popleft() if position == 0 else waiting.pop()
         if not waiting:
             del self._waiting[token]
         return reply
@@ -151,11 +151,11 @@ class HttpConnections:
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
         self._by_key: dict[str, HttpConnection] = {}
-        self._places = Places(MAX_CONNECTIONS, KEPT_FOR_ADMIN)
+        self._slots = UserSlots(MAX_CONNECTIONS, RESERVED_FOR_ADMIN)
 
     def refusal(self, user: str) -> str | None:
         """Returns the reason to refuse the user a new connection, or None."""
-        if not self._places.has_one_for(user):
+        if not self._slots.can_acquire(user):
             return "Too many connections."
         return self._clients.refusal() or self._clients.users.refusal(user)
 
@@ -163,7 +163,7 @@ class HttpConnections:
         """Opens a connection and returns its ID."""
         key = base64.urlsafe_b64encode(self._clients.random_bytes(_KEY_BYTES)).decode().rstrip("=")
         self._by_key[key] = HttpConnection(self._clients, user, address, lambda: self._drop(key))
-        self._places.take(user)
+        self._slots.acquire(user)
         return key
 
     def find(self, key: str, user: str) -> HttpConnection | None:
@@ -174,7 +174,7 @@ class HttpConnections:
     def _drop(self, key: str) -> None:
         connection = self._by_key.pop(key, None)
         if connection is not None:
-            self._places.leave(connection.user)
+            self._slots.release(connection.user)
 
 
 def split_request(body: bytes) -> tuple[int, bytes]:

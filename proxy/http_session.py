@@ -17,10 +17,10 @@ import orjson
 from twisted.internet import defer
 from twisted.web import server
 
-from rewinddb.proxy.http_answers import finish, refuse
-from rewinddb.proxy.reql.permissions import ADMIN
-from rewinddb.proxy.web_login import IDLE_S, Refused, WebLogin, WebRequest
-from rewinddb.proxy.web_place import Place, header
+from rewinddb.proxy.http_responses import error_response, finish_request
+from rewinddb.proxy.request_origin import RequestOrigin, header
+from rewinddb.proxy.web_login import SESSION_IDLE_TIMEOUT_S, HttpError, RequestCredentials, WebLogin
+from rewinddb.reql.permissions import ADMIN
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -53,53 +53,53 @@ class SessionResource:
         self._name = name
         self._environment = environment
 
-    def render(self, request: Any, place: Place) -> Any:
+    def render(self, request: Any, origin: RequestOrigin) -> Any:
         """The answer, or NOT_DONE_YET. Raises Refused."""
         if request.method in (b"GET", b"HEAD"):
-            return self._describe(request, place, session_key(request))
+            return self._describe(request, origin, session_key(request))
         if header(request, TOKEN_HEADER) is None:  # a cross-site request cannot set this header
-            raise Refused(403, f"The request has no {TOKEN_HEADER}.")
+            raise HttpError(403, f"The request has no {TOKEN_HEADER}.")
         if request.method == b"DELETE":
-            return self._log_out(request, place)
+            return self._log_out(request, origin)
         if request.method != b"POST":
-            raise Refused(405, "Only GET, POST and DELETE are allowed here.")
+            raise HttpError(405, "Only GET, POST and DELETE are allowed here.")
         user, password = _credentials(request.content.read())
-        checked = self._login.check(place, user, password.encode("utf-8", "surrogatepass"))
+        checked = self._login.check(origin, user, password.encode("utf-8", "surrogatepass"))
         if not isinstance(checked, defer.Deferred):
-            return self._log_in(checked, request, place)
-        checked.addCallback(self._log_in, request, place)
+            return self._log_in(checked, request, origin)
+        checked.addCallback(self._log_in, request, origin)
         checked.addErrback(_refuse_later, request)
-        checked.addCallback(lambda body: finish(request, body))
+        checked.addCallback(lambda body: finish_request(request, body))
         return server.NOT_DONE_YET
 
-    def _log_in(self, user: str, request: Any, place: Place) -> bytes:
+    def _log_in(self, user: str, request: Any, origin: RequestOrigin) -> bytes:
         self._login.sessions.close(session_key(request))
         key = self._login.sessions.open(user)
-        self._set_cookie(request, place, key, int(IDLE_S))
-        return self._describe(request, place, key)
+        self._set_cookie(request, origin, key, int(SESSION_IDLE_TIMEOUT_S))
+        return self._describe(request, origin, key)
 
-    def _log_out(self, request: Any, place: Place) -> bytes:
+    def _log_out(self, request: Any, origin: RequestOrigin) -> bytes:
         key = session_key(request)
         if self._login.sessions.find(key) is not None:
-            self._login.user(WebRequest(place, None, key, header(request, TOKEN_HEADER), may_change=True))
+            self._login.user(RequestCredentials(origin, None, key, header(request, TOKEN_HEADER), may_change=True))
         self._login.sessions.close(key)
-        self._set_cookie(request, place, "", 0)
-        return self._describe(request, place, None)
+        self._set_cookie(request, origin, "", 0)
+        return self._describe(request, origin, None)
 
-    def _set_cookie(self, request: Any, place: Place, key: str, seconds: int) -> None:
+    def _set_cookie(self, request: Any, origin: RequestOrigin, key: str, seconds: int) -> None:
         request.addCookie(
             _cookie_name(request),
             key,
             max_age=str(seconds),
             path=self._path,
-            secure=place.is_secure,
+            secure=origin.is_secure,
             httpOnly=True,
             sameSite="strict",
         )
 
-    def _describe(self, request: Any, place: Place, key: str | None) -> bytes:
+    def _describe(self, request: Any, origin: RequestOrigin, key: str | None) -> bytes:
         session = self._login.sessions.find(key)
-        needs_login = self._login.needs_login(place)
+        needs_login = self._login.needs_login(origin)
         user = session.user if session is not None else None if needs_login else ADMIN
         request.setHeader("content-type", "application/json")
         session_state = {
@@ -119,13 +119,13 @@ def _credentials(body: bytes) -> tuple[str, str]:
     except (ValueError, KeyError, TypeError):
         user = password = None
     if not isinstance(user, str) or not isinstance(password, str) or not user:
-        raise Refused(400, 'A login is {"user": ..., "password": ...}.')
+        raise HttpError(400, 'A login is {"user": ..., "password": ...}.')
     return user, password
 
 
 def _refuse_later(failure: Any, request: Any) -> bytes:
     refused = failure.value
-    if not isinstance(refused, Refused):
+    if not isinstance(refused, HttpError):
         log.error("a password could not be checked: %s", failure)
-        refused = Refused(500, "The password could not be checked.")
-    return refuse(request, refused)
+        refused = HttpError(500, "The password could not be checked.")
+    return error_response(request, refused)

@@ -30,7 +30,7 @@ BOUNDS_S: Final = (
 )
 
 
-class Latencies:
+class LatencyHistogram:
     """A latency histogram with a bucket for each of BOUNDS_S and an overflow bucket."""
 
     __slots__ = ("_counts", "inline", "sum_s")
@@ -40,7 +40,7 @@ class Latencies:
         self.sum_s = 0.0
         self.inline = 0  # inline queries are not timed; they count in the lowest bucket
 
-    def note(self, seconds: float) -> None:
+    def observe(self, seconds: float) -> None:
         """Records one query's latency."""
         self._counts[bisect_left(BOUNDS_S, seconds)] += 1
         self.sum_s += seconds

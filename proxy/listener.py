@@ -19,15 +19,15 @@ from OpenSSL import SSL
 from twisted.internet import defer, endpoints, protocol, ssl
 from twisted.protocols.tls import TLSMemoryBIOFactory
 
-from rewinddb.open_files import PLACES
+from rewinddb.migration.upstream.relayed_connection import RelayedConnection
+from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.acceptor import BACKLOG, Acceptor
 from rewinddb.proxy.connection import Connection
-from rewinddb.proxy.tunnel import Tunnel, pass_on
-from rewinddb.proxy.upstream.connection import RelayedConnection
+from rewinddb.proxy.tunnel import Tunnel, open_tunnel
 
 log = logging.getLogger("rewinddb.proxy")
 
-GiveAway = Callable[[socket.socket], bool]
+HandOffSocket = Callable[[socket.socket], bool]
 """Sends a new connection to another process; False if it is to be served here."""
 
 DriverConnection = Connection | RelayedConnection
@@ -38,9 +38,9 @@ async def open_sockets(loop: asyncio.AbstractEventLoop, address: str, port: int)
     server = await loop.create_server(asyncio.Protocol, address or None, port, start_serving=False)
     opened: list[socket.socket] = []
     try:
-        for made in server.sockets:
-            _keep_alive(made)
-            opened.append(socket.socket(fileno=socket.dup(made.fileno())))
+        for server_socket in server.sockets:
+            _enable_keepalive(server_socket)
+            opened.append(socket.socket(fileno=socket.dup(server_socket.fileno())))
             opened[-1].setblocking(False)
             opened[-1].listen(BACKLOG)
     except OSError:
@@ -62,7 +62,7 @@ class DriverListener:
         address: str,
         port: int,
         tls: ssl.CertificateOptions | None = None,
-        give_away: GiveAway | None = None,
+        hand_off: HandOffSocket | None = None,
         sockets: Sequence[socket.socket] = (),
     ) -> None:
         """Configures the listener; `start` opens the port.
@@ -78,20 +78,20 @@ class DriverListener:
         self._make = make
         self._reactor = reactor
         self._address = address
-        self._wanted_port = port
+        self._requested_port = port
         self._tls = tls
-        self._give_away = give_away
-        self._given = sockets
+        self._hand_off = hand_off
+        self._inherited_sockets = sockets
         self._acceptor: Acceptor | None = None
         self._twisted_port: Any = None
-        self._is_offering = False
+        self._is_handoff_enabled = False
         self.port = 0
         self.adopting = 0  # connections accepted but not yet registered with `Clients`
 
     def start(self) -> defer.Deferred[None]:
         """Starts listening. The Deferred fires once `port` is set, or fails with OSError."""
         loop = getattr(self._reactor, "_asyncioEventloop", None)
-        if loop is not None and (self._tls is None or self._give_away is not None or self._given):
+        if loop is not None and (self._tls is None or self._hand_off is not None or self._inherited_sockets):
             return defer.Deferred.fromFuture(asyncio.ensure_future(self._start_native(loop), loop=loop))
         return self._start_twisted()
 
@@ -105,25 +105,25 @@ class DriverListener:
             yield defer.maybeDeferred(twisted_port.stopListening)
 
     @property
-    def handles(self) -> list[int]:
+    def listening_fds(self) -> list[int]:
         """The file descriptors of the listening sockets."""
         return [] if self._acceptor is None else [listening.fileno() for listening in self._acceptor.listening]
 
     def accept_from(self, listening: socket.socket) -> None:
         """Accepts connections on a socket from `open_sockets`, instead of or in addition to `start`."""
         if self._acceptor is None:
-            self._acceptor = Acceptor(self._reactor._asyncioEventloop, self._make, self._take)
+            self._acceptor = Acceptor(self._reactor._asyncioEventloop, self._make, self._on_accept)
         self._acceptor.add(listening)
-        self.offer(self._is_offering)
+        self.enable_handoff(self._is_handoff_enabled)
 
-    def offer(self, is_wanted: bool) -> None:
-        """Sets whether new connections are offered to `give_away`."""
-        self._is_offering = is_wanted
+    def enable_handoff(self, enabled: bool) -> None:
+        """Sets whether new connections are offered to `hand_off`."""
+        self._is_handoff_enabled = enabled
         if self._acceptor is not None:
-            self._acceptor.leave_to_loop(self._tls is None and not is_wanted)
+            self._acceptor.use_loop_server(self._tls is None and not enabled)
 
-    def _take(self, connection: socket.socket) -> None:
-        if self._is_offering and self._give_away is not None and self._give_away(connection):
+    def _on_accept(self, connection: socket.socket) -> None:
+        if self._is_handoff_enabled and self._hand_off is not None and self._hand_off(connection):
             connection.close()
         else:
             self.adopt(connection)
@@ -141,7 +141,7 @@ class DriverListener:
             adopting = asyncio.ensure_future(loop.connect_accepted_socket(make or self._make, connection), loop=loop)
             adopting.add_done_callback(self._adopted)
             return
-        factory: Any = protocol.Factory.forProtocol(lambda: TwistedDriver(self._make()))
+        factory: Any = protocol.Factory.forProtocol(lambda: TwistedAdapter(self._make()))
         options: Any = self._tls
         secured = TLSMemoryBIOFactory(options, False, factory)
         self._reactor.adoptStreamConnection(connection.fileno(), connection.family, secured)
@@ -154,39 +154,39 @@ class DriverListener:
             log.info("a connection was over before it could be served: %s", error)
 
     async def _start_native(self, loop: asyncio.AbstractEventLoop) -> None:
-        opened = self._given or await open_sockets(loop, self._address, self._wanted_port)
+        opened = self._inherited_sockets or await open_sockets(loop, self._address, self._requested_port)
         for listening in opened:
             self.accept_from(listening)
         self.port = opened[0].getsockname()[1]
 
     @defer.inlineCallbacks
     def _start_twisted(self) -> Any:
-        place = {"interface": self._address, "backlog": BACKLOG}
+        options = {"interface": self._address, "backlog": BACKLOG}
         if self._tls is None:
             make: Any = endpoints.TCP4ServerEndpoint
-            endpoint = make(self._reactor, self._wanted_port, **place)
+            endpoint = make(self._reactor, self._requested_port, **options)
         else:
             make = endpoints.SSL4ServerEndpoint
-            endpoint = make(self._reactor, self._wanted_port, self._tls, **place)
-        factory = _Factory.forProtocol(lambda: TwistedDriver(self._make()))
+            endpoint = make(self._reactor, self._requested_port, self._tls, **options)
+        factory = _Factory.forProtocol(lambda: TwistedAdapter(self._make()))
         self._twisted_port = yield endpoint.listen(factory)
         self.port = self._twisted_port.getHost().port
 
 
-def _keep_alive(listening: Any) -> None:
+def _enable_keepalive(listening: Any) -> None:
     """Turns on keep-alive, so that the loss of a peer is noticed. Accepted sockets inherit it."""
-    with socket.socket(fileno=socket.dup(listening.fileno())) as same:
-        same.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    with socket.socket(fileno=socket.dup(listening.fileno())) as duplicate:
+        duplicate.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 class _Factory(protocol.Factory):
     """Refuses connections when the file descriptor budget is exhausted."""
 
     def buildProtocol(self, addr: Any) -> Any:
-        return None if PLACES.refusal() is not None else super().buildProtocol(addr)
+        return None if DESCRIPTORS.refusal() is not None else super().buildProtocol(addr)
 
 
-class TwistedDriver(protocol.Protocol):
+class TwistedAdapter(protocol.Protocol):
     """A Twisted protocol around a Connection, which uses this object as its transport.
 
     It is also the push producer of Twisted's transport, since that is how Twisted reports a full buffer.
@@ -216,11 +216,11 @@ class TwistedDriver(protocol.Protocol):
     def connectionLost(self, reason: Any = protocol.connectionDone) -> None:
         if isinstance(reason.value, SSL.Error):
             # a driver only learns that the connection was closed
-            why = ", ".join(text for *_, text in reason.value.args[0]) if reason.value.args else repr(reason.value)
+            details = ", ".join(text for *_, text in reason.value.args[0]) if reason.value.args else repr(reason.value)
             log.info(
                 "connection from %s:%d refused: this port speaks TLS, and that failed: %s",
                 *self._connection.address,
-                why,
+                details,
             )
         self._connection.connection_lost(None)
 
@@ -268,9 +268,9 @@ class TwistedDriver(protocol.Protocol):
     def is_closing(self) -> bool:
         return bool(getattr(self.transport, "disconnecting", True))
 
-    def pass_on(self, send: Callable[[int], bool]) -> bool:
+    def open_tunnel(self, send: Callable[[int], bool]) -> bool:
         """Hands the decrypted stream to another process through a `Tunnel`. TLS stays in this process."""
-        tunnel = pass_on(self, self._connection.address, send)
+        tunnel = open_tunnel(self, self._connection.address, send)
         if tunnel is not None:
             self._connection = tunnel
         return tunnel is not None

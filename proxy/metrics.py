@@ -26,7 +26,7 @@ class ClientsCollector(Collector):
             ("clients_active", "Connections that have a query running.", clients.active),
             ("clients_unauthenticated", "Connections that have not logged in yet.", clients.unauthenticated),
             ("receiving_bytes", "Received bytes of queries that have come in part.", clients.receiving_bytes),
-            ("fibers_waiting_for_a_turn", "Queries that used up a time slice.", clients.fibers.waiting_for_a_turn),
+            ("fibers_waiting_for_a_turn", "Queries that used up a time slice.", clients.fibers.run_queue_length),
         )
         for name, text, value in gauges:
             yield GaugeMetricFamily(f"rewinddb_{name}", text, value=value)

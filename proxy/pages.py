@@ -17,38 +17,38 @@ from typing import Any, Final
 import orjson
 from prometheus_client import CollectorRegistry, Metric
 
-from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (fills the table
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.permissions import ADMIN, SYSTEM_DB
-from rewinddb.proxy.reql.registry import TERMS
-from rewinddb.proxy.reql.terms.help import HELP
-from rewinddb.proxy.server_state import State
+from rewinddb.proxy.server_state import ServerState
+from rewinddb.reql import terms as _terms  # noqa: F401  (fills the table
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.registry import TERMS
+from rewinddb.reql.terms.help import HELP
 
 MayRead = Callable[[str, str, str], bool]
 """(user, database, table) -> whether the user may read it."""
 
-_TOLD_BY: Final = {
+_TABLE_BY_LABEL: Final = {
     "vault": "vaults",
     "member": "members",
     "source": "sources",
 }  # metric label -> the system table whose read permission it requires
 
-_POLICY: Final = (
+_CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
-_TYPES: Final = {
+_CONTENT_TYPES: Final = {
     "html": "text/html; charset=utf-8",
     "js": "text/javascript; charset=utf-8",
     "css": "text/css; charset=utf-8",
     "svg": "image/svg+xml",
 }
 SMALL_BYTES: Final = 16 << 10
-_KEEP: Final = "public, max-age=31536000, immutable"
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"
 
 
 @dataclass(frozen=True, slots=True)
-class Pages:
+class HttpContent:
     """The server state that the HTTP routes expose.
 
     Attributes:
@@ -63,17 +63,17 @@ class Pages:
     registry: CollectorRegistry
     may_read: MayRead
     environment: str = ""
-    state: Callable[[], State] = lambda: State.READY
+    state: Callable[[], ServerState] = lambda: ServerState.READY
 
-    def figures_for(self, user: str) -> Any:
+    def metrics_for(self, user: str) -> Any:
         """Returns the metrics visible to a user. Those of a table, vault or member require read permission on it."""
-        return self.registry if user == ADMIN else _Visible(self, user)
+        return self.registry if user == ADMIN else _FilteredRegistry(self, user)
 
 
-class _Visible:
+class _FilteredRegistry:
     """A registry for `generate_latest`, filtered by a user's permissions."""
 
-    def __init__(self, pages: Pages, user: str) -> None:
+    def __init__(self, pages: HttpContent, user: str) -> None:
         self._pages = pages
         self._user = user
 
@@ -81,26 +81,26 @@ class _Visible:
         for metric in self._pages.registry.collect():
             samples = [sample for sample in metric.samples if self._is_visible(sample.labels)]
             if samples or not metric.samples:
-                shown = Metric(metric.name, metric.documentation, metric.type, metric.unit)
-                shown.samples = samples
-                yield shown
+                filtered = Metric(metric.name, metric.documentation, metric.type, metric.unit)
+                filtered.samples = samples
+                yield filtered
 
     def _is_visible(self, labels: dict[str, str]) -> bool:
         may_read = partial(self._pages.may_read, self._user)
         if "table" in labels:  # `stats` lists all tables
             return may_read(labels.get("db", ""), labels["table"]) or may_read(SYSTEM_DB, "stats")
-        return all(may_read(SYSTEM_DB, table) for label, table in _TOLD_BY.items() if label in labels)
+        return all(may_read(SYSTEM_DB, table) for label, table in _TABLE_BY_LABEL.items() if label in labels)
 
 
 @dataclass(frozen=True)
-class Page:
+class StaticFile:
     """A static file."""
 
     content: bytes
     headers: dict[str, str]
 
     @property
-    def is_packed_fast(self) -> bool:
+    def is_cheap_to_compress(self) -> bool:
         """Whether `packed` takes at most a millisecond, because the file is small or already compressed."""
         return len(self.content) < SMALL_BYTES or "packed" in self.__dict__
 
@@ -130,17 +130,17 @@ def terms_json() -> bytes:
     return orjson.dumps(rows)
 
 
-def files() -> dict[bytes, Page]:
+def load_static_files() -> dict[bytes, StaticFile]:
     """Loads the static files, by URL path."""
-    folder = resources.files("rewinddb.proxy") / "console"
-    assets = {file.name: file.read_bytes() for file in (folder / "assets").iterdir()}
-    place = f"assets/{_version(assets)}/".encode()
-    text = (folder / "index.html").read_bytes().replace(b"./assets/", b"./" + place)
-    index = _page("index.html", text, "no-cache")
+    directory = resources.files("rewinddb.proxy") / "console"
+    assets = {file.name: file.read_bytes() for file in (directory / "assets").iterdir()}
+    asset_prefix = f"assets/{_version(assets)}/".encode()
+    text = (directory / "index.html").read_bytes().replace(b"./assets/", b"./" + asset_prefix)
+    index = _static_file("index.html", text, "no-cache")
     found = {b"/": index, b"/explorer": index}
     for name, content in assets.items():
-        found[b"/" + place + name.encode()] = _page(name, content, _KEEP)
-    terms = _page("terms.js", terms_json(), "no-cache")
+        found[b"/" + asset_prefix + name.encode()] = _static_file(name, content, _CACHE_FOREVER)
+    terms = _static_file("terms.js", terms_json(), "no-cache")
     found[b"/explorer/terms.json"] = replace(terms, headers={**terms.headers, "content-type": "application/json"})
     return found
 
@@ -153,13 +153,13 @@ def _version(assets: Mapping[str, bytes]) -> str:
     return digest.hexdigest()[:12]
 
 
-def _page(name: str, content: bytes, keep: str) -> Page:
+def _static_file(name: str, content: bytes, cache_control: str) -> StaticFile:
     headers = {
-        "content-type": _TYPES[name.rpartition(".")[2]],
-        "content-security-policy": _POLICY,
-        "cache-control": keep,
+        "content-type": _CONTENT_TYPES[name.rpartition(".")[2]],
+        "content-security-policy": _CONTENT_SECURITY_POLICY,
+        "cache-control": cache_control,
         "vary": "accept, accept-encoding",
         "x-frame-options": "DENY",
         "referrer-policy": "no-referrer",
     }
-    return Page(content, headers)
+    return StaticFile(content, headers)

@@ -7,23 +7,23 @@ from typing import Any, Final
 from twisted.protocols.policies import WrappingFactory
 from twisted.web import resource, server
 
-from rewinddb.proxy.http_answers import refuse
-from rewinddb.proxy.server_state import State
-from rewinddb.proxy.web_login import Refused
+from rewinddb.proxy.http_responses import error_response
+from rewinddb.proxy.server_state import ServerState
+from rewinddb.proxy.web_login import HttpError
 
 _LIVE: Final = b"/health/live"
-_ADDRESSES: Final = (_LIVE, b"/health/ready")
-STARTING: Final = Refused(503, "The server is starting.")
+_PROBE_PATHS: Final = (_LIVE, b"/health/ready")
+STARTING: Final = HttpError(503, "The server is starting.")
 
 
 def is_probe(request: Any, path: bytes) -> bool:
     """Whether a request is a probe. `path` is the server's URL prefix."""
-    return request.path.removeprefix(path) in _ADDRESSES and request.method in (b"GET", b"HEAD")
+    return request.path.removeprefix(path) in _PROBE_PATHS and request.method in (b"GET", b"HEAD")
 
 
-def answer_probe(request: Any, state: State) -> bytes:
+def answer_probe(request: Any, state: ServerState) -> bytes:
     """Answers a probe. Any responding server is live; it is ready if it can serve queries."""
-    request.setResponseCode(200 if request.path.endswith(_LIVE) or state is State.READY else 503)
+    request.setResponseCode(200 if request.path.endswith(_LIVE) or state is ServerState.READY else 503)
     request.setHeader("content-type", "text/plain; charset=utf-8")
     return f"{state.value}\n".encode()
 
@@ -38,7 +38,11 @@ class ProbesOnly(resource.Resource):
         self._path = path.encode()
 
     def render(self, request: Any) -> bytes:
-        return answer_probe(request, State.STARTING) if is_probe(request, self._path) else refuse(request, STARTING)
+        return (
+            answer_probe(request, ServerState.STARTING)
+            if is_probe(request, self._path)
+            else error_response(request, STARTING)
+        )
 
 
 class _ClosingFactory(WrappingFactory):

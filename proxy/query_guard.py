@@ -3,7 +3,7 @@
 Invariant: a query is aborted only while it evaluates terms. A write in progress completes first, and the error states
 if earlier writes were applied.
 
-`look` handles a signal that fires at fixed intervals of CPU time. It therefore costs nothing on an idle server, and
+`check` handles a signal that fires at fixed intervals of CPU time. It therefore costs nothing on an idle server, and
 also catches loops that never call the scheduler.
 """
 
@@ -17,30 +17,32 @@ from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitError
-from rewinddb.proxy.answers import Ended
 from rewinddb.proxy.fibers import Fiber, FiberPool
+from rewinddb.reql.responses import QueryAborted
 
 log = logging.getLogger("rewinddb.proxy")
 
-EVERY_S: Final = 0.05
+CHECK_INTERVAL_S: Final = 0.05
 LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
-MIN_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
+MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
 
 _ROOT: Final = __name__.rpartition("proxy.")[0]
-_EVALUATES: Final = (f"{_ROOT}proxy.", f"{_ROOT}model.")
-_KEEPS_BOOKS: Final = (f"{_ROOT}proxy.reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
-_PURE: Final = frozenset({"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"})
-_BEGINS: Final = frozenset({f"{_ROOT}proxy.reql.evaluator", f"{_ROOT}proxy.reql.feeds.cursor"})
+_ABORTABLE_PREFIXES: Final = (f"{_ROOT}proxy.", f"{_ROOT}model.")
+_STATEFUL_PREFIXES: Final = (f"{_ROOT}proxy.reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
+_PURE_MODULES: Final = frozenset(
+    {"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"}
+)
+_ENTRY_MODULES: Final = frozenset({f"{_ROOT}proxy.reql.evaluator", f"{_ROOT}proxy.reql.feeds.cursor"})
 """The modules that are entry points to term evaluation."""
 
 
-class Memory(Protocol):
+class MemoryUsage(Protocol):
     """The process's memory."""
 
     def used_bytes(self) -> int: ...
     @property
-    def most_bytes(self) -> int: ...
+    def max_bytes(self) -> int: ...
 
 
 class QueryGuard:
@@ -56,15 +58,15 @@ class QueryGuard:
     def __init__(
         self,
         pool: FiberPool,
-        memory: Memory,
-        tell: Callable[[Any], str | None],
+        memory: MemoryUsage,
+        describe: Callable[[Any], str | None],
         thread_s: Callable[[], float] = time.thread_time,
         on_long_step: Callable[[Any], object] = lambda item: None,
         has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None,
     ) -> None:
         self._pool = pool
         self._memory = memory
-        self._tell = tell
+        self._describe = describe
         self._thread_s = thread_s
         self._on_long_step = on_long_step
         self._has_written = has_written
@@ -72,55 +74,55 @@ class QueryGuard:
         self._tolerated = 0  # usage above the limit that is tolerated, since it may already have been freed
         self._seen: WeakSet[Fiber] = WeakSet()  # fibers that were running when a signal arrived
         self._step: tuple[Fiber | None, float] = (None, 0.0)
-        self._step_began_s = 0.0  # on the `thread_s` clock; signals coalesce during a long library call
+        self._step_start_s = 0.0  # on the `thread_s` clock; signals coalesce during a long library call
 
-    def look(self, signal: int, frame: FrameType | None) -> None:
+    def check(self, signal: int, frame: FrameType | None) -> None:
         """Checks the limits, and raises Ended if the running query must be aborted."""
         fiber = self._pool.current
         used = self._memory.used_bytes()
         grown, self._used = used - self._used, used
         if fiber is not None:
-            self._note(fiber, grown)
+            self._attribute_usage(fiber, grown)
             if self._pool.run_s() >= LONG_STEP_S:
                 self._on_long_step(fiber.item)
-        if used > max(self._memory.most_bytes, self._tolerated):
+        if used > max(self._memory.max_bytes, self._tolerated):
             self._free_memory(fiber, frame, used)
-        elif used <= self._memory.most_bytes:
+        elif used <= self._memory.max_bytes:
             self._tolerated = 0
-        if fiber is not None and self._thread_s() - self._step_began_s >= MAX_STEP_S and _evaluates(frame):
-            name = self._tell(fiber.item)
+        if fiber is not None and self._thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
+            name = self._describe(fiber.item)
             if name is not None:
                 log.warning("ended a query of which one step took %g s of processor time: %s", MAX_STEP_S, name)
-                raise self._ended(fiber, f"One step of the query took {MAX_STEP_S:g} s of processor time.")
+                raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of processor time.")
 
-    def _ended(self, fiber: Fiber, why: str) -> Ended:
+    def _abort_error(self, fiber: Fiber, reason: str) -> QueryAborted:
         if self._has_written(fiber):
-            return Ended(ReqlOpIndeterminateError(f"{why}  What it had written by then stays."))
-        return Ended(ReqlResourceLimitError(why))
+            return QueryAborted(ReqlOpIndeterminateError(f"{reason}  What it had written by then stays."))
+        return QueryAborted(ReqlResourceLimitError(reason))
 
-    def _note(self, fiber: Fiber, grown: int) -> None:
-        step = (fiber, self._pool.slice_began_s)
+    def _attribute_usage(self, fiber: Fiber, grown: int) -> None:
+        step = (fiber, self._pool.slice_start_s)
         if step != self._step:
-            self._step, self._step_began_s = step, self._thread_s()
+            self._step, self._step_start_s = step, self._thread_s()
         self._seen.add(fiber)
-        fiber.taken_bytes = max(0, fiber.taken_bytes + grown)
+        fiber.allocated_bytes = max(0, fiber.allocated_bytes + grown)
 
     def _free_memory(self, current: Fiber | None, frame: FrameType | None, used: int) -> None:
         """Ends the query that has allocated the most memory since it began."""
-        for fiber in sorted(self._seen, key=lambda fiber: -fiber.taken_bytes):
-            taken = fiber.taken_bytes
-            name = self._tell(fiber.item) if taken >= MIN_BYTES else None
-            if name is None or (fiber is current and not _evaluates(frame)):
+        for fiber in sorted(self._seen, key=lambda fiber: -fiber.allocated_bytes):
+            taken = fiber.allocated_bytes
+            name = self._describe(fiber.item) if taken >= MIN_VICTIM_BYTES else None
+            if name is None or (fiber is current and not _is_abortable(frame)):
                 continue
-            fiber.taken_bytes = 0
-            self._tolerated = used + MIN_BYTES
+            fiber.allocated_bytes = 0
+            self._tolerated = used + MIN_VICTIM_BYTES
             if fiber.wait is not None and self._has_written(fiber):
                 return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
                 "ended a query that took %d MB of memory, as the server has %d MB and may have %d: %s",
-                taken >> 20, used >> 20, self._memory.most_bytes >> 20, name,
+                taken >> 20, used >> 20, self._memory.max_bytes >> 20, name,
             )  # fmt: skip
-            ended = self._ended(
+            ended = self._abort_error(
                 fiber, "The query was ended because the server's memory is used up (setting `limits.memory_bytes`)."
             )
             if fiber is current:
@@ -129,13 +131,15 @@ class QueryGuard:
             return
 
 
-def _evaluates(frame: FrameType | None) -> bool:
+def _is_abortable(frame: FrameType | None) -> bool:
     """Whether the stack is inside term evaluation only, where it is safe to abort."""
     while frame is not None:
         name = str(frame.f_globals.get("__name__"))
-        if name in _BEGINS:
+        if name in _ENTRY_MODULES:
             return True
-        if name not in _PURE and (not name.startswith(_EVALUATES) or name.startswith(_KEEPS_BOOKS)):
+        if name not in _PURE_MODULES and (
+            not name.startswith(_ABORTABLE_PREFIXES) or name.startswith(_STATEFUL_PREFIXES)
+        ):
             return False
         frame = frame.f_back
     return False

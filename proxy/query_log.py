@@ -14,14 +14,14 @@ from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.frames import parse_query
-from rewinddb.proxy.reql import terms as _terms  # noqa: F401  (fills the registry
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.permissions import SYSTEM_DB
-from rewinddb.proxy.reql.query_text import hide, query_text
+from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.query_text import query_text, redact
 
 log = logging.getLogger("rewinddb.queries")
 
-MAX_QUERY_BYTES: Final = 64 << 10  # for longer queries only the size is logged, since formatting is slow
+MAX_LOGGED_QUERY_BYTES: Final = 64 << 10  # for longer queries only the size is logged, since formatting is slow
 MAX_CHARACTERS: Final = 1000
 MAX_LITERAL: Final = 200
 
@@ -33,29 +33,29 @@ def may_hold_secret(query: Any) -> bool:
     if _SECRET_WORDS.search(json.dumps(query, ensure_ascii=False)):  # not the body, whose names may have escapes
         return True
     options = query[2] if len(query) > 2 and query[2].__class__ is dict else {}
-    default_is_open = "db" not in options or _is_open_db(options["db"])
-    waiting = [query[1]]
-    while waiting:
-        raw = waiting.pop()
+    default_is_user_db = "db" not in options or _is_user_db(options["db"])
+    stack = [query[1]]
+    while stack:
+        raw = stack.pop()
         if raw.__class__ is dict:
-            waiting += raw.values()
+            stack += raw.values()
         elif raw.__class__ is list and raw:
-            if raw[0] == Term.HTTP or (raw[0] == Term.TABLE and not _is_open_table(raw, default_is_open)):
+            if raw[0] == Term.HTTP or (raw[0] == Term.TABLE and not _is_user_table(raw, default_is_user_db)):
                 return True
             for part in raw[1:]:  # arguments and options
-                waiting += part.values() if part.__class__ is dict else part if part.__class__ is list else ()
+                stack += part.values() if part.__class__ is dict else part if part.__class__ is list else ()
     return False
 
 
-def _is_open_table(raw: Any, default_is_open: bool) -> bool:
+def _is_user_table(raw: Any, default_is_user_db: bool) -> bool:
     """Whether a `table` term certainly refers to a user table."""
     arguments = raw[1] if len(raw) > 1 and raw[1].__class__ is list else []
     if len(arguments) == 1:
-        return default_is_open and arguments[0].__class__ is str
-    return len(arguments) == 2 and _is_open_db(arguments[0])
+        return default_is_user_db and arguments[0].__class__ is str
+    return len(arguments) == 2 and _is_user_db(arguments[0])
 
 
-def _is_open_db(raw: Any) -> bool:
+def _is_user_db(raw: Any) -> bool:
     is_named = raw.__class__ is list and len(raw) > 1 and raw[0] == Term.DB and len(raw[1]) == 1
     return is_named and raw[1][0].__class__ is str and raw[1][0] != SYSTEM_DB
 
@@ -77,12 +77,12 @@ class QueryLog:
 
     def text(self, body: bytes) -> str:
         """Formats a query as one line of ReQL. `body` is the JSON text of [1, term, optargs]."""
-        if len(body) > MAX_QUERY_BYTES:
+        if len(body) > MAX_LOGGED_QUERY_BYTES:
             return f"a query of {len(body)} bytes"
         try:
             query = parse_query(body)
             shows_data = self._shows_data and not may_hold_secret(query)
-            text = query_text(query[1], _literal if shows_data else hide)
+            text = query_text(query[1], _literal if shows_data else redact)
         except (ReqlError, LookupError, TypeError):
             return f"a malformed query of {len(body)} bytes"
         return text if len(text) <= MAX_CHARACTERS else text[:MAX_CHARACTERS] + "..."

@@ -14,15 +14,15 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.answers import Answer, Evaluator, Interrupted, Promised, QueryContext
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.responses import DeferredResponse, Evaluator, Interrupted, QueryContext, Response
 
 
-class Entrance:
+class QueryEntryPoint:
     """An entry point for queries. Subclasses define how a query is registered, evaluated and answered."""
 
     write_count = 0  # queries whose response waited for the log
-    logs_slow_queries = False  # if True, inline queries are timed and reported to `_took`
+    logs_slow_queries = False  # if True, inline queries are timed and reported to `_log_if_slow`
 
     def __init__(self, evaluator: Evaluator, fibers: FiberPool) -> None:
         self._try_inline = evaluator.try_inline
@@ -31,19 +31,19 @@ class Entrance:
     def start(self, token: int, body: bytes, context: QueryContext) -> bytes | None:
         """Starts a query. Returns its result as JSON, or None if it is (or will be) delivered to `_answered`."""
         promised = None
-        begun_s = self._pool.seconds() if self.logs_slow_queries else 0.0
+        start_s = self._pool.seconds() if self.logs_slow_queries else 0.0
         if self._pool.current is None and not context.noreply:
             done = self._try_inline(body, context)
             if isinstance(done, bytes):
                 if self.logs_slow_queries:
-                    self._took(body, self._pool.seconds() - begun_s)
+                    self._log_if_slow(body, self._pool.seconds() - start_s)
                 return done
             promised = done
-        if promised is None and self._has_to_queue(token, body):
+        if promised is None and self._queue_if_busy(token, body):
             return None
         query = self._adopt(token, body, context)
         if self.logs_slow_queries:
-            query.started_s = begun_s
+            query.started_s = start_s
         if promised is None:
             self._run(query)
         else:
@@ -53,11 +53,13 @@ class Entrance:
 
     def _run(self, query: Any) -> None:
         """Runs an adopted query in a fiber until it first suspends."""
-        self._pool.run(self._evaluate, query, self._begun)
+        self._pool.run(self._evaluate, query, self._on_run_finished)
 
-    def _begun(self, query: Any, answer: Answer | Promised | None, error: ReqlError | Interrupted | None) -> None:
+    def _on_run_finished(
+        self, query: Any, answer: Response | DeferredResponse | None, error: ReqlError | Interrupted | None
+    ) -> None:
         """Handles the end of a query's run. The response may still be a promise."""
-        if isinstance(answer, Promised):
+        if isinstance(answer, DeferredResponse):
             self.write_count += 1
             self._pool.promise(query, answer, self._answered)
         else:
@@ -65,21 +67,21 @@ class Entrance:
 
     # -- subclass hooks -------------------------------------------------------------------------------------------
 
-    def _has_to_queue(self, token: int, body: bytes) -> bool:
+    def _queue_if_busy(self, token: int, body: bytes) -> bool:
         """Returns True if the query was queued; it is then started again later."""
         return False
 
-    def _took(self, body: bytes, seconds: float) -> None:
+    def _log_if_slow(self, body: bytes, seconds: float) -> None:
         """Receives the duration of an inline query, if `logs_slow_queries` is set."""
 
     def _adopt(self, token: int, body: bytes, context: QueryContext) -> Any:
         """Registers the query so that it can be listed and cancelled. Returns the fiber's work item."""
         raise AssertionError("a child says how")
 
-    def _evaluate(self, query: Any) -> Answer | Promised:
+    def _evaluate(self, query: Any) -> Response | DeferredResponse:
         """Evaluates it in a fiber; raises ReqlError."""
         raise AssertionError("a child says how")
 
-    def _answered(self, query: Any, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
+    def _answered(self, query: Any, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         """Called with its first answer, or its error."""
         raise AssertionError("a child says how")

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.forward_terms import terms_of
 from rewinddb.proxy.frames import parse_query
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.permissions import SYSTEM_DB
-from rewinddb.proxy.reql.terms import has
-from rewinddb.proxy.reql.traits import WRITES_ROWS
+from rewinddb.proxy.query_analysis import iter_terms
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.terms import has_trait
+from rewinddb.reql.traits import WRITES_ROWS
 
 OUTDATED: Final = "outdated"
 TERMS_PER_YIELD: Final = 2000
@@ -32,10 +32,10 @@ def accepts_outdated(body: bytes, maybe_yield: Callable[[], object] = lambda: No
         return False
     defaults = _options(rest)
     has_table = has_user_table = writes = False
-    for count, term in enumerate(terms_of(root), 1):
+    for count, term in enumerate(iter_terms(root), 1):
         if count % TERMS_PER_YIELD == 0:
             maybe_yield()
-        writes = writes or has(term[0], WRITES_ROWS)
+        writes = writes or has_trait(term[0], WRITES_ROWS)
         if term[0] == Term.TABLE:
             options = defaults | _options(term[1:])
             if options.get("read_mode") != OUTDATED:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 
-class State(Enum):
+class ServerState(Enum):
     """A server's readiness. The value is the body of the probe response."""
 
     STARTING = "starting"

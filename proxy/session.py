@@ -24,7 +24,6 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 
 from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpIndeterminateError
-from rewinddb.proxy.answers import Answer, Cursor, Interrupted, QueryContext
 from rewinddb.proxy.frames import (
     CONTINUE,
     HEADER_BYTES,
@@ -32,10 +31,10 @@ from rewinddb.proxy.frames import (
     NOREPLY_WAIT,
     START,
     STOP,
+    ChunkedFrame,
     FrameReader,
-    Pieces,
     answer_frame,
-    answer_pieces,
+    chunked_answer_frame,
     end_frame,
     error_frame,
     frame,
@@ -46,18 +45,19 @@ from rewinddb.proxy.frames import (
     unpack_header,
     wait_complete_frame,
 )
+from rewinddb.reql.responses import Cursor, Interrupted, QueryContext, Response
 
 MAX_RUNNING: Final = 1024
 KILLED: Final = "Query terminated by the `rethinkdb.jobs` table."
 _START_END: Final = HEADER_BYTES + 3
 _CONTINUE: Final = b"[2]"
-_QUIET_CONTINUE: Final = b'[2,null,{"noreply":true}]'
+_NOREPLY_CONTINUE: Final = b'[2,null,{"noreply":true}]'
 CONTINUE_BYTES: Final = HEADER_BYTES + len(_CONTINUE)
 SHUTTING_DOWN: Final = "Server is shutting down."
 
 
-class FeedReader(Protocol):
-    """Answers the CONTINUEs of an open changefeed (`session_runner.FeedReader`)."""
+class FeedResponder(Protocol):
+    """Answers the CONTINUEs of an open changefeed (`session_runner.FeedResponder`)."""
 
     def request_batch(self) -> None: ...
     def stop(self) -> None: ...
@@ -74,7 +74,7 @@ class Query:
     has_slot = True
     stopping = False
     cursor: Cursor | None = None
-    reader: FeedReader | None = None  # for an open changefeed; set by the runner
+    reader: FeedResponder | None = None  # for an open changefeed; set by the runner
     killed: str | None = None  # the error message for the driver
     pending: list[tuple[int, bool]] | None = None  # (CONTINUE | STOP, noreply) received while it ran
     fiber: Any = None  # set by the fiber pool
@@ -113,11 +113,11 @@ class Disconnect:
     reason: str
 
 
-Action = bytes | Pieces | Start | Query | Interrupt | Close | Disconnect
+Action = bytes | ChunkedFrame | Start | Query | Interrupt | Close | Disconnect
 
 
-def nowhere(token: int, body: bytes) -> bool:
-    """The default `is_elsewhere`: no streams are open upstream."""
+def no_upstream_streams(token: int, body: bytes) -> bool:
+    """The default `relay_upstream`: no streams are open upstream."""
     return False
 
 
@@ -136,7 +136,7 @@ class Session:
         server_info: bytes,
         max_running: int = MAX_RUNNING,
         max_query_bytes: int = MAX_QUERY_BYTES,
-        is_elsewhere: Callable[[int, bytes], bool] = nowhere,
+        relay_upstream: Callable[[int, bytes], bool] = no_upstream_streams,
     ) -> None:
         self.context = context
         self.queries: dict[int, Query] = {}  # by token: running ones and open streams
@@ -147,7 +147,7 @@ class Session:
         self._server_info = server_info
         self._max_running = max_running
         self._max_query_bytes = max_query_bytes
-        self._is_elsewhere = is_elsewhere
+        self._relay_upstream = relay_upstream
         self._reader = FrameReader(max_query_bytes)
         self._running = 0  # slots taken
         self._can_start = True  # see _update_can_start
@@ -237,14 +237,14 @@ class Session:
         """Removes and returns the queued frames and any partial frame, for another handler."""
         frames = [frame(token, body) for token, body in self.held]
         self.held.clear()
-        frames.append(self._reader.take_part())
+        frames.append(self._reader.take_partial_frame())
         self._update_can_start()
         return b"".join(frames)
 
     def _update_can_start(self) -> None:
         """Recomputes whether the next START may take the fast path."""
         is_free = not self.is_blocked and not self.is_held and self._running < self._max_running
-        self._can_start = is_free and not self.held and self._reader.is_clear
+        self._can_start = is_free and not self.held and self._reader.at_frame_boundary
 
     def receive(self, data: bytes) -> list[Action] | None:
         """Queues input and returns the result of `process_next`. Call that again until it returns None."""
@@ -268,7 +268,7 @@ class Session:
             pass
         elif self.held:
             token, body = self.held.popleft()
-            actions = self._act(token, body)
+            actions = self._handle_frame(token, body)
         elif self._reader.refused is not None:
             token, size = self._reader.refused
             self.is_closed = True
@@ -277,7 +277,7 @@ class Session:
         self._update_can_start()
         return actions
 
-    def answered(self, query: Query, answer: Answer) -> bytes | None:
+    def answered(self, query: Query, answer: Response) -> bytes | None:
         """Fast path of `finished` for an atom whose query has no pending requests. Returns the response frame.
 
         Returns None if nothing was done; then call `finished`.
@@ -291,7 +291,7 @@ class Session:
             self._update_can_start()
         return answer_frame(query.token, answer)
 
-    def finished(self, query: Query, answer: Answer) -> list[Action]:
+    def finished(self, query: Query, answer: Response) -> list[Action]:
         """A run of `query` ended with `answer`."""
         if answer.cursor is not None:
             query.cursor = answer.cursor
@@ -300,13 +300,13 @@ class Session:
         self._end_run(query)
         actions: list[Action] = []
         if not query.noreply and not self.is_closed:
-            actions.append(answer_pieces(query.token, answer) or answer_frame(query.token, answer))
+            actions.append(chunked_answer_frame(query.token, answer) or answer_frame(query.token, answer))
         is_over = started_noreply or query.stopping or query.killed is not None or self.is_closed
         if answer.cursor is None or is_over:
             self._end(query, actions)
         elif query.pending:  # CONTINUEs: a STOP would have set `stopping`
             if self.is_blocked:
-                self._put_back(query, [noreply for _, noreply in query.pending])
+                self._requeue_continues(query, [noreply for _, noreply in query.pending])
                 query.pending = None
             else:
                 _, noreply = query.pending.pop(0)
@@ -330,13 +330,13 @@ class Session:
     def postpone(self, query: Query) -> None:
         """Requeues a feed's CONTINUE because the peer is not reading. The changes stay in the feed's queue."""
         query.is_running = False
-        asked = [query.noreply, *(noreply for _, noreply in query.pending or ())]
+        noreply_flags = [query.noreply, *(noreply for _, noreply in query.pending or ())]
         query.pending = None
-        self._put_back(query, asked)
+        self._requeue_continues(query, noreply_flags)
 
-    def _put_back(self, query: Query, asked: list[bool]) -> None:
+    def _requeue_continues(self, query: Query, noreply_flags: list[bool]) -> None:
         """Returns CONTINUEs to the front of the frame queue."""
-        bodies = [_QUIET_CONTINUE if noreply else _CONTINUE for noreply in asked]
+        bodies = [_NOREPLY_CONTINUE if noreply else _CONTINUE for noreply in noreply_flags]
         self.held.extendleft((query.token, body) for body in reversed(bodies))
         self._update_can_start()
 
@@ -371,7 +371,7 @@ class Session:
 
     # -- frames ---------------------------------------------------------------------------------------------------
 
-    def _act(self, token: int, body: bytes) -> list[Action]:
+    def _handle_frame(self, token: int, body: bytes) -> list[Action]:
         if body.startswith(b"[1,"):
             kind = START
         else:
@@ -381,7 +381,7 @@ class Session:
                 return [error_frame(token, error)]
         if kind == START:
             return self._start(token, body)
-        if kind in (CONTINUE, STOP) and token not in self.queries and self._is_elsewhere(token, body):
+        if kind in (CONTINUE, STOP) and token not in self.queries and self._relay_upstream(token, body):
             return []
         noreply = is_noreply(body)
         if kind == CONTINUE:
@@ -399,13 +399,13 @@ class Session:
     def _start(self, token: int, body: bytes) -> list[Action]:
         noreply = is_noreply(body)
         if token in self.queries:
-            return [] if noreply else [_duplicate(token)]
+            return [] if noreply else [_duplicate_token_error(token)]
         return [Start(token, body, noreply)]
 
     def _continue(self, token: int, noreply: bool) -> list[Action]:
         query = self.queries.get(token)
         if query is None:
-            return [_unknown(token)]
+            return [_unknown_token_error(token)]
         if query.is_running:
             query.pending = query.pending or []
             query.pending.append((CONTINUE, noreply))
@@ -426,7 +426,7 @@ class Session:
     def _stop(self, token: int, noreply: bool) -> list[Action]:
         query = self.queries.get(token)
         if query is None:
-            return [_unknown(token)]
+            return [_unknown_token_error(token)]
         query.stopping = True
         if query.is_running:
             query.pending = query.pending or []
@@ -440,7 +440,7 @@ class Session:
 
     def _noreply_wait(self, token: int) -> list[Action]:
         if token in self.queries:
-            return [_duplicate(token)]
+            return [_duplicate_token_error(token)]
         if not self._noreply:
             return [wait_complete_frame(token)]
         self._running += 1
@@ -463,7 +463,7 @@ class Session:
         self._close_cursor(query, actions)
         for kind, noreply in query.pending or ():
             if not noreply and not self.is_closed:
-                actions.append(end_frame(query.token) if kind == STOP else _duplicate(query.token))
+                actions.append(end_frame(query.token) if kind == STOP else _duplicate_token_error(query.token))
         query.pending = None
         if self._noreply.pop(query.serial, None) is not None:
             self._end_waits(actions)
@@ -482,9 +482,9 @@ class Session:
             query.cursor = None
 
 
-def _duplicate(token: int) -> bytes:
+def _duplicate_token_error(token: int) -> bytes:
     return error_frame(token, ReqlClientError(f"ERROR: duplicate token {token}"))
 
 
-def _unknown(token: int) -> bytes:
+def _unknown_token_error(token: int) -> bytes:
     return error_frame(token, ReqlClientError(f"Token {token} not in stream cache."))

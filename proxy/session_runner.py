@@ -11,28 +11,38 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.answers import (
+from rewinddb.proxy.clients import Clients
+from rewinddb.proxy.frames import ChunkedFrame, datum_frame, frame
+from rewinddb.proxy.query_start import QueryEntryPoint
+from rewinddb.proxy.scan_throttle import ThrottledCursor
+from rewinddb.proxy.session import (
+    SHUTTING_DOWN,
+    Action,
+    Close,
+    Disconnect,
+    Interrupt,
+    Query,
+    Session,
+    Start,
+    no_upstream_streams,
+)
+from rewinddb.reql.responses import (
     ATOM,
     NEEDS_FIBER,
     PARTIAL,
-    Answer,
+    ChangefeedCursor,
     Cursor,
+    DeferredResponse,
     Interrupted,
-    IsWorking,
-    OpenFeed,
-    Promised,
+    IsBusy,
     QueryContext,
+    Response,
 )
-from rewinddb.proxy.clients import Clients
-from rewinddb.proxy.frames import Pieces, datum_frame, frame
-from rewinddb.proxy.pacing import PacedCursor
-from rewinddb.proxy.query_start import Entrance
-from rewinddb.proxy.session import SHUTTING_DOWN, Action, Close, Disconnect, Interrupt, Query, Session, Start, nowhere
 
 log = logging.getLogger("rewinddb.proxy")
 
 
-def next_batch(query: Query) -> Answer:
+def next_batch(query: Query) -> Response:
     cursor = query.cursor
     assert cursor is not None
     return cursor.next_batch()
@@ -46,12 +56,12 @@ def close_cursor(cursor: Cursor) -> None:
         log.exception("a cursor could not be closed")
 
 
-class FeedReader:
+class ChangefeedResponder:
     """Answers the CONTINUEs of an open changefeed. It waits without a fiber, and takes one only to evaluate changes."""
 
     __slots__ = ("_feed", "_query", "_runner")
 
-    def __init__(self, runner: SessionRunner, query: Query, feed: OpenFeed) -> None:
+    def __init__(self, runner: SessionRunner, query: Query, feed: ChangefeedCursor) -> None:
         self._runner = runner
         self._query = query
         self._feed = feed
@@ -74,7 +84,7 @@ class FeedReader:
         """Handles a STOP or a disconnect."""
         self._feed.unlisten()
 
-    def _wake(self) -> IsWorking | None:
+    def _wake(self) -> IsBusy | None:
         self.request_batch(is_woken=True)
         return None if self._query.fiber is None or not self._is_working() else self._is_working
 
@@ -82,16 +92,16 @@ class FeedReader:
         """Whether the fiber that evaluates changes is runnable, so that only scheduling delays the response."""
         return self._runner.clients.fibers.is_ready(self._query)
 
-    def next_changes(self, query: Query) -> Answer | None:
+    def next_changes(self, query: Query) -> Response | None:
         """The next batch, or None if there was none after all. Runs in a fiber."""
         return self._feed.next_changes()
 
 
-class SessionRunner(Entrance):
+class SessionRunner(QueryEntryPoint):
     """A client with a session, once it has logged in."""
 
-    is_of_user_here = True  # False for a user authenticated by an upstream server
-    tells_of_its_end = True  # whether queries cancelled by a shutdown get an error response
+    is_local_user = True  # False for a user authenticated by an upstream server
+    reports_shutdown = True  # whether queries cancelled by a shutdown get an error response
 
     def __init__(self, clients: Clients) -> None:
         super().__init__(clients.evaluator, clients.fibers)
@@ -103,11 +113,11 @@ class SessionRunner(Entrance):
         self.since_s = clients.seconds()
         self.session: Session | None = None
         self._context: Any = None  # the QueryContext of its queries, from `_open_session` on
-        self._quiet_context: Any = None  # the same for noreply queries
-        self._is_near: bool | None = None  # whether the client runs on this machine; None: not determined yet
+        self._noreply_context: Any = None  # the same for noreply queries
+        self._is_local_client: bool | None = None  # whether the client runs on this machine; None: not determined yet
         self._is_finishing = False
         self.inline_count = 0  # queries that were answered inline
-        self.moves_to: Any = None  # see `Connection.move`
+        self.handoff_target: Any = None  # see `Connection.move`
 
     @property
     def query_count(self) -> int:
@@ -124,28 +134,28 @@ class SessionRunner(Entrance):
             self.connection_id,
             clients.fibers,
             returns_empty_batches=returns_empty_batches,
-            takes_promises=True,
+            accepts_deferred=True,
         )
-        self._quiet_context = self._context.without_reply()
+        self._noreply_context = self._context.without_reply()
         limits = clients.limits
         self.session = Session(
             self._context,
             clients.server_info,
             1 if one_at_a_time else limits.max_running,
             limits.max_query_bytes,
-            self._streams_elsewhere(),
+            self._upstream_stream_relay(),
         )
         return self.session
 
-    def _streams_elsewhere(self) -> Callable[[int, bytes], bool]:
+    def _upstream_stream_relay(self) -> Callable[[int, bytes], bool]:
         """Returns the `is_elsewhere` of `Session`. The default is a plain function, to avoid a reference cycle."""
-        return nowhere
+        return no_upstream_streams
 
-    def _takes_processors(self) -> bool:
+    def _competes_for_cpu(self) -> bool:
         """Whether the client runs on this machine, and so competes with the server for processors."""
-        if self._is_near is None:
-            self._is_near = self._comes_from_here()
-        return self._is_near
+        if self._is_local_client is None:
+            self._is_local_client = self._has_local_address()
+        return self._is_local_client
 
     # -- subclass hooks -------------------------------------------------------------------------------------------
 
@@ -161,11 +171,11 @@ class SessionRunner(Entrance):
         """Sends the response of a query that was answered inline."""
         self._send(datum_frame(token, text))
 
-    def _send_pieces(self, pieces: Pieces) -> None:
+    def _send_chunks(self, chunks: ChunkedFrame) -> None:
         """Sends a response frame that is large."""
-        self._send(b"".join(pieces))
+        self._send(b"".join(chunks))
 
-    def _comes_from_here(self) -> bool:
+    def _has_local_address(self) -> bool:
         """Whether the client's address is the one that it connected to."""
         return False
 
@@ -177,7 +187,7 @@ class SessionRunner(Entrance):
         """Resumes processing held frames, if possible."""
 
     def _move(self) -> None:
-        """Hands the connection to the process in `moves_to`, if it is idle."""
+        """Hands the connection to the process in `handoff_target`, if it is idle."""
 
     # -- for `Clients` --------------------------------------------------------------------------------------------
 
@@ -194,7 +204,7 @@ class SessionRunner(Entrance):
             session.stop_accepting()
             for query in list(session.queries.values()):
                 if message is not None or query.is_feed or not query.is_running:
-                    query.noreply = query.noreply or not self.tells_of_its_end
+                    query.noreply = query.noreply or not self.reports_shutdown
                     self._perform(session.kill(query, message or SHUTTING_DOWN))
         self._disconnect_if_finished()
 
@@ -213,9 +223,9 @@ class SessionRunner(Entrance):
             elif kind is Start:
                 self._begin(*action)  # type: ignore[misc]
             elif kind is Query:
-                self._run_on(action)  # type: ignore[arg-type]
-            elif kind is Pieces:
-                self._send_pieces(action)  # type: ignore[arg-type]
+                self._fetch_next_batch(action)  # type: ignore[arg-type]
+            elif kind is ChunkedFrame:
+                self._send_chunks(action)  # type: ignore[arg-type]
             elif isinstance(action, Interrupt):
                 self._interrupt(action.query, action.message)
             elif isinstance(action, Close):
@@ -225,14 +235,14 @@ class SessionRunner(Entrance):
                 self._disconnect()
 
     def _begin(self, token: int, body: bytes, noreply: bool) -> None:
-        text = self.start(token, body, self._quiet_context if noreply else self._context)
+        text = self.start(token, body, self._noreply_context if noreply else self._context)
         if text is not None:
             self.inline_count += 1
             self.clients.queries_total += 1
             self.clients.latencies.inline += 1
             self._send_datum(token, text)
 
-    def _run_on(self, query: Query) -> None:
+    def _fetch_next_batch(self, query: Query) -> None:
         """Gets the next batch of an open stream."""
         self.clients.queries_total += 1
         if query.reader is not None:
@@ -240,8 +250,8 @@ class SessionRunner(Entrance):
         else:
             cursor = query.cursor
             assert cursor is not None
-            if not query.is_feed and type(cursor) is not PacedCursor and self._takes_processors():
-                query.cursor = PacedCursor(cursor, self.clients.pacer)
+            if not query.is_feed and type(cursor) is not ThrottledCursor and self._competes_for_cpu():
+                query.cursor = ThrottledCursor(cursor, self.clients.throttle)
             query.resumed_s = self._pool.seconds()
             self._pool.run(next_batch, query, self._done)
 
@@ -258,15 +268,15 @@ class SessionRunner(Entrance):
             query.is_running = False
             self._send_body(query.token, body)
         else:
-            self._done(query, Answer(PARTIAL, [], cursor=query.cursor, body=body), None)
+            self._done(query, Response(PARTIAL, [], cursor=query.cursor, body=body), None)
 
     def evaluate_changes(self, query: Query) -> None:
         """Evaluates a feed's changes in a fiber, and answers a CONTINUE with them."""
         reader = query.reader
-        assert isinstance(reader, FeedReader)
+        assert isinstance(reader, ChangefeedResponder)
         self._pool.run(reader.next_changes, query, self._changes_evaluated)
 
-    def _changes_evaluated(self, query: Query, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
+    def _changes_evaluated(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         if answer is None and error is None and query.reader is not None:
             query.reader.request_batch()
         else:
@@ -281,24 +291,24 @@ class SessionRunner(Entrance):
         query.started_s = self._pool.seconds()
         return query
 
-    def _evaluate(self, query: Query) -> Answer | Promised:
-        return self.clients.evaluator.start(query.body, self._quiet_context if query.noreply else self._context)
+    def _evaluate(self, query: Query) -> Response | DeferredResponse:
+        return self.clients.evaluator.start(query.body, self._noreply_context if query.noreply else self._context)
 
-    def _note_time(self, query: Query) -> None:
+    def _record_latency(self, query: Query) -> None:
         """Records the time to the first response in the metrics and, if slow, in the log."""
-        spent_s = self._pool.seconds() - query.started_s
-        self.clients.latencies.note(spent_s)
+        elapsed_s = self._pool.seconds() - query.started_s
+        self.clients.latencies.observe(elapsed_s)
         if not query.is_feed:
-            self._took(query.body, spent_s)
+            self._log_if_slow(query.body, elapsed_s)
 
-    def _took(self, body: bytes, seconds: float) -> None:
+    def _log_if_slow(self, body: bytes, seconds: float) -> None:
         if seconds >= self.clients.slow_s:
             self.clients.query_log.slow(self.user, self.address, body, seconds)
 
-    def _answered(self, query: Query, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
+    def _answered(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         session = self.session
         assert session is not None
-        self._note_time(query)
+        self._record_latency(query)
         response = None
         if answer is not None and answer.kind is ATOM and not self._is_finishing:
             response = session.answered(query, answer)
@@ -308,10 +318,10 @@ class SessionRunner(Entrance):
             self._send(response)
             if session.held:
                 self._resume()
-        if self.moves_to is not None:
+        if self.handoff_target is not None:
             self.clients.timers.callLater(0, self._move)
 
-    def _done(self, query: Query, answer: Answer | None, error: ReqlError | Interrupted | None) -> None:
+    def _done(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         session = self.session
         assert session is not None
         if error is not None:
@@ -319,7 +329,7 @@ class SessionRunner(Entrance):
         else:
             assert answer is not None
             if answer.notes and query.reader is None and hasattr(answer.cursor, "listen"):
-                query.reader = FeedReader(self, query, cast("OpenFeed", answer.cursor))
+                query.reader = ChangefeedResponder(self, query, cast("ChangefeedCursor", answer.cursor))
             self._perform(session.finished(query, answer))
         if session.held:
             self._resume()

@@ -12,11 +12,11 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-HIGH_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
+HIGH_WATER_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
 
 
-class Secured(Protocol):
-    """The driver's side (`listener.TwistedDriver`)."""
+class TlsTransport(Protocol):
+    """The driver's side (`listener.TwistedAdapter`)."""
 
     def write(self, data: bytes, /) -> None: ...
     def close(self) -> None: ...
@@ -27,18 +27,20 @@ class Secured(Protocol):
 class Tunnel:
     """Replaces the `Connection` behind the TLS transport, and relays to the socket pair."""
 
-    def __init__(self, driver: Secured, address: tuple[str, int], end: socket.socket) -> None:
+    def __init__(self, driver: TlsTransport, address: tuple[str, int], end: socket.socket) -> None:
         """`end` is this process's end of the socket pair."""
         self.address = address
         self._plain: Any = None
-        self._early: list[bytes] = []
+        self._buffered: list[bytes] = []
         self._is_lost = False
         loop = asyncio.get_running_loop()
-        self._connecting = loop.create_task(loop.create_unix_connection(lambda: _Inside(driver, self), sock=end))
+        self._connecting = loop.create_task(
+            loop.create_unix_connection(lambda: _SocketPairProtocol(driver, self), sock=end)
+        )
 
     def data_received(self, data: bytes) -> None:
         if self._plain is None:
-            self._early.append(data)
+            self._buffered.append(data)
         else:
             self._plain.write(data)
 
@@ -59,17 +61,17 @@ class Tunnel:
     def connected(self, plain: Any) -> None:
         """Called when the socket pair is ready for writing."""
         self._plain = plain
-        plain.set_write_buffer_limits(HIGH_BYTES)
-        plain.writelines(self._early)
-        self._early.clear()
+        plain.set_write_buffer_limits(HIGH_WATER_BYTES)
+        plain.writelines(self._buffered)
+        self._buffered.clear()
         if self._is_lost:
             plain.close()
 
 
-class _Inside(asyncio.Protocol):
+class _SocketPairProtocol(asyncio.Protocol):
     """This process's end of the pair."""
 
-    def __init__(self, driver: Secured, tunnel: Tunnel) -> None:
+    def __init__(self, driver: TlsTransport, tunnel: Tunnel) -> None:
         self._driver = driver
         self._tunnel = tunnel
 
@@ -89,7 +91,7 @@ class _Inside(asyncio.Protocol):
         self._driver.resume_reading()
 
 
-def pass_on(driver: Secured, address: tuple[str, int], send: Callable[[int], bool]) -> Tunnel | None:
+def open_tunnel(driver: TlsTransport, address: tuple[str, int], send: Callable[[int], bool]) -> Tunnel | None:
     """Hands the decrypted side of a connection to another process. Returns None if it cannot accept one now."""
     ours, theirs = socket.socketpair()
     with theirs:

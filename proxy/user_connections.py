@@ -12,17 +12,17 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb import open_files
-from rewinddb.proxy.places import Places
+from rewinddb.proxy.user_slots import UserSlots
 
 log = logging.getLogger("rewinddb.proxy")
 
 MAX_CONNECTIONS: Final = "max_connections"  # fields of a user's document
 MAX_QUERY_SECONDS: Final = "max_query_seconds"
-KEPT_FOR_ADMIN: Final = 20  # connections, or a fiftieth of a smaller limit
-SHARE: Final = 9  # see `Places`
+RESERVED_FOR_ADMIN: Final = 20  # connections, or a fiftieth of a smaller limit
+FAIR_SHARE_FACTOR: Final = 9  # see `UserSlots`
 ABORT_AFTER_S: Final = 1.0  # time for a last error to reach a driver
 
-LimitsOf = Callable[[str], Mapping[str, Any]]
+UserLimitsLookup = Callable[[str], Mapping[str, Any]]
 """Returns a user's limits, under the field names above."""
 
 
@@ -52,42 +52,42 @@ class OpenConnection:
 class UserConnections:
     """The per-user accounting of `clients.Clients`."""
 
-    def __init__(self, clients: Any, limits_of: LimitsOf) -> None:
+    def __init__(self, clients: Any, limits_of: UserLimitsLookup) -> None:
         most = clients.limits.max_connections
         self._clients = clients
         self._limits_of = limits_of
-        self._places = Places(most, min(KEPT_FOR_ADMIN, most // 50), SHARE)
+        self._slots = UserSlots(most, min(RESERVED_FOR_ADMIN, most // 50), FAIR_SHARE_FACTOR)
         self.on_next_login: Callable[[], object] | None = None  # called once, before any query of that connection
         self._is_short_of_files = open_files.limit() < 2 * most
 
     @property
     def counts(self) -> Counter[str]:
         """The connections in this process by user."""
-        return self._places.held
+        return self._slots.held
 
     def refusal(self, user: str) -> str | None:
         """Returns the reason to refuse an authenticated user another connection, or None."""
-        elsewhere = self._clients.others.users
+        other_processes = self._clients.others.users
         limit = self._limits_of(user).get(MAX_CONNECTIONS)
-        if limit is not None and self.counts[user] + elsewhere.get(user, 0) >= limit:
+        if limit is not None and self.counts[user] + other_processes.get(user, 0) >= limit:
             return (
                 f"The user `{user}` has {limit} connections already, and may have no more (field `{MAX_CONNECTIONS}`)."
             )
-        room = open_files.PLACES.free() if self._is_short_of_files else None
-        if not self._places.has_one_for(user, elsewhere, room):
+        max_free = open_files.DESCRIPTORS.free() if self._is_short_of_files else None
+        if not self._slots.can_acquire(user, other_processes, max_free):
             return f"Too many connections: those that are left are for others than `{user}` (`limits.connections`)."
         return None
 
     def entered(self, user: str) -> None:
         """Counts a connection that has logged in."""
-        self._places.take(user)
+        self._slots.acquire(user)
         if self.on_next_login is not None:
             notify, self.on_next_login = self.on_next_login, None
             notify()
 
     def left(self, user: str) -> None:
         """Releases the slot of a closed connection."""
-        self._places.leave(user)
+        self._slots.release(user)
 
     # -- for the system table
 
@@ -109,41 +109,41 @@ class UserConnections:
         """Closes a connection of `connections`; False if there is none with this id."""
         for connection in self._logged_in():
             if self._clients.connection_uuid(connection) == connection_id:
-                self._end(connection, "The connection was closed by the `rethinkdb.connections` table.")
+                self._close(connection, "The connection was closed by the `rethinkdb.connections` table.")
                 return True
         return False
 
     # -- closing connections and cancelling queries
 
-    def most_received(self, receiving: Any) -> Any:
+    def pick_largest_receiver(self, receiving: Any) -> Any:
         """Picks the connection to close when partially received queries exceed their memory limit.
 
         It is the one with the largest partial query of the user with the highest total. `receiving`, the connection
         that received last, is picked if its user has that total.
         """
-        parts = {one: one.received_part_bytes for one in self._logged_in() if hasattr(one, "received_part_bytes")}
-        of_users: Counter[str] = Counter()
+        parts = {one: one.partial_query_bytes for one in self._logged_in() if hasattr(one, "partial_query_bytes")}
+        bytes_by_user: Counter[str] = Counter()
         for connection, size in parts.items():
-            of_users[connection.user] += size
-        [(user, most)] = of_users.most_common(1)
-        if of_users[receiving.user] == most:
+            bytes_by_user[connection.user] += size
+        [(user, most)] = bytes_by_user.most_common(1)
+        if bytes_by_user[receiving.user] == most:
             return receiving
         return max((one for one in parts if one.user == user), key=parts.__getitem__)
 
-    def end_of(self, user: str) -> None:
+    def close_user_connections(self, user: str) -> None:
         """Closes the connections of a deleted user, so that a new user of the same name does not inherit them."""
-        ended = [one for one in self._logged_in() if one.user == user and one.is_of_user_here]
+        ended = [one for one in self._logged_in() if one.user == user and one.is_local_user]
         for connection in ended:
-            self._end(connection, f"The user `{user}` was deleted.")
+            self._close(connection, f"The user `{user}` was deleted.")
         if ended:
             log.info("closed %d connections of the deleted user %r", len(ended), user)
 
     def keep_only(self, users: Mapping[str, Any]) -> None:
         """Closes the connections of all users that are not in `users`."""
         for user in self.counts.keys() - users.keys():
-            self.end_of(user)
+            self.close_user_connections(user)
 
-    def end_long_queries(self) -> None:
+    def cancel_overdue_queries(self) -> None:
         """Cancels queries that exceed their user's time limit. Must be called periodically."""
         limits = {user: self._limits_of(user).get(MAX_QUERY_SECONDS) for user in self.counts}
         if not any(limits.values()):
@@ -154,8 +154,8 @@ class UserConnections:
             if limit_s is None:
                 continue
             for query in list(connection.session.queries.values()):
-                begun_s = query.resumed_s or query.started_s
-                if query.is_running and not query.is_feed and query.killed is None and now_s - begun_s >= limit_s:
+                start_s = query.resumed_s or query.started_s
+                if query.is_running and not query.is_feed and query.killed is None and now_s - start_s >= limit_s:
                     name = self._clients.query_log.name(connection.user, connection.address, query.body)
                     log.warning("ended a query after %g s, which is all that its user has: %s", limit_s, name)
                     connection.kill(
@@ -167,8 +167,8 @@ class UserConnections:
     def _logged_in(self) -> Iterator[Any]:
         return (connection for connection in list(self._clients.connections.values()) if connection.session is not None)
 
-    def _end(self, connection: Any, why: str) -> None:
-        connection.finish(why)
+    def _close(self, connection: Any, reason: str) -> None:
+        connection.finish(reason)
         self._clients.timers.callLater(ABORT_AFTER_S, self._abort, connection)
 
     def _abort(self, connection: Any) -> None:

@@ -20,16 +20,16 @@ from typing import Any, Final
 from twisted.internet import defer, threads
 
 from rewinddb.proxy.clients import Clients
-from rewinddb.proxy.handshake import PATIENCE_S
-from rewinddb.proxy.reql.permissions import ADMIN
-from rewinddb.proxy.web_place import BadHost, OtherSite, Place, place_of
+from rewinddb.proxy.handshake import MAX_LOGIN_DELAY_S
+from rewinddb.proxy.request_origin import BadHost, CrossSiteRequest, RequestOrigin, request_origin
+from rewinddb.reql.permissions import ADMIN
 
-IDLE_S: Final = 12 * 3600.0  # session idle timeout
+SESSION_IDLE_TIMEOUT_S: Final = 12 * 3600.0  # session idle timeout
 MAX_SESSIONS: Final = 1000
 _KEY_BYTES: Final = 24
 
 
-class Refused(Exception):
+class HttpError(Exception):
     """A request is refused: an HTTP status and a line of text."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -64,7 +64,7 @@ class WebSessions:
 
     def open(self, user: str) -> str:
         """Opens a session for an authenticated user and returns its key."""
-        self._drop_old()
+        self._evict()
         key = self._secret()
         self._by_key[key] = WebSession(user, self._secret(), self._credential(user), self._seconds())
         return key
@@ -75,7 +75,7 @@ class WebSessions:
         if session is None:
             return None
         now_s = self._seconds()
-        if now_s - session.used_s > IDLE_S or self._credential(session.user) != session.credential:
+        if now_s - session.used_s > SESSION_IDLE_TIMEOUT_S or self._credential(session.user) != session.credential:
             self.close(key)
             return None
         session.used_s = now_s
@@ -85,9 +85,9 @@ class WebSessions:
         """Ends a session."""
         self._by_key.pop(key or "", None)
 
-    def _drop_old(self) -> None:
+    def _evict(self) -> None:
         """Drops expired sessions. At the limit, evicts the least recently used of the user with the most."""
-        oldest_s = self._seconds() - IDLE_S
+        oldest_s = self._seconds() - SESSION_IDLE_TIMEOUT_S
         for key in [key for key, session in self._by_key.items() if session.used_s < oldest_s]:
             del self._by_key[key]
         if len(self._by_key) >= MAX_SESSIONS:
@@ -100,10 +100,10 @@ class WebSessions:
 
 
 @dataclass(frozen=True, slots=True)
-class WebRequest:
+class RequestCredentials:
     """The origin and credentials of a request. Absent credentials are None."""
 
-    place: Place
+    origin: RequestOrigin
     authorization: str | None
     session_key: str | None
     token: str | None
@@ -120,53 +120,57 @@ class WebLogin:
     """
 
     def __init__(
-        self, clients: Clients, own_names: frozenset[str], is_public: bool, settings_names: frozenset[str] = frozenset()
+        self,
+        clients: Clients,
+        own_names: frozenset[str],
+        is_public: bool,
+        configured_names: frozenset[str] = frozenset(),
     ) -> None:
         self._login = clients.login
         self._timers = clients.timers
         self._own_names = own_names | {"localhost"}
-        self._settings_names = settings_names
+        self._configured_names = configured_names
         self._is_public = is_public
         self.sessions = WebSessions(clients.login.verifier, clients.random_bytes, clients.seconds)
 
-    def place(self, request: Any) -> Place:
+    def origin(self, request: Any) -> RequestOrigin:
         """Determines a request's origin. Raises Refused for a bad host or a cross-site request."""
         try:
-            return place_of(request, self._own_names, self._settings_names)
+            return request_origin(request, self._own_names, self._configured_names)
         except BadHost as error:
-            raise Refused(400, str(error)) from None
-        except OtherSite as error:
-            raise Refused(403, str(error)) from None
+            raise HttpError(400, str(error)) from None
+        except CrossSiteRequest as error:
+            raise HttpError(403, str(error)) from None
 
-    def needs_login(self, place: Place) -> bool:
+    def needs_login(self, origin: RequestOrigin) -> bool:
         """Whether a request must authenticate. Direct local requests need not while `admin` has no password."""
-        return self._is_public or not place.is_direct or self._login.needs_password()
+        return self._is_public or not origin.is_direct or self._login.needs_password()
 
-    def user(self, asking: WebRequest) -> Any:
+    def user(self, request: RequestCredentials) -> Any:
         """Returns the user that the request runs as, or a Deferred of it. Raises Refused."""
-        session = None if asking.authorization is not None else self.sessions.find(asking.session_key)
+        session = None if request.authorization is not None else self.sessions.find(request.session_key)
         if session is not None:
-            if asking.may_change and not hmac.compare_digest(session.token.encode(), (asking.token or "").encode()):
-                raise Refused(403, "The request lacks the token of its session: load the page again.")
+            if request.may_change and not hmac.compare_digest(session.token.encode(), (request.token or "").encode()):
+                raise HttpError(403, "The request lacks the token of its session: load the page again.")
             return session.user
-        if not self.needs_login(asking.place):
+        if not self.needs_login(request.origin):
             return ADMIN
-        if asking.authorization is None and not asking.place.has_own_name and not self._login.needs_password():
-            raise _unknown_name()
-        return self.check(asking.place, *_basic(asking.authorization))
+        if request.authorization is None and not request.origin.has_own_name and not self._login.needs_password():
+            raise _unknown_host_error()
+        return self.check(request.origin, *_parse_basic_auth(request.authorization))
 
-    def check(self, place: Place, user: str, password: bytes) -> Any:
+    def check(self, origin: RequestOrigin, user: str, password: bytes) -> Any:
         """Verifies a password, with throttling. Returns the user or a Deferred of it. Raises Refused."""
         if not password:  # with a password, the host name and route do not matter
-            if not place.has_own_name:
-                raise _unknown_name()
-            if place.is_passed_on and user == ADMIN:
-                raise Refused(403, "Nobody is `admin` through a proxy without a password: give `admin` one first.")
-        address = place.address
-        refusal = self._login.refusal(address, user, PATIENCE_S)
+            if not origin.has_own_name:
+                raise _unknown_host_error()
+            if origin.is_proxied and user == ADMIN:
+                raise HttpError(403, "Nobody is `admin` through a proxy without a password: give `admin` one first.")
+        address = origin.address
+        refusal = self._login.refusal(address, user, MAX_LOGIN_DELAY_S)
         if refusal is not None:
-            raise Refused(429, refusal)
-        wait_s = self._login.join_queue(address, user)
+            raise HttpError(429, refusal)
+        wait_s = self._login.queue_attempt(address, user)
         if wait_s <= 0.0:
             return self._check(address, user, password)
         waiting: defer.Deferred[None] = defer.Deferred()
@@ -174,32 +178,32 @@ class WebLogin:
         return waiting.addCallback(lambda _: self._check(address, user, password))
 
     def _check(self, address: str, user: str, password: bytes) -> Any:
-        if self._login.key_is_cheap(user):
-            return self._judged(self._login.key_fits(user, password), address, user)
-        checking = threads.deferToThread(self._login.key_fits, user, password)
-        return checking.addCallback(self._judged, address, user)
+        if self._login.is_cheap_to_verify(user):
+            return self._on_password_checked(self._login.verify_key(user, password), address, user)
+        checking = threads.deferToThread(self._login.verify_key, user, password)
+        return checking.addCallback(self._on_password_checked, address, user)
 
-    def _judged(self, fits: bool, address: str, user: str) -> str:
-        self._login.note(address, user, fits)
-        if not fits:
-            raise Refused(401, "Wrong user or password.")
+    def _on_password_checked(self, is_valid: bool, address: str, user: str) -> str:
+        self._login.record_attempt(address, user, is_valid)
+        if not is_valid:
+            raise HttpError(401, "Wrong user or password.")
         return user
 
 
-def _unknown_name() -> Refused:
-    return Refused(
+def _unknown_host_error() -> HttpError:
+    return HttpError(
         421, "This server is not known by that name: add it to the setting `http.hosts`, or give `admin` a password."
     )
 
 
-def _basic(authorization: str | None) -> tuple[str, bytes]:
+def _parse_basic_auth(authorization: str | None) -> tuple[str, bytes]:
     """(user, password) of an Authorization header."""
     scheme, _, encoded = (authorization or "").partition(" ")
     try:
         user, colon, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
         name = user.decode()
     except (binascii.Error, ValueError):
-        raise Refused(401, "Log in with a user and password.") from None
+        raise HttpError(401, "Log in with a user and password.") from None
     if scheme.lower() != "basic" or not colon or not name:
-        raise Refused(401, "Log in with a user and password.")
+        raise HttpError(401, "Log in with a user and password.")
     return name, password

@@ -16,19 +16,19 @@ import msgspec
 from rewinddb.model.index_function import Fields
 from rewinddb.model.undecodable import UNDECODABLE
 
-Differing = Callable[[bytes, bytes], Collection[str]]
+FieldComparer = Callable[[bytes, bytes], Collection[str]]
 """(old row text, new row text) -> the fields that may differ"""
 
 _plain: Final = re.compile(r"[ !#-\[\]-~]+").fullmatch  # msgspec allows no other names for a struct's fields
 
 
 def can_be_compared(fields: Fields) -> bool:
-    """Whether `differing` can compare fields with these names."""
+    """Whether `field_comparer` can compare fields with these names."""
     return all(map(_plain, fields))
 
 
 @lru_cache(maxsize=512)
-def differing(fields: Fields) -> Differing:
+def field_comparer(fields: Fields) -> FieldComparer:
     """Returns a function that compares `fields` in two rows. It takes 2 µs for rows of 1.4 KB."""
     names = sorted(fields)
     places = [f"field{number}" for number in range(len(names))]

@@ -25,25 +25,25 @@ class Compactions:
 
     def __init__(self) -> None:
         self._env = Env()
-        self.are_held = False
+        self.are_paused = False
 
-    def hold(self) -> None:
+    def pause(self) -> None:
         """Stops new compactions from starting; a running one continues. Level 0 files accumulate meanwhile.
 
         Compaction accounts for a fifth of the CPU time of a restore, and can be postponed.
         """
-        self.are_held = True
+        self.are_paused = True
         self._env.set_low_priority_background_threads(0)
 
-    def let_go(self) -> None:
+    def resume(self) -> None:
         """Resumes compactions."""
-        if self.are_held:
-            self.are_held = False
+        if self.are_paused:
+            self.are_paused = False
             self._env.set_low_priority_background_threads(THREADS)
-            yield_to_others()
+            lower_priority()
 
 
-def yield_to_others() -> None:
+def lower_priority() -> None:
     """Lowers the priority of the compaction thread. Call after RocksDB has started its threads.
 
     At this niceness it gets a tenth of a fully contended core, enough for 20,000 rows of 1 KB per second.

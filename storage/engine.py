@@ -89,13 +89,13 @@ class Engine(Reader, Protocol):
     def flush(self) -> int:
         """Makes all earlier writes durable and returns their applied index. Blocks."""
 
-    def checkpoint(self, folder: Path) -> int:
-        """Writes a consistent checkpoint to `folder`, which must not exist, and returns its applied index.
+    def checkpoint(self, directory: Path) -> int:
+        """Writes a consistent checkpoint to `directory`, which must not exist, and returns its applied index.
 
-        Raises Overloaded if a `whole` block takes too long.
+        Raises Overloaded if a `block_checkpoints` block takes too long.
         """
 
-    def whole(self) -> AbstractContextManager[object]:
+    def block_checkpoints(self) -> AbstractContextManager[object]:
         """A context manager that blocks checkpoints while a group of related writes is made."""
 
     def sizes(self) -> dict[str, int]:

@@ -14,7 +14,7 @@ from typing import Final
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.layout import PREFIX_BYTES
 
-NAME: Final = b"\0"  # prefix of lookup keys in the buffer; engine keys start with a letter
+KEY_PREFIX: Final = b"\0"  # prefix of lookup keys in the buffer; engine keys start with a letter
 MAX_LENGTHS: Final = 16  # per index; every entry write probes the cache once for each length
 
 Scan = Callable[[bytes, bytes, int], tuple[list[bytes], bytes]]
@@ -40,7 +40,7 @@ class IndexLookupCache:
 
     def values(self, low: bytes, high: bytes, limit: int) -> tuple[list[bytes], bytes]:
         """The result of `scan` for a range that satisfies `is_lookup`."""
-        kept = self._buffer.get(NAME + low)
+        kept = self._buffer.get(KEY_PREFIX + low)
         if kept is not None:
             values: list[bytes] = marshal.loads(kept)  # trusted: written by this process
             if len(values) < limit:
@@ -50,7 +50,7 @@ class IndexLookupCache:
             lengths = self._lengths.setdefault(low[:PREFIX_BYTES], set())
             if len(low) in lengths or len(lengths) < MAX_LENGTHS:
                 lengths.add(len(low))
-                self._buffer.put(NAME + low, marshal.dumps(values))
+                self._buffer.put(KEY_PREFIX + low, marshal.dumps(values))
         return values, last
 
     def written(self, keys: Iterable[bytes]) -> None:
@@ -64,7 +64,7 @@ class IndexLookupCache:
                     for length in lengths:
                         low = key[:length]
                         if low != last:  # bulk-inserted rows often arrive in the order of some index
-                            discard(NAME + low)
+                            discard(KEY_PREFIX + low)
                             last = low
 
     def forget(self) -> None:

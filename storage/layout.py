@@ -1,6 +1,6 @@
 """The engine's key layout: one letter, then big-endian numbers, then the remaining sort key.
 
-    c1 uuid                      catalog: a database            (storage/documents)
+    c1 uuid                      catalog: a database            (storage/catalog_documents)
     c2 table_id                  catalog: a table
     c3 table_id index_id         catalog: a secondary index
     c4 collection 0 key          catalog: a system document
@@ -37,7 +37,7 @@ def sindex_prefix(index_id: int) -> bytes:
     return b"i" + index_id.to_bytes(4, "big")
 
 
-def after(prefix: bytes) -> bytes:
+def prefix_end(prefix: bytes) -> bytes:
     """The exclusive upper bound of the keys with a table's or secondary index's prefix."""
     return prefix[:1] + (int.from_bytes(prefix[1:], "big") + 1).to_bytes(4, "big")
 
@@ -50,6 +50,6 @@ def ready_key(index_id: int) -> bytes:
     return b"y" + index_id.to_bytes(4, "big")
 
 
-def number_in(key: bytes) -> int:
+def id_in_key(key: bytes) -> int:
     """The table or index ID in a key."""
     return int.from_bytes(key[1:5], "big")

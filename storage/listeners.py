@@ -8,7 +8,7 @@ from typing import NamedTuple
 from rewinddb.model.effect import Effect
 
 
-class Change(NamedTuple):
+class AppliedChange(NamedTuple):
     """A change to one row of a watched table. None means that the row is absent."""
 
     table_id: int
@@ -17,10 +17,10 @@ class Change(NamedTuple):
     new: bytes | None
 
 
-class Listeners(NamedTuple):
+class MachineListeners(NamedTuple):
     """All callbacks run on the state machine's thread."""
 
-    on_changes: Callable[[int, int, list[Change]], None] | None = None  # (log_index, time_ms, changes)
+    on_changes: Callable[[int, int, list[AppliedChange]], None] | None = None  # (log_index, time_ms, changes)
     on_catalog: Callable[[Effect], None] | None = None
     before_catalog: Callable[[int, int, Effect], None] | None = None  # (log_index, time_ms, effect)
     on_index_ready: Callable[[int], None] | None = None

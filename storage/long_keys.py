@@ -54,7 +54,7 @@ def entries(
                 continue
             else:
                 beginning = key[:MAX_KEY_BYTES]
-                found = sorted(_alike(chunk, beginning), reverse=reverse)
+                found = sorted(_entries_with_prefix(chunk, beginning), reverse=reverse)
             for entry in found:
                 if low <= entry[0] and (high is None or entry[0] < high):
                     yield entry
@@ -66,7 +66,7 @@ def entries(
             first = keys[-1] + b"\0"
 
 
-def _alike(chunk: Chunk, beginning: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _entries_with_prefix(chunk: Chunk, beginning: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yields (full key, primary key) of all long keys with the truncated key `beginning`."""
     first, end = beginning, after_prefix(beginning)
     while True:

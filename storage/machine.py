@@ -6,10 +6,10 @@ the log from there reproduces the same state.
 
 An entry is staged in memory, on top of the engine and any unwritten changes, and written in parts of about 1000 rows. A
 part that ends inside an entry carries the previous entry's index. Replaying the entry over that part is idempotent,
-because counts and index entries are derived from the stored rows. `engine.whole()` blocks checkpoints meanwhile.
+because counts and index entries are derived from the stored rows. `engine.block_checkpoints()` blocks checkpoints meanwhile.
 
 If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
-optionally followed by later ones. While writing packed rows, it raises Unfinished after each time slice of `turn_s`
+optionally followed by later ones. While writing packed rows, it raises Unfinished after each time slice of `time_slice_s`
 seconds, to be handled in the same way.
 """
 
@@ -26,36 +26,45 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, rows_of, unpacked
+from rewinddb.model.effect import (
+    DELETE_ROW,
+    PUT_ROW,
+    PUT_ROWS,
+    Effect,
+    Kind,
+    decode_stored,
+    expand_packed,
+    packed_contents,
+)
 from rewinddb.model.errors import Corrupt, Overloaded, Unfinished
 from rewinddb.model.index_function import IndexFunction
-from rewinddb.storage import documents
+from rewinddb.storage import catalog_documents
 from rewinddb.storage.engine import Engine, WriteSet, scan
 from rewinddb.storage.layout import (
     COUNTS_HIGH,
     COUNTS_LOW,
     READY_HIGH,
     READY_LOW,
-    after,
     count_key,
-    number_in,
+    id_in_key,
+    prefix_end,
     ready_key,
     sindex_prefix,
     table_prefix,
 )
-from rewinddb.storage.listeners import Change, Listeners
-from rewinddb.storage.replaced import Replaced
+from rewinddb.storage.listeners import AppliedChange, MachineListeners
+from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
 from rewinddb.storage.sindex import IndexedTable, Sindex, SindexBuilder
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
-MANY_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
+PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 
 
-__all__ = ["Change", "Listeners", "Machine"]
+__all__ = ["AppliedChange", "Machine", "MachineListeners"]
 
-_Made = tuple[int, list[Effect]]
+_DecodedBatch = tuple[int, list[Effect]]
 """What a payload encodes: (time_ms, effects), as in a `Batch`"""
 
 
@@ -65,7 +74,7 @@ class _Part(NamedTuple):
     changes: WriteSet
     applied_index: int
     counts: dict[int, int | None]
-    is_of_packed: bool  # holds packed rows, so `apply` may yield after it
+    has_packed_rows: bool  # holds packed rows, so `apply` may yield after it
 
 
 class Machine:
@@ -81,37 +90,37 @@ class Machine:
         engine: Engine,
         index_function: Callable[[Table, Index], IndexFunction] | None = None,
         clock: Callable[[], float] = time.monotonic,
-        listeners: Listeners | None = None,
+        listeners: MachineListeners | None = None,
         watched: set[int] | None = None,
-        turn_s: float | None = None,
+        time_slice_s: float | None = None,
     ) -> None:
         self.engine = engine
-        self.on_changes, self.on_catalog, self.before_catalog, self.on_index_ready = listeners or Listeners()
+        self.on_changes, self.on_catalog, self.before_catalog, self.on_index_ready = listeners or MachineListeners()
         self.watched: set[int] = set() if watched is None else watched
         self.index_function = index_function
         self.between_steps: Callable[[], object] | None = None  # called about every half millisecond
-        self.turn_s = turn_s
+        self.time_slice_s = time_slice_s
         self.catalog = Catalog()
         self._clock = clock
-        self._proposed: deque[tuple[int, bytes, _Made]] = deque()
+        self._proposed: deque[tuple[int, bytes, _DecodedBatch]] = deque()
         self._counts: dict[int, int] = {}
         self._visible_counts: dict[int, int] = {}
         self._tables: dict[int, IndexedTable] = {}
         self._sindexes: dict[int, Sindex] = {}
-        self.replaced = Replaced(engine.applied_index + 1)
+        self.replaced = ReplacedRowHistory(engine.applied_index + 1)
         self.store = LiveStore(engine, self.catalog, self._visible_counts, self._sindexes, self.replaced.since)
         self._load(engine)
 
     def _load(self, engine: Engine) -> None:
         """Replaces the in-memory state with that of `engine`. The shared dicts are updated in place."""
-        documents.load_catalog(engine, self.catalog)
-        self._counts = {number_in(k): int.from_bytes(v, "big") for k, v in scan(engine, COUNTS_LOW, COUNTS_HIGH)}
+        catalog_documents.load_catalog(engine, self.catalog)
+        self._counts = {id_in_key(k): int.from_bytes(v, "big") for k, v in scan(engine, COUNTS_LOW, COUNTS_HIGH)}
         self._visible_counts.clear()
         self._visible_counts.update(self._counts)
         self._tables.clear()
         self._sindexes.clear()
         self._builder = SindexBuilder(engine, self._clock, self._index_is_ready)
-        marks = {number_in(key): mark for key, mark in scan(engine, READY_LOW, READY_HIGH)}
+        marks = {id_in_key(key): mark for key, mark in scan(engine, READY_LOW, READY_HIGH)}
         for table in self.catalog.tables.values():
             self._tables[table.table_id] = IndexedTable(table.table_id)
             for index in table.indexes.values():
@@ -120,10 +129,10 @@ class Machine:
         self._staged_bytes = 0
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
         self._parts: list[_Part] = []  # to be written
-        self._whole: AbstractContextManager[object] | None = None  # open while an entry is written in parts
+        self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
         self._events: list[Callable[[], None]] = []  # reports to listeners, once the parts are written
-        self._worked_index = engine.applied_index
+        self._staged_index = engine.applied_index
         self.replaced.restart(engine.applied_index + 1)
 
     def switch(self, engine: Engine) -> Engine:
@@ -132,7 +141,7 @@ class Machine:
         `store` and `catalog` remain the same objects. Listeners are not notified of the differences.
         """
         old, self.engine = self.engine, engine
-        self._let_checkpoints_in()
+        self._unblock_checkpoints()
         self.store.switch(engine)
         self._load(engine)
         self._proposed.clear()
@@ -144,13 +153,13 @@ class Machine:
         return self.engine.applied_index
 
     @property
-    def is_amid_entries(self) -> bool:
+    def has_partial_entry(self) -> bool:
         """Whether `apply` was interrupted with parts still to be written."""
         return bool(self._parts)
 
     # --- applying
 
-    def note_proposed(self, log_index: int, payload: bytes, made: _Made) -> None:
+    def note_proposed(self, log_index: int, payload: bytes, batch: _DecodedBatch) -> None:
         """Caches the decoded form of a payload proposed by this server. Must be called in log order.
 
         The cached form is used only if the identical object is applied at that index. A payload from another leader or
@@ -159,14 +168,14 @@ class Machine:
         proposed = self._proposed
         while proposed and proposed[-1][0] >= log_index:
             proposed.pop()  # superseded by another leader's entries
-        proposed.append((log_index, payload, made))
+        proposed.append((log_index, payload, batch))
 
-    def _decoded(self, log_index: int, payload: bytes) -> _Made:
+    def _decoded(self, log_index: int, payload: bytes) -> _DecodedBatch:
         proposed = self._proposed
         while proposed and proposed[0][0] <= log_index:
-            index, known_payload, made = proposed.popleft()
+            index, known_payload, batch = proposed.popleft()
             if known_payload is payload and index == log_index:
-                return made
+                return batch
         return decode_stored(payload)
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
@@ -177,23 +186,23 @@ class Machine:
         """
         if self._parts:
             self._write_parts()
-        worked_index = self._worked_index
+        staged_index = self._staged_index
         for log_index, payload in entries:
-            if log_index <= worked_index:
+            if log_index <= staged_index:
                 continue
-            if log_index != worked_index + 1:
-                raise Corrupt(f"log entry {log_index} came to storage after entry {worked_index}")
+            if log_index != staged_index + 1:
+                raise Corrupt(f"log entry {log_index} came to storage after entry {staged_index}")
             if payload:
-                self._work_out(log_index, payload)
-            self._worked_index = worked_index = log_index
+                self._stage_entry(log_index, payload)
+            self._staged_index = staged_index = log_index
             if len(self._staged.rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES or self._parts:
-                self._seal(worked_index)
+                self._seal(staged_index)
                 self._write_parts()
-        if worked_index > self.engine.applied_index:
-            self._seal(worked_index)
+        if staged_index > self.engine.applied_index:
+            self._seal(staged_index)
             self._write_parts()
 
-    def _work_out(self, log_index: int, payload: bytes) -> None:
+    def _stage_entry(self, log_index: int, payload: bytes) -> None:
         """Stages the changes of one entry, sealing parts along the way if it is large."""
         between_steps = self.between_steps
         if between_steps is not None:
@@ -202,13 +211,13 @@ class Machine:
         if effects and effects[0][0] == PUT_ROWS:
             if self._put_new_rows(log_index, effects[0]):
                 return
-            effects = rows_of(effects[0])
+            effects = expand_packed(effects[0])
         rows, ranges = self._staged.rows, self._staged.ranges
         parts, get, stored, tables = self._parts, self.engine.get, self._stored, self._tables
-        changes: list[Change] = []
+        changes: list[AppliedChange] = []
         if between_steps is not None:
             between_steps()
-        ahead = self._read_ahead(effects) if len(effects) >= MANY_EFFECTS and not (parts or ranges) else {}
+        ahead = self._prefetch(effects) if len(effects) >= PREFETCH_EFFECTS and not (parts or ranges) else {}
         if between_steps is not None:
             between_steps()
         for effect in effects:
@@ -251,9 +260,9 @@ class Machine:
             if new is not None:
                 self._staged_bytes += len(new)
             if table.sindexes:
-                self._keep_indexes_up(table, primary_key, old, new)
+                self._update_indexes(table, primary_key, old, new)
             if table_id in self.watched:
-                changes.append(Change(table_id, primary_key, old, new))
+                changes.append(AppliedChange(table_id, primary_key, old, new))
             if len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES:
                 self._seal(log_index - 1)
                 rows, ranges = self._staged.rows, self._staged.ranges
@@ -268,12 +277,12 @@ class Machine:
             return True  # the table was dropped by an earlier entry
         if table.sindexes or table_id in self.watched:
             return False
-        keys, rows = unpacked(effect)
+        keys, rows = packed_contents(effect)
         if not keys:
             return True
         prefix = table.prefix
         is_ascending = all(map(lt, keys, islice(keys, 1, None)))
-        if not is_ascending or not self._is_vacant(prefix + keys[0], prefix + keys[-1]):
+        if not is_ascending or not self._is_range_empty(prefix + keys[0], prefix + keys[-1]):
             return False
         if self._staged.rows or self._staged.ranges:
             self._seal(log_index - 1)
@@ -283,18 +292,18 @@ class Machine:
             self._staged.rows = dict(zip(names, rows[at : at + step], strict=True))
             self._counts[table_id] = self._counts.get(table_id, 0) + len(names)
             self._touched.add(table_id)
-            self._seal(log_index - 1, is_of_packed=True)
-        self._has_unpacked = self.turn_s is not None
+            self._seal(log_index - 1, has_packed_rows=True)
+        self._has_unpacked = self.time_slice_s is not None
         return True
 
-    def _is_vacant(self, first: bytes, last: bytes) -> bool:
+    def _is_range_empty(self, first: bytes, last: bytes) -> bool:
         """Whether neither the engine nor the staged changes have a key in [first, last]."""
         for changes in (self._staged, *(part.changes for part in self._parts)):
             if any(first <= key <= last for key in changes.rows):
                 return False
         return not self.engine.scan_chunk(first, last + b"\0", 1)[0]
 
-    def _read_ahead(self, effects: list[Effect]) -> dict[bytes, bytes | None]:
+    def _prefetch(self, effects: list[Effect]) -> dict[bytes, bytes | None]:
         """Prefetches the unstaged rows that a large entry replaces. Three times faster if they are absent."""
         tables, staged = self._tables, self._staged.rows
         found = (effect for effect in effects if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in tables)
@@ -310,15 +319,15 @@ class Machine:
                 return None
         return self.engine.get(key)
 
-    def _keep_indexes_up(self, table: IndexedTable, primary_key: bytes, old: bytes | None, new: bytes | None) -> None:
+    def _update_indexes(self, table: IndexedTable, primary_key: bytes, old: bytes | None, new: bytes | None) -> None:
         touched = table.touched(old, new)
         for sindex in touched:
-            if sindex.function is None and not self._wiring(sindex):
-                self._build_again(table)
+            if sindex.function is None and not self._compile_index(sindex):
+                self._rebuild_indexes(table)
                 return
-        table.keep_up(self._staged.rows, touched, primary_key, old, new)
+        table.update_entries(self._staged.rows, touched, primary_key, old, new)
 
-    def _build_again(self, table: IndexedTable) -> None:
+    def _rebuild_indexes(self, table: IndexedTable) -> None:
         """Schedules a rebuild of a table's indexes, because its rows changed while no index functions were set."""
         for sindex in table.sindexes:
             if sindex.is_ready:
@@ -327,13 +336,13 @@ class Machine:
                 self._builder.add(sindex)
                 self._staged.delete(ready_key(sindex.index_id))
 
-    def _seal(self, applied_index: int, is_of_packed: bool = False) -> None:
+    def _seal(self, applied_index: int, has_packed_rows: bool = False) -> None:
         """Closes the staged part, to be written with `applied_index` and the current counts."""
         part = self._staged
         counts = {table_id: self._counts.get(table_id) for table_id in self._touched}
         for table_id, count in counts.items():
             part.rows[count_key(table_id)] = None if count is None else count.to_bytes(8, "big")
-        self._parts.append(_Part(part, applied_index, counts, is_of_packed))
+        self._parts.append(_Part(part, applied_index, counts, has_packed_rows))
         self._staged = WriteSet()
         self._staged_bytes = 0
         self._touched = set()
@@ -345,9 +354,9 @@ class Machine:
         if self._has_unpacked:
             self._has_unpacked = False
             raise Unfinished("rows were unpacked and are to be written")
-        if self._whole is None and len(parts) > 1:  # a single write is atomic anyway
-            self._whole = self.engine.whole()
-            self._whole.__enter__()
+        if self._checkpoint_block is None and len(parts) > 1:  # a single write is atomic anyway
+            self._checkpoint_block = self.engine.block_checkpoints()
+            self._checkpoint_block.__enter__()
         try:
             while parts:
                 part = parts[0]
@@ -360,25 +369,25 @@ class Machine:
                     else:
                         self._visible_counts[table_id] = count
                 del parts[0]
-                if part.is_of_packed and parts and self.turn_s is not None:
+                if part.has_packed_rows and parts and self.time_slice_s is not None:
                     if until is None:
-                        until = self._clock() + self.turn_s
+                        until = self._clock() + self.time_slice_s
                     elif self._clock() >= until:
                         raise Unfinished("more rows are to be written")
         finally:
             if not parts:
-                self._let_checkpoints_in()
+                self._unblock_checkpoints()
         if self._events:
             events, self._events = self._events, []
-            for tell in events:
-                tell()
+            for notify in events:
+                notify()
 
-    def _let_checkpoints_in(self) -> None:
-        whole, self._whole = self._whole, None
+    def _unblock_checkpoints(self) -> None:
+        whole, self._checkpoint_block = self._checkpoint_block, None
         if whole is not None:
             whole.__exit__(None, None, None)
 
-    def _report_changes(self, log_index: int, time_ms: int, changes: list[Change]) -> None:
+    def _report_changes(self, log_index: int, time_ms: int, changes: list[AppliedChange]) -> None:
         if self.on_changes is not None:
             self.on_changes(log_index, time_ms, changes)
 
@@ -388,7 +397,7 @@ class Machine:
         """Changes the catalog in memory and stages the changed documents. Skips effects that are obsolete."""
         if self.before_catalog is not None:
             self.before_catalog(log_index, time_ms, effect)
-        if documents.is_obsolete(self.catalog, effect):
+        if catalog_documents.is_obsolete(self.catalog, effect):
             return
         kind = effect[0]
         dropped: list[int] = []
@@ -397,15 +406,15 @@ class Machine:
         elif kind == Kind.DROP_DATABASE:
             dropped = [table.table_id for table in self.catalog.databases_by_uuid[effect[1]].tables.values()]
         for table_id in dropped:
-            self._forget_table(table_id)
+            self._drop_table(table_id)
         self.catalog.apply(effect)
         if kind == Kind.CREATE_TABLE:
             self._tables[effect[1]] = IndexedTable(effect[1])
         elif kind == Kind.CREATE_INDEX:
             self._add_sindex(effect[1], effect[2], None)
         elif kind == Kind.DROP_INDEX:
-            self._forget_sindex(effect[1], effect[2])
-        documents.save_changed(self._staged, self.catalog, effect)
+            self._drop_sindex(effect[1], effect[2])
+        catalog_documents.save_changed(self._staged, self.catalog, effect)
         if self.on_catalog is not None:
             self._events.append(lambda: self._report_catalog(effect))
 
@@ -413,15 +422,15 @@ class Machine:
         if self.on_catalog is not None:
             self.on_catalog(effect)
 
-    def _forget_table(self, table_id: int) -> None:
+    def _drop_table(self, table_id: int) -> None:
         table = self.catalog.tables[table_id]
         for index in list(table.indexes.values()):
-            self._forget_sindex(table_id, index.index_id)
-            self._staged.delete(documents.sindex_key(table_id, index.index_id))
+            self._drop_sindex(table_id, index.index_id)
+            self._staged.delete(catalog_documents.sindex_key(table_id, index.index_id))
         del self._tables[table_id]
         prefix = table_prefix(table_id)
-        self._staged.delete_range(prefix, after(prefix))
-        self._staged.delete(documents.table_key(table_id))
+        self._staged.delete_range(prefix, prefix_end(prefix))
+        self._staged.delete(catalog_documents.table_key(table_id))
         self._counts.pop(table_id, None)
         self._touched.add(table_id)
 
@@ -434,20 +443,20 @@ class Machine:
         if mark is None:
             self._builder.add(sindex)
 
-    def _forget_sindex(self, table_id: int, index_id: int) -> None:
+    def _drop_sindex(self, table_id: int, index_id: int) -> None:
         self._builder.forget(index_id)
         self._tables[table_id].remove(self._sindexes.pop(index_id))
         prefix = sindex_prefix(index_id)
-        self._staged.delete_range(prefix, after(prefix))
+        self._staged.delete_range(prefix, prefix_end(prefix))
         self._staged.delete(ready_key(index_id))
 
-    def _wiring(self, sindex: Sindex) -> bool:
+    def _compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
         if self.index_function is None:
             return False
         table = self.catalog.tables[sindex.table_id]
         index = next(index for index in table.indexes.values() if index.index_id == sindex.index_id)
-        self._tables[sindex.table_id].learn(sindex, self.index_function(table, index))
+        self._tables[sindex.table_id].set_function(sindex, self.index_function(table, index))
         return True
 
     def build_step(self, budget_s: float = 0.002) -> bool:
@@ -458,7 +467,7 @@ class Machine:
         if self._parts:
             return True
         for sindex in self._builder.waiting.values():
-            if sindex.function is None and not self._wiring(sindex):
+            if sindex.function is None and not self._compile_index(sindex):
                 return False
         return self._builder.step(budget_s)
 
@@ -477,13 +486,13 @@ class Machine:
         """Makes the applied state durable and returns its log index. Blocks, so run it in a thread."""
         return self.engine.flush()
 
-    def checkpoint(self, folder: Path) -> int:
+    def checkpoint(self, directory: Path) -> int:
         """Writes a checkpoint to a new directory and returns its log index. Blocks, so run it in a thread."""
         if self._parts:
             raise Overloaded("storage has entries to write before a checkpoint can be taken")
-        return self.engine.checkpoint(folder)
+        return self.engine.checkpoint(directory)
 
     def close(self) -> None:
         """Flushes and closes the engine."""
-        self._let_checkpoints_in()
+        self._unblock_checkpoints()
         self.engine.close()

@@ -24,10 +24,10 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.packed_rows import unpack_rows
-from rewinddb.storage.documents import copy_catalog, is_obsolete
+from rewinddb.storage.catalog_documents import copy_catalog, is_obsolete
 from rewinddb.storage.rows import Store
 
-RowName = tuple[int, bytes]
+RowId = tuple[int, bytes]
 """(table_id, key)"""
 
 _NOT_STAGED: Final = (0, None)
@@ -43,14 +43,14 @@ class PendingWrites:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.batched: dict[RowName, bytes | None] = {}
-        self._rows: dict[RowName, tuple[int, bytes | None]] = {}  # (the last log index that changed it, the row)
-        self._packed: dict[int, list[tuple[int, list[RowName], bytes]]] = {}  # table_id -> (log_index, names, rows)
+        self.batched: dict[RowId, bytes | None] = {}
+        self._rows: dict[RowId, tuple[int, bytes | None]] = {}  # (the last log index that changed it, the row)
+        self._packed: dict[int, list[tuple[int, list[RowId], bytes]]] = {}  # table_id -> (log_index, names, rows)
         self._dropped: dict[int, int] = {}  # table_id -> log_index
         self._catalog_effects: list[tuple[int, Effect]] = []
         self._catalog: Catalog | None = None
         self._catalog_of: tuple[int, int, int] = (0, 0, 0)  # cache key of `_catalog`
-        self._batches: deque[tuple[int, list[RowName], list[int]]] = deque()
+        self._batches: deque[tuple[int, list[RowId], list[int]]] = deque()
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
         """A row as it will be when the whole log and the next entry are applied."""
@@ -94,7 +94,7 @@ class PendingWrites:
 
     def stage(self, log_index: int, effects: Sequence[Effect]) -> None:
         """Adds the effects of an entry that the leader has appended. Log indexes must increase."""
-        names: list[RowName] = []
+        names: list[RowId] = []
         dropped: list[int] = []
         for effect in effects:
             kind = effect[0]

@@ -46,7 +46,7 @@ from rocksdict import (
 )
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError
-from rewinddb.storage.compactions import COMPACTIONS, yield_to_others
+from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
@@ -60,7 +60,7 @@ APPLIED_KEY: Final = b"m applied"
 FORMAT_KEY: Final = b"m format"
 STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
-WHOLE_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
+CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
 SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
 SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
@@ -80,7 +80,7 @@ PROPERTIES: Final = {
 }
 
 
-def fault(error: Exception) -> RewindError:
+def convert_error(error: Exception) -> RewindError:
     """Converts a RocksDB error. rocksdict raises plain `Exception`s whose text starts with the status."""
     text = str(error)
     if "Write stall" in text:
@@ -94,15 +94,17 @@ def fault(error: Exception) -> RewindError:
     return Corrupt(f"the storage engine failed: {text}", "Restore this server from its peers or from a backup.")
 
 
-def _open(folder: Path, settings: RocksSettings, access: AccessType | None = None, cache: Cache | None = None) -> Rdict:
+def _open(
+    directory: Path, settings: RocksSettings, access: AccessType | None = None, cache: Cache | None = None
+) -> Rdict:
     options = database_options(settings, cache)
     families = {"default": options}  # otherwise `settings` would apply only to a new database
     try:
         if access is None:
-            return Rdict(str(folder), options, families)
-        return Rdict(str(folder), options, families, access)
+            return Rdict(str(directory), options, families)
+        return Rdict(str(directory), options, families, access)
     except Exception as error:  # rocksdict raises plain Exception
-        raise fault(error) from error
+        raise convert_error(error) from error
 
 
 Row = tuple[bytes, bytes]
@@ -125,7 +127,7 @@ def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool)
             try:
                 cursor.status()
             except Exception as error:
-                raise fault(error) from error
+                raise convert_error(error) from error
             break
         key = key_of()
         if key < low or key >= high:
@@ -151,7 +153,7 @@ def _walk_values(cursor: RdictIter, low: bytes, limit: int) -> tuple[list[bytes]
     try:
         cursor.status()
     except Exception as error:
-        raise fault(error) from error
+        raise convert_error(error) from error
     return values, b""
 
 
@@ -169,19 +171,19 @@ class RocksReader:
 
     readahead_bytes = 0  # raise for long scans of uncached files
 
-    def __init__(self, folder: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
-        self._adopt(_open(folder, settings, AccessType.read_only()), folder)
+    def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
+        self._adopt(_open(directory, settings, AccessType.read_only()), directory)
 
-    def _adopt(self, db: Rdict, folder: Path) -> None:
+    def _adopt(self, db: Rdict, directory: Path) -> None:
         self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
         self._get: Callable[[bytes], bytes | None] = db.get
-        self.folder = folder
+        self.directory = directory
         self.applied_index = int.from_bytes(self.get(APPLIED_KEY) or b"", "big")
         version = self.get(FORMAT_KEY)
         if version is not None and version != bytes([FORMAT_VERSION]):
             db.close()
             raise Corrupt(
-                f"{folder} has storage format {version[0]}; this version reads {FORMAT_VERSION}",
+                f"{directory} has storage format {version[0]}; this version reads {FORMAT_VERSION}",
                 "Start a newer RewindDB on this data folder.",
             )
 
@@ -189,7 +191,7 @@ class RocksReader:
         try:
             return self._get(key)
         except Exception as error:  # rocksdict raises plain Exception
-            raise fault(error) from error
+            raise convert_error(error) from error
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         found: list[bytes | None] = []
@@ -197,7 +199,7 @@ class RocksReader:
             for start in range(0, len(keys), MULTI_GET_KEYS):
                 found += self._db.get(list(keys[start : start + MULTI_GET_KEYS]))
         except Exception as error:
-            raise fault(error) from error
+            raise convert_error(error) from error
         return found
 
     def scan_chunk(
@@ -296,7 +298,7 @@ class RocksView:
         try:
             cursor.status()
         except Exception as error:
-            raise fault(error) from error
+            raise convert_error(error) from error
         return None
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
@@ -324,7 +326,7 @@ class RocksEngine(RocksReader):
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         settings: RocksSettings = DEFAULT_SETTINGS,
         pause: Callable[[float], None] = time.sleep,
     ) -> None:
@@ -337,14 +339,14 @@ class RocksEngine(RocksReader):
         self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read
         self._pause = pause
         self._is_open = True
-        folder.mkdir(parents=True, exist_ok=True)
-        db = _open(folder, settings, cache=self._caches.blocks)
+        directory.mkdir(parents=True, exist_ok=True)
+        db = _open(directory, settings, cache=self._caches.blocks)
         write_options: Any = WriteOptions()
         write_options.disable_wal = True  # a property, contrary to the type stub
         write_options.no_slowdown = True
         db.set_write_options(write_options)
-        yield_to_others()
-        self._adopt(db, folder)
+        lower_priority()
+        self._adopt(db, directory)
         if self.get(FORMAT_KEY) is None:
             first = WriteSet()
             first.put(FORMAT_KEY, bytes([FORMAT_VERSION]))
@@ -359,25 +361,25 @@ class RocksEngine(RocksReader):
         return self._scan_values(low, high, limit, reverse)
 
     def _scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
-        if reverse or limit > STEPPED_ROWS or limit <= 0 or self._tombstones.knows(low):
+        if reverse or limit > STEPPED_ROWS or limit <= 0 or self._tombstones.has_gaps(low):
             rows = self._rows(low, high, limit, reverse)
             return [value for _, value in rows], _last_key(rows, limit) if rows else b""
         began_s = perf_counter()
         found = super().scan_values(low, high, limit)
         took_s = perf_counter() - began_s
-        if took_s > SLOW_SCAN_S and self._tombstones.are_due(took_s):
+        if took_s > SLOW_SCAN_S and self._tombstones.should_search(took_s):
             self._find_gaps(low, high, limit, False)
         return found
 
     def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
         rows: list[Row] = []
         for start, end in (
-            self._tombstones.pieces(low, high, reverse) if self._tombstones.knows(low) else ((low, high),)
+            self._tombstones.subranges(low, high, reverse) if self._tombstones.has_gaps(low) else ((low, high),)
         ):
             began_s = perf_counter()
             found = super()._rows(start, end, limit - len(rows), reverse)
             took_s = perf_counter() - began_s
-            if took_s > SLOW_SCAN_S + len(found) * SLOW_ROW_S and self._tombstones.are_due(took_s):
+            if took_s > SLOW_SCAN_S + len(found) * SLOW_ROW_S and self._tombstones.should_search(took_s):
                 self._find_gaps(start, end, limit, reverse)
             rows = rows + found if rows else found
             if len(rows) >= limit:
@@ -391,7 +393,7 @@ class RocksEngine(RocksReader):
         try:
             self._tombstones.find(self._db.iter(options), low, high, min(limit, STEPPED_ROWS), reverse)
         except Exception as error:  # rocksdict raises plain Exception
-            raise fault(error) from error
+            raise convert_error(error) from error
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
         for pause_s in PAUSES_S:
@@ -399,7 +401,7 @@ class RocksEngine(RocksReader):
                 return self._write(changes, applied_index)
             except Overloaded:
                 self._pause(pause_s)
-        COMPACTIONS.let_go()  # paused compactions may be the cause of the stall
+        COMPACTIONS.resume()  # paused compactions may be the cause of the stall
         return self._write(changes, applied_index)
 
     def _write(self, changes: WriteSet, applied_index: int) -> None:
@@ -416,7 +418,7 @@ class RocksEngine(RocksReader):
             try:
                 self._db.write(batch)
             except Exception as error:
-                raise fault(error) from error
+                raise convert_error(error) from error
             self.applied_index = applied_index
         if changes.ranges:
             self._forget()
@@ -442,42 +444,42 @@ class RocksEngine(RocksReader):
                 try:
                     self._db.flush()
                 except Exception as error:
-                    raise fault(error) from error
+                    raise convert_error(error) from error
         return covered
 
     def ingest(self, files: Sequence[Path]) -> None:
-        """Ingests SST files (storage/bulk) by moving them. Their keys must not already exist."""
+        """Ingests SST files (storage/bulk_load) by moving them. Their keys must not already exist."""
         options = IngestExternalFileOptions()
         options.set_move_files(True)
         try:
             self._db.ingest_external_file([str(file) for file in files], options)
         except Exception as error:
-            raise fault(error) from error
+            raise convert_error(error) from error
         self._forget()
 
     def _forget(self) -> None:
         self._caches.forget()
         self._tombstones.forget()
 
-    def checkpoint(self, folder: Path) -> int:
+    def checkpoint(self, directory: Path) -> int:
         self.flush()  # releases the GIL; the checkpoint itself flushes the little that is written later
-        if not self._lock.acquire(timeout=WHOLE_WAIT_S):
+        if not self._lock.acquire(timeout=CHECKPOINT_WAIT_S):
             raise Overloaded("an entry is being applied part by part")
         try:
             if int(self._db.property_value("rocksdb.num-files-at-level0") or 0) + 1 >= SLOWDOWN_FILES:
                 # or it would block holding the GIL
                 raise Overloaded("the storage engine is behind with its compactions")
             with self._closing:
-                Checkpoint(self._db).create_checkpoint(str(folder))
+                Checkpoint(self._db).create_checkpoint(str(directory))
             return self.applied_index
         except Overloaded:
             raise
         except Exception as error:
-            raise fault(error) from error
+            raise convert_error(error) from error
         finally:
             self._lock.release()
 
-    def whole(self) -> AbstractContextManager[object]:
+    def block_checkpoints(self) -> AbstractContextManager[object]:
         return self._lock
 
     def files(self) -> list[StoredFile]:
@@ -487,7 +489,7 @@ class RocksEngine(RocksReader):
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}
 
     def close(self) -> None:
-        COMPACTIONS.let_go()  # RocksDB waits for scheduled compactions
+        COMPACTIONS.resume()  # RocksDB waits for scheduled compactions
         with self._closing:
             if self._is_open:
                 self._is_open = False
@@ -497,4 +499,4 @@ class RocksEngine(RocksReader):
                 try:
                     super().close()
                 except Exception as error:  # closing flushes the memtables, whose data is also in the log
-                    log.warning("the rows could not be written at the end: %s", fault(error))
+                    log.warning("the rows could not be written at the end: %s", convert_error(error))

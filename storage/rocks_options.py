@@ -10,7 +10,7 @@ from typing import Final
 
 from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, WriteBufferManager
 
-from rewinddb.open_files import most_row_files
+from rewinddb.open_files import max_engine_files
 
 ZSTD_LEVEL: Final = 1
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
@@ -83,8 +83,8 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     blocks.set_bloom_filter(10, False)
     options = Options(raw_mode=True)
     # Charge memtables to the block cache, which saves 30 MB with a million rows of 1 KB.
-    most_bytes = settings.write_buffer_bytes * settings.memtables
-    options.set_write_buffer_manager(WriteBufferManager.new_write_buffer_manager_with_cache(most_bytes, False, cache))
+    max_bytes = settings.write_buffer_bytes * settings.memtables
+    options.set_write_buffer_manager(WriteBufferManager.new_write_buffer_manager_with_cache(max_bytes, False, cache))
     options.create_if_missing(True)
     options.set_block_based_table_factory(blocks)
     options.set_compression_type(DBCompressionType.lz4())
@@ -103,7 +103,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     options.set_disable_auto_compactions(not settings.compacts)
     options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_FILES)
     options.set_level_zero_stop_writes_trigger(50)
-    options.set_max_open_files(most_row_files(settings.is_main))
+    options.set_max_open_files(max_engine_files(settings.is_main))
     options.set_bytes_per_sync(1 << 20)
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_keep_log_file_num(4)

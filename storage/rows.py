@@ -14,9 +14,9 @@ from itertools import islice
 from typing import Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.storage.documents import copy_catalog
+from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.engine import Engine, Reader, View, scan
-from rewinddb.storage.layout import PREFIX_BYTES, after, sindex_prefix, table_prefix
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import entries
 from rewinddb.storage.sindex import Sindex
 
@@ -94,7 +94,7 @@ class Store(ABC):
         prefix = _PREFIXES[table_id]
         rows, last = self._reader.scan_values(
             prefix if low is None else prefix + low,
-            after(prefix) if high is None else prefix + high,
+            prefix_end(prefix) if high is None else prefix + high,
             limit,
             reverse,
         )
@@ -156,7 +156,7 @@ class Store(ABC):
     ) -> tuple[list[bytes], list[bytes]]:
         return self._reader.scan_chunk(
             prefix if low is None else prefix + low,
-            after(prefix) if high is None else prefix + high,
+            prefix_end(prefix) if high is None else prefix + high,
             limit,
             reverse,
             PREFIX_BYTES,
@@ -168,7 +168,7 @@ class Store(ABC):
         return scan(
             self._reader,
             prefix if low is None else prefix + low,
-            after(prefix) if high is None else prefix + high,
+            prefix_end(prefix) if high is None else prefix + high,
             reverse,
         )
 

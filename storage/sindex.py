@@ -21,17 +21,17 @@ from typing import Final
 
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.index_function import Decode, Fields, IndexFunction, Rows
-from rewinddb.storage.changed_fields import Differing, can_be_compared, differing, union
+from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
 from rewinddb.storage.engine import Engine, WriteSet
-from rewinddb.storage.layout import PREFIX_BYTES, after, ready_key, sindex_prefix, table_prefix
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries
 
 SLICE_ROWS: Final = 256  # rows per read during a build
-PIECE_ROWS: Final = 16  # rows between clock checks
+CLOCK_CHECK_ROWS: Final = 16  # rows between clock checks
 ROW_S: Final = 2e-6  # minimum time per row, used to size a step
 ENTRY_S: Final = 3e-6  # additional time per row for each index
 WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
-WHOLE_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
+UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 """Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
 CATCH_UP_ROWS: Final = 20_000  # an index built up to at most this many rows waits for newer ones to catch up
 
@@ -40,7 +40,7 @@ class Sindex:
     """The state of one secondary index on this replica."""
 
     __slots__ = (
-        "cursor", "fields", "function", "has_long_keys", "has_whole_keys", "index_id", "is_ready", "is_swept", "prefix",
+        "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready", "is_swept", "prefix",
         "rows_done", "table_id",
     )  # fmt: skip
 
@@ -50,7 +50,7 @@ class Sindex:
         self.index_id = index_id
         self.prefix = sindex_prefix(index_id)
         self.is_ready = mark is not None
-        self.has_whole_keys = mark == WHOLE_KEYS
+        self.has_unlimited_keys = mark == UNLIMITED_KEYS
         self.has_long_keys = mark == LONG_KEYS
         self.function: IndexFunction | None = None
         self.fields: Fields | None = None  # the fields that decide a row's keys, if known and comparable
@@ -59,7 +59,7 @@ class Sindex:
     def restart(self) -> None:
         """Restarts the build. The caller updates `is_ready` and the stored marker."""
         if not self.is_ready:
-            self.has_whole_keys = False
+            self.has_unlimited_keys = False
         self.cursor = b""  # the primary key of the last row that was indexed
         self.is_swept = False  # whether the entries of an earlier build have been deleted
         self.rows_done = 0
@@ -72,7 +72,7 @@ class Sindex:
     def entries(self, index_keys: list[bytes], primary_key: bytes) -> dict[bytes, bytes]:
         """The engine keys and values for a row with these index keys."""
         prefix = self.prefix
-        if self.has_whole_keys or not index_keys or max(map(len, index_keys)) <= MAX_KEY_BYTES:
+        if self.has_unlimited_keys or not index_keys or max(map(len, index_keys)) <= MAX_KEY_BYTES:
             return dict.fromkeys(entry_keys(prefix, index_keys, primary_key), primary_key)
         self.has_long_keys = True
         short = [key for key in index_keys if len(key) <= MAX_KEY_BYTES]
@@ -91,14 +91,14 @@ class IndexedTable:
     def __init__(self, table_id: int) -> None:
         self.prefix = table_prefix(table_id)
         self.sindexes: list[Sindex] = []
-        self._differing: Differing | None = None  # compares the fields of all indexes, if they are known
+        self._differing: FieldComparer | None = None  # compares the fields of all indexes, if they are known
         self._decode: Decode | None = None  # reads the fields of all indexes
 
     def remove(self, sindex: Sindex) -> None:
         self.sindexes.remove(sindex)
         self._update_fields()
 
-    def learn(self, sindex: Sindex, function: IndexFunction) -> None:
+    def set_function(self, sindex: Sindex, function: IndexFunction) -> None:
         """Sets the function that computes an index's keys."""
         sindex.function = function
         if function.fields is not None and can_be_compared(function.fields):
@@ -115,7 +115,7 @@ class IndexedTable:
         changed = self._differing(old, new)
         return [sindex for sindex in self.sindexes if sindex.fields is None or not sindex.fields.isdisjoint(changed)]
 
-    def keep_up(
+    def update_entries(
         self,
         changes: dict[bytes, bytes | None],
         sindexes: list[Sindex],
@@ -151,7 +151,7 @@ class IndexedTable:
 
     def _update_fields(self) -> None:
         fields = union(sindex.fields for sindex in self.sindexes)
-        self._differing = differing(fields) if fields else None
+        self._differing = field_comparer(fields) if fields else None
         self._decode = None
 
 
@@ -232,16 +232,16 @@ class SindexBuilder:
         changes = WriteSet()
         for sindex in sindexes:
             if not sindex.is_swept:
-                changes.delete_range(sindex.prefix, after(sindex.prefix))
+                changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
         # Read only as many rows as fit in the time slice: any left over would be read again in the next step.
         row_s = ROW_S + ENTRY_S * len(sindexes)
-        limit = max(PIECE_ROWS, min(SLICE_ROWS, int((deadline - self._clock()) / row_s)))
-        high = rows + until + b"\0" if until else after(rows)
+        limit = max(CLOCK_CHECK_ROWS, min(SLICE_ROWS, int((deadline - self._clock()) / row_s)))
+        high = rows + until + b"\0" if until else prefix_end(rows)
         keys, values = self._engine.scan_chunk(rows + cursor + b"\0", high, limit, skip=PREFIX_BYTES)
         decode = joint_decoder(sindexes)
         done = 0
         while done < len(keys):
-            end = done + PIECE_ROWS
+            end = done + CLOCK_CHECK_ROWS
             done += self._index_rows(changes.rows, sindexes, keys[done:end], decode(values[done:end]))
             if self._clock() >= deadline or len(changes.rows) >= WRITE_ENTRIES:
                 break

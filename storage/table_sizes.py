@@ -14,10 +14,10 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.storage.engine import Reader, StoredFile
-from rewinddb.storage.layout import PREFIX_BYTES, after, sindex_prefix, table_prefix
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 
-WHOLE_ROWS: Final = 4096  # a range with no more rows than this is read whole, up to WHOLE_BYTES
-WHOLE_BYTES: Final = 1 << 20
+FULL_READ_ROWS: Final = 4096  # a range with no more rows than this is read whole, up to WHOLE_BYTES
+FULL_READ_BYTES: Final = 1 << 20
 PROBES: Final = 8  # samples taken from a larger range, spread over its keys
 PROBE_ROWS: Final = 32
 PROBE_BYTES: Final = 64 << 10
@@ -62,7 +62,7 @@ class TableSizes:
             for prefix, number in rows.items()
         }
         sizes = dict.fromkeys(owners.values(), 0.0)
-        for prefix, size in _divided(files, estimates).items():
+        for prefix, size in _apportion(files, estimates).items():
             sizes[owners[prefix]] += size
         total = sum(sizes.values())
         return {table_id: size / total for table_id, size in sizes.items() if size}
@@ -81,7 +81,7 @@ class TableSizes:
             samples[prefix] = _Sample(sum(map(_mean_stored_bytes, parts)) / max(len(parts), 1), files, self._serial)
 
 
-def _divided(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict[bytes, float]:
+def _apportion(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict[bytes, float]:
     """The weight of each range: its bytes if some ranges have files of their own, else its estimate."""
     own: Counter[bytes] = Counter()
     mixed_bytes = 0
@@ -104,9 +104,9 @@ def _divided(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict
 
 def _sample(reader: Reader, prefix: bytes, rows: int) -> Iterator[list[bytes]]:
     """Yields runs of consecutive entries sampled from a range."""
-    high = after(prefix)
-    if rows <= WHOLE_ROWS:
-        yield _read(reader, prefix, high, WHOLE_ROWS, WHOLE_BYTES)
+    high = prefix_end(prefix)
+    if rows <= FULL_READ_ROWS:
+        yield _read(reader, prefix, high, FULL_READ_ROWS, FULL_READ_BYTES)
         return
     ends = [key for reverse in (False, True) for key in reader.scan_chunk(prefix, high, 1, reverse)[0]]
     if ends:

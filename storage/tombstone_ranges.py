@@ -15,11 +15,11 @@ from functools import partial
 from time import thread_time
 from typing import Final, Protocol
 
-from rewinddb.storage.layout import PREFIX_BYTES, after
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end
 
 SLOW_STEP_S: Final = 30e-6  # a slower step has skipped many tombstones
 CONFIRMATIONS: Final = 2  # repeats that must also be slow, since any step may be slow once on a busy machine
-IN_VAIN: Final = 0.03  # fraction of slow-scan time that may be spent on unsuccessful searches
+SEARCH_BUDGET_FRACTION: Final = 0.03  # fraction of slow-scan time that may be spent on unsuccessful searches
 MAX_CREDIT_S: Final = 0.01  # cap on that accumulated budget
 MAX_GAPS: Final = 64  # per table or index; each gap costs a scan an extra seek
 _WITH_GAPS: Final = (b"r", b"i")  # first bytes of row and index entry keys
@@ -74,7 +74,7 @@ class _Gaps:
             self.highs[at : at + 1] = [end for _, end in parts]
 
 
-def _arrive(cursor: Cursor, edge: bytes, reverse: bool) -> None:
+def _seek(cursor: Cursor, edge: bytes, reverse: bool) -> None:
     """Moves to the first key from `edge` on, or in reverse to the last one before it."""
     if not reverse:
         cursor.seek(edge)
@@ -103,11 +103,11 @@ class TombstoneRanges:
     def __bool__(self) -> bool:
         return bool(self._by_prefix)
 
-    def knows(self, low: bytes) -> bool:
+    def has_gaps(self, low: bytes) -> bool:
         """Whether the table or index of key `low` has any known gap."""
         return low[:PREFIX_BYTES] in self._by_prefix
 
-    def pieces(self, low: bytes, high: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+    def subranges(self, low: bytes, high: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The parts of [low, high) that may hold keys, in order or in reverse."""
         known = self._by_prefix.get(low[:PREFIX_BYTES])
         gaps = [] if known is None else known.inside(low, high)
@@ -126,16 +126,16 @@ class TombstoneRanges:
     def add(self, low: bytes, high: bytes) -> None:
         """Records that [low, high) is empty. Ranges that span tables or indexes are ignored."""
         prefix = low[:PREFIX_BYTES]
-        if low[:1] in _WITH_GAPS and len(prefix) == PREFIX_BYTES and low < high <= after(prefix):
+        if low[:1] in _WITH_GAPS and len(prefix) == PREFIX_BYTES and low < high <= prefix_end(prefix):
             self._by_prefix.setdefault(prefix, _Gaps()).add(low, high)
 
-    def are_due(self, took_s: float) -> bool:
+    def should_search(self, took_s: float) -> bool:
         """Whether to search for gaps after a scan that took `took_s`.
 
         On a slow machine every scan may look slow. Each therefore adds a fraction of its time to a budget, which
         unsuccessful searches consume.
         """
-        self._credit_s = min(self._credit_s + took_s * IN_VAIN, MAX_CREDIT_S)
+        self._credit_s = min(self._credit_s + took_s * SEARCH_BUDGET_FRACTION, MAX_CREDIT_S)
         return self._credit_s > 0
 
     def find(self, cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> None:
@@ -153,7 +153,7 @@ class TombstoneRanges:
         has_found = False
         edge = high if reverse else low  # everything up to here is empty
         for at in range(rows + 1 if low < high else 0):
-            arrive: Callable[[], None] = partial(_arrive, cursor, edge, reverse)
+            arrive: Callable[[], None] = partial(_seek, cursor, edge, reverse)
             is_slow = _is_slow(step if at else arrive) and all(_is_slow(arrive) for _ in range(CONFIRMATIONS))
             key = cursor.key() if cursor.valid() else None
             if key is None:

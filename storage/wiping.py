@@ -1,6 +1,6 @@
 """An offline engine that physically erases deleted and overwritten rows from its files.
 
-RocksDB normally keeps such rows until compaction. Invariant: when `close_clean` returns, no file in the directory
+RocksDB normally keeps such rows until compaction. Invariant: when `close_erased` returns, no file in the directory
 contains deleted or overwritten data, including RocksDB's info logs and manifest.
 """
 
@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.rocks import RocksEngine, fault
+from rewinddb.storage.rocks import RocksEngine, convert_error
 from rewinddb.storage.rocks_options import RocksSettings
 
 INFO_LOGS: Final = "LOG*"  # RocksDB's info logs, which can contain keys
 
 
 class WipingEngine(RocksEngine):
-    def __init__(self, folder: Path, settings: RocksSettings) -> None:
-        super().__init__(folder, settings)
+    def __init__(self, directory: Path, settings: RocksSettings) -> None:
+        super().__init__(directory, settings)
         self._settings = settings
 
     def wipe(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
@@ -47,13 +47,13 @@ class WipingEngine(RocksEngine):
         try:
             database.compact_range(low, high)
         except Exception as error:  # rocksdict raises plain Exception
-            raise fault(error) from error
+            raise convert_error(error) from error
 
-    def close_clean(self) -> None:
+    def close_erased(self) -> None:
         """Erases all remaining deleted and overwritten data, and closes the engine. Raises RewindError."""
         self.flush()
         self._merge(None, None)
         self.close()
-        RocksEngine(self.folder, self._settings).close()  # reopening writes a manifest without the deleted files
-        for path in self.folder.glob(INFO_LOGS):
+        RocksEngine(self.directory, self._settings).close()  # reopening writes a manifest without the deleted files
+        for path in self.directory.glob(INFO_LOGS):
             path.unlink()

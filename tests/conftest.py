@@ -19,7 +19,7 @@ from collections import defaultdict
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from tests.effort import FULL_EXAMPLES
+from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
 QUICK_EXAMPLES = round(FULL_EXAMPLES * QUICK_SHARE)

@@ -78,7 +78,7 @@ class MemoryEngine(_MemoryReader):
         (folder / "memory.json").write_text(json.dumps({"applied_index": self.applied_index, "rows": rows}))
         return self.applied_index
 
-    def whole(self) -> AbstractContextManager[object]:
+    def block_checkpoints(self) -> AbstractContextManager[object]:
         return nullcontext()
 
     def sizes(self) -> dict[str, int]:

@@ -40,5 +40,5 @@ SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
     ],
 )
 def test_a_start_imports_nothing_slow_that_few_need(module, unwanted):
-    code = f"import sys, rewinddb.server.commands.main, rewinddb.{module}"
+    code = f"import sys, rewinddb.cli.main, rewinddb.{module}"
     assert run(f"{code}\nprint([name for name in {unwanted} if name in sys.modules])") == "[]\n"

@@ -6,13 +6,13 @@ import sys
 
 import pytest
 
-from rewinddb.open_files import LEAST, WARN_EVERY_S, Places
+from rewinddb.open_files import MIN_LIMIT, WARN_EVERY_S, DescriptorBudget
 
 CODE = """
 import resource, sys
-from rewinddb.open_files import allow_open_files
+from rewinddb.open_files import raise_open_file_limit
 resource.setrlimit(resource.RLIMIT_NOFILE, (50, int(sys.argv[1])))
-allow_open_files()
+raise_open_file_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 """
 
@@ -28,15 +28,15 @@ def test_the_limit_is_raised_as_far_as_the_system_allows():
 
 
 def test_a_limit_that_no_server_can_work_with_is_named():
-    told = allowed(LEAST - 1).stderr
-    assert f"may have only {LEAST - 1} open files, and needs {LEAST}" in told
+    told = allowed(MIN_LIMIT - 1).stderr
+    assert f"may have only {MIN_LIMIT - 1} open files, and needs {MIN_LIMIT}" in told
     assert "LimitNOFILE" in told
 
 
-@pytest.mark.parametrize("most", [LEAST, 256, 1024, 65_536])
+@pytest.mark.parametrize("most", [MIN_LIMIT, 256, 1024, 65_536])
 def test_some_files_are_kept_from_connections_and_the_last_of_them_for_members(most, caplog):
     now = [0.0]
-    places = Places(lambda: most, lambda: now[0])
+    places = DescriptorBudget(lambda: most, lambda: now[0])
     refused = next(number for number in range(most) if places.refusal(number))
     assert most // 4 < refused < most * 3 // 4
     assert f"only {most} open files" in places.refusal(refused)
@@ -49,5 +49,5 @@ def test_some_files_are_kept_from_connections_and_the_last_of_them_for_members(m
 
 
 def test_the_next_file_is_asked_for_where_a_connection_has_none_yet():
-    assert Places(lambda: 1 << 20).refusal() is None
-    assert Places(lambda: 3).refusal() is not None
+    assert DescriptorBudget(lambda: 1 << 20).refusal() is None
+    assert DescriptorBudget(lambda: 3).refusal() is not None

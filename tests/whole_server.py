@@ -19,10 +19,10 @@ from typing import Any
 import pytest_twisted
 from rethinkdb import r
 
+from rewinddb.app.assembly import Assembly
+from rewinddb.app.lifecycle import Lifecycle
 from rewinddb.conf.settings import Settings
-from rewinddb.server.host.data_folder import DataFolder
-from rewinddb.server.process.assemble import Assembly
-from rewinddb.server.process.lifecycle import Lifecycle
+from rewinddb.server.host.data_directory import DataDirectory
 
 
 class WholeServer:
@@ -72,7 +72,7 @@ def whole_server(folder: Path) -> Iterator[WholeServer]:
         cluster=replace(settings.cluster, port=0),
     )
     fatal: list[Exception] = []
-    data = DataFolder(folder)
+    data = DataDirectory(folder)
     assembly = Assembly(settings, data, reactor, reactor._asyncioEventloop, fatal.append)  # type: ignore[attr-defined]
     lifecycle = Lifecycle(assembly)
     pytest_twisted.blockon(lifecycle.start())

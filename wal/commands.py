@@ -26,16 +26,16 @@ class Close:
 
 
 @dataclass(slots=True)
-class Group:
+class WrittenGroup:
     """Records that have been written and still have to be synced."""
 
     end: int
-    notes: list[tuple[int, int]]
+    positions: list[tuple[int, int]]
     """Index and offset of each entry in it."""
     size: int
     """Payload bytes."""
     callbacks: list[Done]
 
 
-Item = tuple[Sequence[Record], Done | None] | Roll | Release | Close | Group
+QueueItem = tuple[Sequence[Record], Done | None] | Roll | Release | Close | WrittenGroup
 """Records to append with their callback, or a command."""

@@ -18,31 +18,31 @@ _FULL: Final = NO_SPACE | {errno.EROFS}
 
 
 class Files(Protocol):
-    """Changes are durable only after `datasync` (contents, length) or `sync_folder` (names)."""
+    """Changes are durable only after `datasync` (contents, length) or `sync_directory` (names)."""
 
-    def names(self, folder: Path) -> list[str]: ...
-    def make_folder(self, folder: Path) -> None: ...
+    def names(self, directory: Path) -> list[str]: ...
+    def make_directory(self, directory: Path) -> None: ...
     def open(self, path: Path, *, writable: bool, create: bool = False) -> int: ...
     def close(self, handle: int) -> None: ...
     def size(self, handle: int) -> int: ...
     def inode(self, handle: int) -> int: ...
-    def changed_ns(self, handle: int) -> int: ...
+    def modified_ns(self, handle: int) -> int: ...
     def pread(self, handle: int, size: int, offset: int) -> bytes: ...
     def pwrite(self, handle: int, data: bytes, offset: int) -> int: ...
     def datasync(self, handle: int) -> None: ...
     def rename(self, old: Path, new: Path) -> None: ...
     def remove(self, path: Path) -> None: ...
-    def sync_folder(self, folder: Path) -> None: ...
+    def sync_directory(self, directory: Path) -> None: ...
 
 
 class OsFiles:
     """`Files` implemented with real system calls."""
 
-    def names(self, folder: Path) -> list[str]:
-        return [path.name for path in folder.iterdir()]
+    def names(self, directory: Path) -> list[str]:
+        return [path.name for path in directory.iterdir()]
 
-    def make_folder(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
+    def make_directory(self, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
 
     def open(self, path: Path, *, writable: bool, create: bool = False) -> int:
         flags = (os.O_RDWR if writable else os.O_RDONLY) | (os.O_CREAT if create else 0)
@@ -57,7 +57,7 @@ class OsFiles:
     def inode(self, handle: int) -> int:
         return os.fstat(handle).st_ino
 
-    def changed_ns(self, handle: int) -> int:
+    def modified_ns(self, handle: int) -> int:
         return os.fstat(handle).st_mtime_ns
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
@@ -75,8 +75,8 @@ class OsFiles:
     def remove(self, path: Path) -> None:
         path.unlink()
 
-    def sync_folder(self, folder: Path) -> None:
-        sync_path(folder)
+    def sync_directory(self, directory: Path) -> None:
+        sync_path(directory)
 
 
 def read_all(files: Files, handle: int, offset: int = 0) -> bytes:
@@ -98,20 +98,20 @@ def write_all(files: Files, handle: int, data: bytes, offset: int) -> None:
         done += written
 
 
-def write_zeros(files: Files, handle: int, begin: int, end: int, piece_bytes: int) -> None:
-    """Zero-fills the file from `begin` to `end` in chunks of `piece_bytes`. Raises OSError."""
-    for at in range(begin, end, piece_bytes):
-        write_all(files, handle, bytes(min(piece_bytes, end - at)), at)
+def write_zeros(files: Files, handle: int, begin: int, end: int, chunk_bytes: int) -> None:
+    """Zero-fills the file from `begin` to `end` in chunks of `chunk_bytes`. Raises OSError."""
+    for at in range(begin, end, chunk_bytes):
+        write_all(files, handle, bytes(min(chunk_bytes, end - at)), at)
 
 
-def final_error(error: OSError, folder: Path) -> RewindError:
+def fatal_error(error: OSError, directory: Path) -> RewindError:
     """Converts a failed write or sync to DiskFull or SyncFailed, with a hint for the operator."""
     if error.errno in _FULL:
         return DiskFull(
-            f"The log in {folder} cannot grow: {error.strerror}.",
+            f"The log in {directory} cannot grow: {error.strerror}.",
             "Free space on its disk (or make it writable), then start the server again; nothing acknowledged is lost.",
         )
     return SyncFailed(
-        f"The log in {folder} could not be written: {error.strerror or error}.",
+        f"The log in {directory} could not be written: {error.strerror or error}.",
         "What is on disk is unknown until it is read back: check the disk, then start the server again.",
     )

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.errors import RewindError
 from rewinddb.wal.files import Files, OsFiles
-from rewinddb.wal.record import FIRST_ENTRY_KIND, Record, read_run
+from rewinddb.wal.record import FIRST_ENTRY_KIND, Record, decode_prefix
 from rewinddb.wal.segment import parse_name
 
 READ_BYTES: Final = 1 << 20
@@ -54,10 +54,10 @@ class LogTail:
     """
 
     def __init__(
-        self, folder: Path, files: Files | None = None, read_bytes: int = READ_BYTES, older: Path | None = None
+        self, directory: Path, files: Files | None = None, read_bytes: int = READ_BYTES, older: Path | None = None
     ) -> None:
-        self.folder = folder
-        self._folders = (folder,) if older is None else (folder, older)
+        self.directory = directory
+        self._directories = (directory,) if older is None else (directory, older)
         self._read_bytes = read_bytes
         self._files = files or OsFiles()
         self._handle = -1
@@ -90,14 +90,16 @@ class LogTail:
 
     def _segments(self) -> list[tuple[int, int, Path]]:
         """(number, first index, path) of each segment, oldest first. One that is being moved may appear twice."""
-        parsed = ((parse_name(name), folder / name) for folder in self._folders for name in self._names(folder))
+        parsed = (
+            (parse_name(name), directory / name) for directory in self._directories for name in self._names(directory)
+        )
         return sorted((*numbers, path) for numbers, path in parsed if numbers)
 
-    def _names(self, folder: Path) -> list[str]:
+    def _names(self, directory: Path) -> list[str]:
         try:
-            return self._files.names(folder)
+            return self._files.names(directory)
         except FileNotFoundError:
-            if folder == self.folder:
+            if directory == self.directory:
                 raise
             return []  # no segment has been moved there yet
 
@@ -113,9 +115,9 @@ class LogTail:
     def _open(self, segment: tuple[int, int, Path]) -> None:
         self.close()
         number, _, path = segment
-        for folder in self._folders:
+        for directory in self._directories:
             try:
-                self._handle = self._files.open(folder / path.name, writable=False)
+                self._handle = self._files.open(directory / path.name, writable=False)
                 break
             except FileNotFoundError:
                 continue
@@ -158,8 +160,8 @@ class LogTail:
     def _records(self) -> tuple[list[Record], list[int], int]:
         """Reads the complete records at the current position. Returns (records, relative offsets, relative end)."""
         data = self._files.pread(self._handle, READ_BYTES if self._is_seeking else self._read_bytes, self._offset)
-        records, offsets, end, needed = read_run(data, self._number)
+        records, offsets, end, needed = decode_prefix(data, self._number)
         if not records and needed > len(data):
             data = self._files.pread(self._handle, needed, self._offset)
-            records, offsets, end, _ = read_run(data, self._number)
+            records, offsets, end, _ = decode_prefix(data, self._number)
         return records, offsets, end

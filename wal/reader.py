@@ -23,20 +23,20 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.wal.chart import Anchor, Chart, EntryMap
-from rewinddb.wal.files import Files, OsFiles, final_error, read_all, write_all, write_zeros
+from rewinddb.wal.files import Files, OsFiles, fatal_error, read_all, write_all, write_zeros
+from rewinddb.wal.log_state import Anchor, EntryMap, LogState
 from rewinddb.wal.record import (
     FIRST_ENTRY_KIND,
-    HEAD_BYTES,
-    Decoded,
+    HEADER_BYTES,
+    DecodedSegment,
     Record,
-    Why,
+    StopReason,
     decode,
+    decode_prefix,
     find_leftover,
     group_of,
-    read_run,
 )
-from rewinddb.wal.segment import PAGE_BYTES, Segment, decode_head, is_spare, page_end, parse_name
+from rewinddb.wal.segment import PAGE_BYTES, Segment, decode_header, is_spare, page_end, parse_name
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.synced_end import SyncedEnd, read_synced_end
 
@@ -46,105 +46,107 @@ DAMAGE_HINT: Final = (
     "Nothing was changed. Check the disk; then let this member be rebuilt from the others"
     " (remove it, empty its data folder, add it again), or restore from a backup."
 )
-_ANCHORS_AT_ONCE: Final = 64
+_ANCHOR_BATCH: Final = 64
 _READ_BYTES: Final = 64 << 10
 _ZERO_BYTES: Final = 1 << 20
-_PIECE_BYTES: Final = 4 << 20  # read size when scanning a segment
+_SCAN_BYTES: Final = 4 << 20  # read size when scanning a segment
 
 
 @dataclass(slots=True)
 class OpenedLog:
     """A scanned log, ready to be appended to at the end of its last segment."""
 
-    folder: Path
+    directory: Path
     log_id: bytes | None  # None: there is no log yet
     segments: list[Segment]
     spares: list[Path]
-    chart: Chart
+    log_state: LogState
     synced: SyncedEnd | None = None  # from the `synced` file
     broken: list[Path] = field(default_factory=list)  # copies of the torn tails discarded by this open
 
 
-def damage(path: Path, offset: int, what: str) -> Corrupt:
+def corruption_error(path: Path, offset: int, what: str) -> Corrupt:
     """Builds the error for corruption at `offset` in `path`."""
     return Corrupt(f"The log is damaged: file {path}, offset {offset}: {what}.", DAMAGE_HINT)
 
 
-def list_segments(files: Files, folder: Path, synced: SyncedEnd | None = None) -> list[Segment]:
+def list_segments(files: Files, directory: Path, synced: SyncedEnd | None = None) -> list[Segment]:
     """Lists the segments by file name, oldest first. Raises Corrupt if one is missing, up to that of `synced`."""
-    found = sorted((parsed, name) for name in files.names(folder) if (parsed := parse_name(name)))
-    segments = [Segment(number, first, folder / name, 0) for (number, first), name in found]
+    found = sorted((parsed, name) for name in files.names(directory) if (parsed := parse_name(name)))
+    segments = [Segment(number, first, directory / name, 0) for (number, first), name in found]
     for before, after in pairwise(segments):
         if after.number != before.number + 1:
             raise Corrupt(
-                f"The log is damaged: folder {folder} has no segment {before.number + 1:08x},"
+                f"The log is damaged: folder {directory} has no segment {before.number + 1:08x},"
                 f" between {before.path.name} and {after.path.name}.",
                 DAMAGE_HINT,
             )
     if synced is not None and (not segments or segments[-1].number < synced.segment):
         raise Corrupt(
-            f"The log is damaged: folder {folder} has no segment {synced.segment:08x},"
+            f"The log is damaged: folder {directory} has no segment {synced.segment:08x},"
             f" of which {synced.offset} bytes were on disk.",
-            _end_hint(folder),
+            _end_hint(directory),
         )
     return segments
 
 
-def _end_hint(folder: Path) -> str:
-    name = folder / SYNCED_NAME
+def _end_hint(directory: Path) -> str:
+    name = directory / SYNCED_NAME
     return f"{DAMAGE_HINT} A server without others and without a backup starts with the rest once {name} is gone."
 
 
-def open_log(folder: Path, files: Files | None = None) -> OpenedLog:
-    """Scans the log in `folder` (created if missing), truncates a torn tail and syncs the rest.
+def open_log(directory: Path, files: Files | None = None) -> OpenedLog:
+    """Scans the log in `directory` (created if missing), truncates a torn tail and syncs the rest.
 
     The caller must have exclusive use of the directory. Raises Corrupt, DiskFull or SyncFailed.
     """
     files = files or OsFiles()
     try:
-        return _open_log(folder, files)
+        return _open_log(directory, files)
     except OSError as error:
-        raise final_error(error, folder) from error
+        raise fatal_error(error, directory) from error
 
 
-def _open_log(folder: Path, files: Files) -> OpenedLog:
-    files.make_folder(folder)
-    files.sync_folder(folder)  # the previous process may have exited between a rename and its sync
-    synced = read_synced_end(files, folder)
-    segments = list_segments(files, folder, synced)
-    spares = [folder / name for name in sorted(files.names(folder)) if is_spare(name)]
-    opened = OpenedLog(folder, None, [], spares, Chart(), synced)
-    why = Why.END
+def _open_log(directory: Path, files: Files) -> OpenedLog:
+    files.make_directory(directory)
+    files.sync_directory(directory)  # the previous process may have exited between a rename and its sync
+    synced = read_synced_end(files, directory)
+    segments = list_segments(files, directory, synced)
+    spares = [directory / name for name in sorted(files.names(directory)) if is_spare(name)]
+    opened = OpenedLog(directory, None, [], spares, LogState(), synced)
+    stop_reason = StopReason.END
     for position, segment in enumerate(segments):
         is_last = position == len(segments) - 1
         handle = files.open(segment.path, writable=is_last)
         try:
             decoded = (_read_last if is_last else decode_file)(files, handle, segment.number)
-            is_begun = take_segment(opened, segment, decoded, is_last)
+            is_begun = add_segment(opened, segment, decoded, is_last)
             data = b"" if is_begun else read_all(files, handle)
             if is_begun and is_last:
-                _settle_tail(files, handle, opened, segment, decoded)
+                _repair_tail(files, handle, opened, segment, decoded)
         finally:
             files.close(handle)
         if is_begun:
-            why = decoded.why
-        elif why is Why.TORN:
-            raise damage(opened.segments[-1].path, opened.segments[-1].end, "its end does not match its checksum")
+            stop_reason = decoded.stop_reason
+        elif stop_reason is StopReason.TORN:
+            raise corruption_error(
+                opened.segments[-1].path, opened.segments[-1].end, "its end does not match its checksum"
+            )
         else:
-            _drop_unbegun(files, opened, segment, data)
+            _drop_empty_segment(files, opened, segment, data)
     return opened
 
 
-def decode_file(files: Files, handle: int, number: int) -> Decoded:
+def decode_file(files: Files, handle: int, number: int) -> DecodedSegment:
     """Decodes segment `number` like `decode`, without entry payloads.
 
     The whole file is loaded into memory only if non-zero bytes follow the valid records.
     """
     records, offsets, end = _read_records(files, handle, number, 0)
     if end >= files.size(handle):
-        return Decoded(records, offsets, end, Why.END)
+        return DecodedSegment(records, offsets, end, StopReason.END)
     if _is_zero_from(files, handle, end):
-        return Decoded(records, offsets, end, Why.ZERO_FILL)
+        return DecodedSegment(records, offsets, end, StopReason.ZERO_FILL)
     return decode(read_all(files, handle), number, keep_payloads=False)
 
 
@@ -155,14 +157,14 @@ def _read_records(files: Files, handle: int, number: int, begin: int) -> tuple[l
     """
     records: list[Record] = []
     offsets: list[int] = []
-    end, size, file_bytes = begin, _PIECE_BYTES, files.size(handle)
+    end, size, file_bytes = begin, _SCAN_BYTES, files.size(handle)
     while end < file_bytes:
-        found, places, used, needed = read_run(files.pread(handle, size, end), number, keep_payloads=False)
+        found, places, used, needed = decode_prefix(files.pread(handle, size, end), number, keep_payloads=False)
         records += found
         offsets += [end + place for place in places]
         end += used
         if used:
-            size = _PIECE_BYTES
+            size = _SCAN_BYTES
         elif size < needed <= file_bytes - end:
             size = needed
         else:
@@ -170,97 +172,97 @@ def _read_records(files: Files, handle: int, number: int, begin: int) -> tuple[l
     return records, offsets, end
 
 
-def _read_last(files: Files, handle: int, number: int) -> Decoded:
+def _read_last(files: Files, handle: int, number: int) -> DecodedSegment:
     """Like `decode_file`, but also rewrites the last group, which is not known to have been synced."""
     while True:
         decoded = decode_file(files, handle, number)
-        if decoded.why is Why.DAMAGED or not decoded.offsets:
+        if decoded.stop_reason is StopReason.DAMAGED or not decoded.offsets:
             return decoded
-        begin = group_of(files.pread(handle, HEAD_BYTES, decoded.offsets[-1]))
-        _write_anew(files, handle, begin, decoded.good_until)
-        if _read_records(files, handle, number, begin)[2] == decoded.good_until:
+        begin = group_of(files.pread(handle, HEADER_BYTES, decoded.offsets[-1]))
+        _rewrite(files, handle, begin, decoded.valid_end)
+        if _read_records(files, handle, number, begin)[2] == decoded.valid_end:
             return decoded
         # Part of the group was evicted from the page cache before the rewrite, exposing older data. Decode again.
 
 
-def _write_anew(files: Files, handle: int, begin: int, end: int) -> None:
+def _rewrite(files: Files, handle: int, begin: int, end: int) -> None:
     """Rewrites a range with its current contents, in whole pages, including the group's zero padding."""
     offset, until = begin - begin % PAGE_BYTES, min(page_end(end), files.size(handle))
-    while data := files.pread(handle, min(_PIECE_BYTES, until - offset), offset):
+    while data := files.pread(handle, min(_SCAN_BYTES, until - offset), offset):
         write_all(files, handle, data, offset)
         offset += len(data)
 
 
 def _is_zero_from(files: Files, handle: int, offset: int) -> bool:
-    zeros = bytes(_PIECE_BYTES)
-    while data := files.pread(handle, _PIECE_BYTES, offset):
+    zeros = bytes(_SCAN_BYTES)
+    while data := files.pread(handle, _SCAN_BYTES, offset):
         if data != zeros[: len(data)]:
             return False
         offset += len(data)
     return True
 
 
-def take_segment(opened: OpenedLog, segment: Segment, decoded: Decoded, is_last: bool) -> bool:
+def add_segment(opened: OpenedLog, segment: Segment, decoded: DecodedSegment, is_last: bool) -> bool:
     """Adds a segment's records to `opened`. Returns False for a last segment whose first group never reached disk.
 
     That group holds only the header and state copied from the previous segment, so a previous segment must exist
     (unless this is segment 1).
     """
-    if decoded.why is Why.DAMAGED:
-        raise damage(
+    if decoded.stop_reason is StopReason.DAMAGED:
+        raise corruption_error(
             segment.path,
-            decoded.good_until,
+            decoded.valid_end,
             f"the record there does not match its checksum, while later ones (from offset {decoded.later}) do",
         )
-    if is_last and opened.synced is not None and (segment.number, decoded.good_until) < opened.synced:
+    if is_last and opened.synced is not None and (segment.number, decoded.valid_end) < opened.synced:
         raise Corrupt(
-            f"The log is damaged: file {segment.path}, offset {decoded.good_until}: its records end there,"
+            f"The log is damaged: file {segment.path}, offset {decoded.valid_end}: its records end there,"
             f" but {opened.synced.offset} bytes were on disk.",
-            _end_hint(opened.folder),
+            _end_hint(opened.directory),
         )
     if not decoded.records:
         if is_last and (opened.segments or segment.number == 1):
             return False
-        raise damage(segment.path, 0, "the segment's first record does not match its checksum")
-    _check_head(opened, segment, decoded)
-    _take_records(opened.chart, segment, decoded)
-    segment.end = decoded.good_until
+        raise corruption_error(segment.path, 0, "the segment's first record does not match its checksum")
+    _check_header(opened, segment, decoded)
+    _add_records(opened.log_state, segment, decoded)
+    segment.end = decoded.valid_end
     opened.segments.append(segment)
     return True
 
 
-def _check_head(opened: OpenedLog, segment: Segment, decoded: Decoded) -> None:
+def _check_header(opened: OpenedLog, segment: Segment, decoded: DecodedSegment) -> None:
     """Checks the segment's first record against the segment before it, the last of `opened.segments`."""
-    head = decode_head(decoded.records[0], str(segment.path))
+    head = decode_header(decoded.records[0], str(segment.path))
     if opened.log_id is None:
         opened.log_id = head.log_id
     elif head.log_id != opened.log_id:
-        raise damage(segment.path, 0, "the segment belongs to another log")
+        raise corruption_error(segment.path, 0, "the segment belongs to another log")
     if decoded.records[0].log_index + 1 != segment.first_index:
-        raise damage(
+        raise corruption_error(
             segment.path, 0, f"the segment begins with entry {decoded.records[0].log_index + 1}, unlike its name"
         )
     if opened.segments and head.previous_end != opened.segments[-1].end:
         before = opened.segments[-1]
-        raise damage(
+        raise corruption_error(
             before.path,
             min(before.end, head.previous_end),
             f"its records end at {before.end}, but {head.previous_end} bytes were written",
         )
 
 
-def _take_records(chart: Chart, segment: Segment, decoded: Decoded) -> None:
-    """Adds a segment's records to `chart`. Raises Corrupt with the file and offset."""
+def _add_records(log_state: LogState, segment: Segment, decoded: DecodedSegment) -> None:
+    """Adds a segment's records to `log_state`. Raises Corrupt with the file and offset."""
     for record, offset in zip(decoded.records, decoded.offsets, strict=True):
         try:
-            chart.add_record(record, segment.number, offset)
+            log_state.add_record(record, segment.number, offset)
         except Corrupt as error:
-            raise damage(segment.path, offset, error.message) from error
+            raise corruption_error(segment.path, offset, error.message) from error
 
 
-def _settle_tail(files: Files, handle: int, opened: OpenedLog, segment: Segment, decoded: Decoded) -> None:
+def _repair_tail(files: Files, handle: int, opened: OpenedLog, segment: Segment, decoded: DecodedSegment) -> None:
     """Truncates the last segment's torn tail, if any, and syncs what the previous process may have left unsynced."""
-    if decoded.why is Why.TORN:
+    if decoded.stop_reason is StopReason.TORN:
         opened.broken.append(_copy_tail(files, handle, segment))
         write_zeros(files, handle, segment.end, files.size(handle), _ZERO_BYTES)
         _log.warning(
@@ -280,11 +282,11 @@ def _copy_tail(files: Files, handle: int, segment: Segment) -> Path:
         files.datasync(copy)
     finally:
         files.close(copy)
-    files.sync_folder(segment.path.parent)
+    files.sync_directory(segment.path.parent)
     return copy_path
 
 
-def _drop_unbegun(files: Files, opened: OpenedLog, segment: Segment, data: bytes) -> None:
+def _drop_empty_segment(files: Files, opened: OpenedLog, segment: Segment, data: bytes) -> None:
     """Removes a last segment whose first group never fully reached the disk, so nothing in it was acknowledged.
 
     Its number will be reused, so its records must not remain under that number. The file is renamed to `.broken` if it
@@ -295,7 +297,7 @@ def _drop_unbegun(files: Files, opened: OpenedLog, segment: Segment, data: bytes
     else:
         opened.broken.append(segment.path.with_suffix(".broken"))
         files.rename(segment.path, opened.broken[-1])
-    files.sync_folder(opened.folder)
+    files.sync_directory(opened.directory)
 
 
 class EntryReader:
@@ -321,10 +323,10 @@ class EntryReader:
 
     def _read_some(self, low: int, high: int) -> Iterator[Record]:
         """Yields at least one entry starting at `low`, as far as one batch of anchors reaches."""
-        anchors = self._map.anchors(low, _ANCHORS_AT_ONCE)
+        anchors = self._map.anchors(low, _ANCHOR_BATCH)
         if not anchors or anchors[0].log_index > low:
             raise Corrupt(f"Entry {low} is missing from the log.", DAMAGE_HINT)
-        following = [*anchors[1:], None] if len(anchors) < _ANCHORS_AT_ONCE else anchors[1:]
+        following = [*anchors[1:], None] if len(anchors) < _ANCHOR_BATCH else anchors[1:]
         handle, number = -1, -1
         try:
             for anchor, after in zip(anchors, following, strict=False):
@@ -352,14 +354,18 @@ class EntryReader:
         offset, expected = anchor.offset, anchor.log_index
         while True:
             data = self._files.pread(handle, size, offset)
-            records, offsets, end, needed = read_run(data, anchor.segment)
+            records, offsets, end, needed = decode_prefix(data, anchor.segment)
             for record, at in zip(records, offsets, strict=True):
                 if record.kind >= FIRST_ENTRY_KIND:
                     if record.log_index != expected:
-                        raise damage(self._paths[anchor.segment], offset + at, f"entry {expected} is not there")
+                        raise corruption_error(
+                            self._paths[anchor.segment], offset + at, f"entry {expected} is not there"
+                        )
                     expected += 1
                     yield record
             offset += end
             if not needed or len(data) < size:
-                raise damage(self._paths[anchor.segment], offset, f"entry {expected} does not match its checksum")
+                raise corruption_error(
+                    self._paths[anchor.segment], offset, f"entry {expected} does not match its checksum"
+                )
             size = max(_READ_BYTES, needed)

@@ -32,12 +32,12 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 MAGIC: Final = b"\xf5RwL"
-_HEAD: Final = struct.Struct("<4sIIB3xIIQQ")
+_HEADER: Final = struct.Struct("<4sIIB3xIIQQ")
 _CHECKED: Final = struct.Struct("<IB3xIIQQ")  # the part of the header that the checksum covers
-_BEFORE_CHECKED: Final = _HEAD.size - _CHECKED.size
-HEAD_BYTES: Final = _HEAD.size
-ZERO_HEAD: Final = bytes(HEAD_BYTES)
-LENGTH_LIMIT: Final = 0xFFFF_FFFF
+_BEFORE_CHECKED: Final = _HEADER.size - _CHECKED.size
+HEADER_BYTES: Final = _HEADER.size
+ZERO_HEADER: Final = bytes(HEADER_BYTES)
+MAX_LENGTH: Final = 0xFFFF_FFFF
 
 
 class Kind(IntEnum):
@@ -64,7 +64,7 @@ class Record(NamedTuple):
     payload: bytes = b""
 
 
-class Why(Enum):
+class StopReason(Enum):
     """Why `decode` stopped."""
 
     END = "the bytes end with a whole record"
@@ -73,13 +73,13 @@ class Why(Enum):
     DAMAGED = "bytes that were synced have changed: records of later writes follow them"
 
 
-class Decoded(NamedTuple):
-    """The result of `decode`. `good_until` is the end offset of the last complete record."""
+class DecodedSegment(NamedTuple):
+    """The result of `decode`. `valid_end` is the end offset of the last complete record."""
 
     records: list[Record]
     offsets: list[int]
-    good_until: int
-    why: Why
+    valid_end: int
+    stop_reason: StopReason
     later: int | None = None  # DAMAGED: offset of the valid record of a later write
 
 
@@ -96,19 +96,19 @@ def encode_all(records: Sequence[Record], segment: int, group: int) -> bytes:
     return b"".join([encode(record, segment, group) for record in records])
 
 
-def decode(data: bytes, segment: int, keep_payloads: bool = True) -> Decoded:
+def decode(data: bytes, segment: int, keep_payloads: bool = True) -> DecodedSegment:
     """Decodes all complete records of segment number `segment` and reports why decoding stopped.
 
     `data` is a prefix of the segment. If `keep_payloads` is false, entries are returned with empty payloads.
     """
-    records, offsets, end, _ = read_run(data, segment, keep_payloads)
+    records, offsets, end, _ = decode_prefix(data, segment, keep_payloads)
     later = find_later(data, segment, end)
     if later is not None:
-        return Decoded(records, offsets, end, Why.DAMAGED, later)
-    return Decoded(records, offsets, end, _why(data, segment, end))
+        return DecodedSegment(records, offsets, end, StopReason.DAMAGED, later)
+    return DecodedSegment(records, offsets, end, _stop_reason(data, segment, end))
 
 
-def read_run(data: bytes, segment: int, keep_payloads: bool = True) -> tuple[list[Record], list[int], int, int]:
+def decode_prefix(data: bytes, segment: int, keep_payloads: bool = True) -> tuple[list[Record], list[int], int, int]:
     """Decodes the complete records at the start of `data`, without diagnosing why they end.
 
     Returns (records, offsets, end, minimum size of the next record). The size is 0 if the next record is invalid.
@@ -116,27 +116,27 @@ def read_run(data: bytes, segment: int, keep_payloads: bool = True) -> tuple[lis
     records: list[Record] = []
     offsets: list[int] = []
     offset = 0
-    unpack, checksum, size = _HEAD.unpack_from, google_crc32c.value, len(data)
-    first_dropped = LENGTH_LIMIT if keep_payloads else FIRST_ENTRY_KIND
-    while offset + HEAD_BYTES <= size:
+    unpack, checksum, size = _HEADER.unpack_from, google_crc32c.value, len(data)
+    first_dropped = MAX_LENGTH if keep_payloads else FIRST_ENTRY_KIND
+    while offset + HEADER_BYTES <= size:
         magic, crc, length, kind, _, number, raft_term, log_index = unpack(data, offset)
         if magic != MAGIC or number != segment:
             return records, offsets, offset, 0
-        end = offset + HEAD_BYTES + length
+        end = offset + HEADER_BYTES + length
         if end > size:
-            return records, offsets, offset, HEAD_BYTES + length
+            return records, offsets, offset, HEADER_BYTES + length
         if checksum(data[offset + _BEFORE_CHECKED : end]) != crc:
             return records, offsets, offset, 0
-        payload = data[offset + HEAD_BYTES : end] if kind < first_dropped else b""
+        payload = data[offset + HEADER_BYTES : end] if kind < first_dropped else b""
         records.append(Record(kind, raft_term, log_index, payload))
         offsets.append(offset)
         offset = end
-    return records, offsets, offset, HEAD_BYTES
+    return records, offsets, offset, HEADER_BYTES
 
 
 def group_of(head: bytes) -> int:
     """Returns the `group` field of a record header."""
-    group: int = _HEAD.unpack_from(head)[4]
+    group: int = _HEADER.unpack_from(head)[4]
     return group
 
 
@@ -156,9 +156,9 @@ def find_leftover(data: bytes, segment: int, end: int) -> int | None:
 
 def _find_valid(data: bytes, segment: int, start: int, group_after: int) -> int | None:
     at = data.find(MAGIC, start)
-    while at >= 0 and at + HEAD_BYTES <= len(data):
-        _, crc, length, _, group, number, _, _ = _HEAD.unpack_from(data, at)
-        end = at + HEAD_BYTES + length
+    while at >= 0 and at + HEADER_BYTES <= len(data):
+        _, crc, length, _, group, number, _, _ = _HEADER.unpack_from(data, at)
+        end = at + HEADER_BYTES + length
         if (
             number == segment
             and group_after < group <= at
@@ -170,10 +170,10 @@ def _find_valid(data: bytes, segment: int, start: int, group_after: int) -> int 
     return None
 
 
-def _why(data: bytes, segment: int, end: int) -> Why:
-    head = data[end : end + HEAD_BYTES]
+def _stop_reason(data: bytes, segment: int, end: int) -> StopReason:
+    head = data[end : end + HEADER_BYTES]
     if not head:
-        return Why.END
-    if head == ZERO_HEAD[: len(head)] and find_leftover(data, segment, end) is None:
-        return Why.ZERO_FILL
-    return Why.TORN
+        return StopReason.END
+    if head == ZERO_HEADER[: len(head)] and find_leftover(data, segment, end) is None:
+        return StopReason.ZERO_FILL
+    return StopReason.TORN

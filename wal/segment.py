@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import msgpack
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.wal.record import HEAD_BYTES, Kind, Record
+from rewinddb.wal.record import HEADER_BYTES, Kind, Record
 
 FORMAT_VERSION: Final = 1
 DEFAULT_SEGMENT_BYTES: Final = 64 << 20
@@ -30,7 +30,7 @@ PAGE_BYTES: Final = 4096
 _NAME = re.compile(r"([0-9a-f]{8})-([0-9a-f]{16})\.wal")
 
 
-class SegmentHead(NamedTuple):
+class SegmentHeader(NamedTuple):
     """The payload of a segment's first record."""
 
     log_id: bytes  # the same in all segments of one log
@@ -42,12 +42,12 @@ class SegmentHead(NamedTuple):
         return packed
 
 
-def decode_head(record: Record, where: str) -> SegmentHead:
+def decode_header(record: Record, where: str) -> SegmentHeader:
     """Decodes a segment's first record. `where` names the file in error messages."""
     try:
         version, *fields = msgpack.unpackb(record.payload, raw=False)
         if record.kind == Kind.SEGMENT and version == FORMAT_VERSION:
-            return SegmentHead(*fields)
+            return SegmentHeader(*fields)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise Corrupt(f"{where} begins with a record that is no segment head: {error}.") from error
     raise Corrupt(
@@ -68,7 +68,7 @@ class Segment:
 
 def page_end(end: int) -> int:
     """The end of a group's zero padding: the first page boundary at least a header's length after `end`."""
-    return -(-(end + HEAD_BYTES) // PAGE_BYTES) * PAGE_BYTES
+    return -(-(end + HEADER_BYTES) // PAGE_BYTES) * PAGE_BYTES
 
 
 def segment_name(number: int, first_index: int) -> str:

@@ -1,4 +1,4 @@
-"""Formats the output of `rewinddb log show` and `rewinddb log verify` from the results of `wal.describe`."""
+"""Formats the output of `rewinddb log show` and `rewinddb log verify` from the results of `wal.inspection`."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from rewinddb.wal import describe
+from rewinddb.wal import inspection
 
 
-def show(folder: Path, as_json: bool, from_index: int | None = None, limit: int | None = None) -> Iterator[str]:
+def show(directory: Path, as_json: bool, from_index: int | None = None, limit: int | None = None) -> Iterator[str]:
     """The lines to print: a table, or one JSON array. Raises Corrupt."""
-    effects = describe.describe(folder, from_index, limit)
+    effects = inspection.describe(directory, from_index, limit)
     if as_json:
         yield "["
         before = None
@@ -39,9 +39,9 @@ def _line(effect: dict[str, Any]) -> str:
     ).rstrip()
 
 
-def verify(folder: Path, as_json: bool) -> tuple[bool, str]:
+def verify(directory: Path, as_json: bool) -> tuple[bool, str]:
     """Returns whether the log is intact, and the report to print."""
-    report = describe.verify(folder)
+    report = inspection.verify(directory)
     is_whole = not report["problems"]
     if as_json:
         return is_whole, json.dumps(report, indent=2, ensure_ascii=False)
@@ -53,11 +53,13 @@ def verify(folder: Path, as_json: bool) -> tuple[bool, str]:
         f" {report['records']} records, {report['bytes']} bytes"
     )
     if report["torn_tail"]:
-        lines.append(f"The last write was cut short ({_place(report['torn_tail'])}); a server cuts it when it starts.")
-    lines += [f"DAMAGED: {_place(problem)}: {problem['what']}" for problem in report["problems"]]
+        lines.append(
+            f"The last write was cut short ({_format_location(report['torn_tail'])}); a server cuts it when it starts."
+        )
+    lines += [f"DAMAGED: {_format_location(problem)}: {problem['what']}" for problem in report["problems"]]
     lines.append("The log is whole." if is_whole else "The log is not whole.")
     return is_whole, "\n".join(lines)
 
 
-def _place(place: dict[str, Any]) -> str:
+def _format_location(place: dict[str, Any]) -> str:
     return f"{place['file']}, offset {place['offset']}" if "offset" in place else str(place.get("file", "the log"))

@@ -26,7 +26,7 @@ from rewinddb.wal.segment import parse_name
 _log = logging.getLogger("rewinddb.wal")
 
 NAME: Final = "synced"
-_PLACE: Final = struct.Struct("<IIQ")
+_POSITION: Final = struct.Struct("<IIQ")
 _CRC_BYTES: Final = 4
 
 
@@ -37,33 +37,33 @@ class SyncedEnd(NamedTuple):
     offset: int
 
 
-def read_synced_end(files: Files, folder: Path) -> SyncedEnd | None:
+def read_synced_end(files: Files, directory: Path) -> SyncedEnd | None:
     """Returns the recorded position, or None if the file is missing or cannot be trusted. Raises OSError."""
-    if NAME not in files.names(folder):
+    if NAME not in files.names(directory):
         return None
-    handle = files.open(folder / NAME, writable=False)
+    handle = files.open(directory / NAME, writable=False)
     try:
-        data = files.pread(handle, _CRC_BYTES + _PLACE.size, 0)
-        inode, changed_ns = files.inode(handle), files.changed_ns(handle)
+        data = files.pread(handle, _CRC_BYTES + _POSITION.size, 0)
+        inode, modified_ns = files.inode(handle), files.modified_ns(handle)
     finally:
         files.close(handle)
     place = data[_CRC_BYTES:]
-    if len(place) == _PLACE.size and data == _checked(place):
-        segment, offset, own_inode = _PLACE.unpack(place)
-        is_own = inode == own_inode or _changed_ns(files, folder, segment) > changed_ns
+    if len(place) == _POSITION.size and data == _with_checksum(place):
+        segment, offset, own_inode = _POSITION.unpack(place)
+        is_own = inode == own_inode or _segment_modified_ns(files, directory, segment) > modified_ns
         return SyncedEnd(segment, offset) if is_own else None
     if any(data):
-        _log.warning("%s is damaged, so nothing tells whether the log's end is lost", folder / NAME)
+        _log.warning("%s is damaged, so nothing tells whether the log's end is lost", directory / NAME)
     return None
 
 
-def _changed_ns(files: Files, folder: Path, segment: int) -> int:
+def _segment_modified_ns(files: Files, directory: Path, segment: int) -> int:
     """The modification time of a segment's file, or 0 if there is none."""
-    for name in files.names(folder):
+    for name in files.names(directory):
         if (parse_name(name) or (0,))[0] == segment:
-            handle = files.open(folder / name, writable=False)
+            handle = files.open(directory / name, writable=False)
             try:
-                return files.changed_ns(handle)
+                return files.modified_ns(handle)
             finally:
                 files.close(handle)
     return 0
@@ -72,9 +72,9 @@ def _changed_ns(files: Files, folder: Path, segment: int) -> int:
 class SyncedEndFile:
     """Writes the `synced` file. Failures are only logged, since the log itself is durable."""
 
-    def __init__(self, files: Files, folder: Path) -> None:
+    def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
-        self._path = folder / NAME
+        self._path = directory / NAME
         self._handle = -1
         self._inode = 0
         self._has_failed = False
@@ -85,19 +85,19 @@ class SyncedEndFile:
             if self._handle < 0:
                 self._handle = self._files.open(self._path, writable=True, create=True)
                 self._inode = self._files.inode(self._handle)
-            write_all(self._files, self._handle, _checked(_PLACE.pack(segment, offset, self._inode)), 0)
+            write_all(self._files, self._handle, _with_checksum(_POSITION.pack(segment, offset, self._inode)), 0)
             self._has_failed = False
         except OSError as error:
-            self._tell(error)
+            self._log_failure(error)
 
     def sync(self) -> None:
         """Makes the file durable, for use after the last write."""
         try:
             if self._handle >= 0:
                 self._files.datasync(self._handle)
-                self._files.sync_folder(self._path.parent)
+                self._files.sync_directory(self._path.parent)
         except OSError as error:
-            self._tell(error)
+            self._log_failure(error)
 
     def close(self) -> None:
         """Raises OSError."""
@@ -105,12 +105,12 @@ class SyncedEndFile:
         if handle >= 0:
             self._files.close(handle)
 
-    def _tell(self, error: OSError) -> None:
+    def _log_failure(self, error: OSError) -> None:
         if not self._has_failed:
             self._has_failed = True
             _log.warning("%s cannot be written, so a lost end of the log might not be noticed: %s", self._path, error)
 
 
-def _checked(place: bytes) -> bytes:
+def _with_checksum(place: bytes) -> bytes:
     crc: int = google_crc32c.value(place)
     return crc.to_bytes(_CRC_BYTES, "little") + place

@@ -25,37 +25,30 @@ from queue import SimpleQueue
 from typing import Final
 
 from rewinddb.model.errors import RewindError, SyncFailed
-from rewinddb.wal.chart import EntryMap
-from rewinddb.wal.commands import Close, Done, Group, Item, Release, Roll
-from rewinddb.wal.files import Files, OsFiles, final_error, write_all, write_zeros
+from rewinddb.wal.async_sync import AsyncSyncer, SyncTimer
+from rewinddb.wal.commands import Close, Done, QueueItem, Release, Roll, WrittenGroup
+from rewinddb.wal.disk_full import DiskFullRetry
+from rewinddb.wal.files import Files, OsFiles, fatal_error, write_all, write_zeros
+from rewinddb.wal.log_state import EntryMap
 from rewinddb.wal.reader import EntryReader, OpenedLog
-from rewinddb.wal.record import FIRST_ENTRY_KIND, HEAD_BYTES, Kind, Record, encode
-from rewinddb.wal.released import ReleasedFiles, TakeFile, not_wanted
-from rewinddb.wal.segment import (
-    DEFAULT_SEGMENT_BYTES,
-    LOG_ID_BYTES,
-    Segment,
-    SegmentHead,
-    page_end,
-    segment_name,
-)
-from rewinddb.wal.space import SpaceWait
+from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Kind, Record, encode
+from rewinddb.wal.recycling import RetainSegment, SegmentRecycler, retain_none
+from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, LOG_ID_BYTES, Segment, SegmentHeader, page_end, segment_name
 from rewinddb.wal.synced_end import SyncedEndFile
-from rewinddb.wal.syncs import Syncs, SyncTimes
 
 _log = logging.getLogger("rewinddb.wal")
 
 GROW_BYTES: Final = 1 << 20
 # Zero-fill in chunks: Linux keeps the pages of one write together and visits them all on each later write to any. Such
 # a write takes 9 µs and is accounted as 1 MiB after a 1 MiB fill, but 6 µs and 64 KiB with this chunk size.
-PIECE_BYTES: Final = 64 << 10
+ZERO_FILL_BYTES: Final = 64 << 10
 _ZEROS: Final = bytes(GROW_BYTES)
 SHORT_BYTES: Final = 256 << 10
 """Maximum size of a short group. Checksumming and copying one takes the caller about 0.1 ms."""
 DEFAULT_SPARES: Final = 2
 
 _TRUNCATE: Final = int(Kind.TRUNCATE)
-_VOIDING: Final = (_TRUNCATE, int(Kind.RESTART))  # plain ints, like the kinds of records
+_TRUNCATING: Final = (_TRUNCATE, int(Kind.RESTART))  # plain ints, like the kinds of records
 
 
 class LogWriter:
@@ -72,44 +65,44 @@ class LogWriter:
         *,
         files: Files | None = None,
         segment_bytes: int = DEFAULT_SEGMENT_BYTES,
-        spares_kept: int = DEFAULT_SPARES,
-        syncs: Syncs | None = None,
+        max_spares: int = DEFAULT_SPARES,
+        syncs: AsyncSyncer | None = None,
         on_failure: Callable[[RewindError], None] | None = None,
-        take_released: TakeFile = not_wanted,
+        retain_segment: RetainSegment = retain_none,
     ) -> None:
         self.failed: RewindError | None = None
         self.synced_groups = 0
-        self.entry_map: EntryMap = opened.chart.map
+        self.entry_map: EntryMap = opened.log_state.map
         self.log_id = opened.log_id or os.urandom(LOG_ID_BYTES)
         self.paths = {segment.number: segment.path for segment in opened.segments}
-        self._folder = opened.folder
+        self._directory = opened.directory
         self._files = files or OsFiles()
         self._segment_bytes = segment_bytes
-        self._released = ReleasedFiles(self._files, opened.folder, opened.spares, spares_kept, take_released)
+        self._released = SegmentRecycler(self._files, opened.directory, opened.spares, max_spares, retain_segment)
         self._on_failure = on_failure
         self._segments = list(opened.segments)
-        self._last = (opened.chart.last_index, opened.chart.last_term)
-        conf_states = opened.chart.conf_states
+        self._last = (opened.log_state.last_index, opened.log_state.last_term)
+        conf_states = opened.log_state.conf_states
         self._carried: dict[int, Record | None] = {
-            Kind.HARD_STATE: opened.chart.hard_state,
+            Kind.HARD_STATE: opened.log_state.hard_state,
             Kind.CONF_STATE: conf_states[-1] if conf_states else None,
         }
-        self._synced_end = SyncedEndFile(self._files, opened.folder)
+        self._synced_end = SyncedEndFile(self._files, opened.directory)
         self._handle = -1
         self._size = 0  # of the open file
-        self._head_end = 0  # end of the open segment's header group; 0 if this process did not create the segment
-        self._queue: SimpleQueue[Item] = SimpleQueue()
+        self._header_end = 0  # end of the open segment's header group; 0 if this process did not create the segment
+        self._queue: SimpleQueue[QueueItem] = SimpleQueue()
         self._bytes_in = 0  # written by the caller's thread only
         self._bytes_out = 0  # written by the thread that is writing the log
         self._syncs = syncs
-        self.sync_times = SyncTimes()
-        self._under_way: Group | None = None  # the group whose asynchronous sync is in flight
-        self._held: list[Item] = []  # items waiting for that sync or for the writer thread to go idle
-        self._given = 0  # items put into the queue; written by the caller's thread only
+        self.sync_times = SyncTimer()
+        self._in_flight: WrittenGroup | None = None  # the group whose asynchronous sync is in flight
+        self._held: list[QueueItem] = []  # items waiting for that sync or for the writer thread to go idle
+        self._enqueued = 0  # items put into the queue; written by the caller's thread only
         self._finished = 0  # items completed; written by the writer thread only. The caller may write when all are
         self._is_closed = False
-        self.space = SpaceWait(opened.folder, self._make_room)
-        self._may_go = 0  # entries before it are no longer needed
+        self.space = DiskFullRetry(opened.directory, self._free_space)
+        self._release_index = 0  # entries before it are no longer needed
         self._thread = threading.Thread(target=self._run, name="log-writer", daemon=True)
 
     def start(self) -> None:
@@ -140,16 +133,16 @@ class LogWriter:
         for record in records:
             size += len(record[3])
         self._bytes_in += size
-        if self._under_way is not None or self._held:
+        if self._in_flight is not None or self._held:
             self._held.append((records, on_synced))
-        elif self._given == self._finished:
+        elif self._enqueued == self._finished:
             if not self._write_short([(records, on_synced)]):
-                self._hand_to_thread((records, on_synced))
+                self._enqueue((records, on_synced))
         elif self._syncs is None or size > SHORT_BYTES:
-            self._hand_to_thread((records, on_synced))
+            self._enqueue((records, on_synced))
         else:  # queueing this would keep the writer thread busy for as long as appends keep arriving
             self._held.append((records, on_synced))
-            self._thread_rests()
+            self._resume_if_idle()
 
     def truncate_after(self, index: int, raft_term: int) -> None:
         """Invalidates the entries after `index`. `raft_term` is the term of entry `index`."""
@@ -157,66 +150,66 @@ class LogWriter:
 
     def release_before(self, index: int) -> None:
         """Releases the sealed segments all of whose entries are before `index`."""
-        self._may_go = max(self._may_go, index)
-        self._in_order(Release(index))
+        self._release_index = max(self._release_index, index)
+        self._submit(Release(index))
 
     def drop_spares(self) -> None:
         """Deletes the spare files and stops recycling released segments."""
-        self._released.keep_none()
-        self._in_order(Release(0))
+        self._released.stop_recycling()
+        self._submit(Release(0))
 
     def roll(self) -> None:
         """Seals the open segment after what is queued and begins a new one."""
-        self._in_order(Roll())
+        self._submit(Roll())
 
     def close(self, wait: bool = True) -> None:
         """Writes the queued records and stops the thread, without sealing the segment."""
         if not self._is_closed:
             self._is_closed = True
             self.space.end()
-            self._in_order(Close())
+            self._submit(Close())
         if wait and self._thread.is_alive() and threading.current_thread() is not self._thread:
-            if self._syncs is not None and self._syncs.is_here:
-                self._hand_over()
+            if self._syncs is not None and self._syncs.is_completion_thread:
+                self._enqueue_held()
             self._thread.join()
 
     # -- the caller's thread: short groups
 
-    def _in_order(self, command: Item) -> None:
-        if self._under_way is not None or self._held:
+    def _submit(self, command: QueueItem) -> None:
+        if self._in_flight is not None or self._held:
             self._held.append(command)
         else:
-            self._hand_to_thread(command)
+            self._enqueue(command)
 
-    def _hand_to_thread(self, item: Item) -> None:
+    def _enqueue(self, item: QueueItem) -> None:
         """Queues an item for the writer thread. No asynchronous sync may be in flight."""
-        self._given += 1
+        self._enqueued += 1
         self._queue.put(item)
 
-    def _thread_rests(self) -> None:
+    def _resume_if_idle(self) -> None:
         """Resumes the held items if no write is in progress. Catches all errors, which the loop would only log."""
         try:
-            if self._held and self._under_way is None and self._given == self._finished:
-                self._go_on()
+            if self._held and self._in_flight is None and self._enqueued == self._finished:
+                self._write_held()
         except Exception as error:
             self._stop(error)
 
-    def _go_on(self) -> None:
+    def _write_held(self) -> None:
         """Writes the held items, as a short group or through the thread. Does nothing once the log has failed."""
         held, self._held = self._held, []
         if self.failed is None and not self._write_short(held):
             for item in held:
-                self._hand_to_thread(item)
+                self._enqueue(item)
 
-    def _hand_over(self) -> None:
+    def _enqueue_held(self) -> None:
         """Waits for any asynchronous sync, then passes all held items to the writer thread."""
-        while self._under_way is not None and self._syncs is not None:
+        while self._in_flight is not None and self._syncs is not None:
             self._syncs.wait()
         held, self._held = self._held, []
         for item in held:
-            self._hand_to_thread(item)
+            self._enqueue(item)
 
-    def _write_short(self, items: Sequence[Item]) -> bool:
+    def _write_short(self, items: Sequence[QueueItem]) -> bool:
         """Writes `items` and starts an async sync. Returns False unless they are a short group that fits the file."""
         syncs = self._syncs
         if syncs is None or self._handle < 0:
@@ -228,38 +221,38 @@ class LogWriter:
             if type(item) is not tuple:
                 return False
             for record in item[0]:
-                if record[0] in _VOIDING:
+                if record[0] in _TRUNCATING:
                     return False
                 size += len(record[3])
             records += item[0]
             if item[1] is not None:
                 callbacks.append(item[1])
-        until = self._segments[-1].end + size + len(records) * HEAD_BYTES
-        if size > SHORT_BYTES or until + HEAD_BYTES > self._segment_bytes or page_end(until) > self._size:
+        until = self._segments[-1].end + size + len(records) * HEADER_BYTES
+        if size > SHORT_BYTES or until + HEADER_BYTES > self._segment_bytes or page_end(until) > self._size:
             return False
         try:
-            end, notes = self._write(records)
-            self._under_way = group = Group(end, notes, size, callbacks)
-            if not syncs.begin(self._handle, self.sync_times.told(partial(self._short_synced, group))):
-                self._under_way = None
-                self._hand_to_thread(group)
+            end, positions = self._write(records)
+            self._in_flight = group = WrittenGroup(end, positions, size, callbacks)
+            if not syncs.begin(self._handle, self.sync_times.time_async(partial(self._short_synced, group))):
+                self._in_flight = None
+                self._enqueue(group)
         except Exception as error:
-            self._under_way = None
+            self._in_flight = None
             if self.space.may_wait(error):
                 return False  # the writer thread waits for space
             self._stop(error)
         return True
 
-    def _short_synced(self, group: Group, error: OSError | None) -> None:
+    def _short_synced(self, group: WrittenGroup, error: OSError | None) -> None:
         """Completes an asynchronous sync. Held items go first, because the callbacks may append more records."""
-        self._under_way = None
+        self._in_flight = None
         try:
             if error is not None:
                 raise error
-            self._settle(group.end, group.notes)
+            self._mark_synced(group.end, group.positions)
             self._bytes_out += group.size
             if self._held:
-                self._go_on()
+                self._write_held()
             for done in group.callbacks:
                 done()
         except Exception as failure:
@@ -307,16 +300,16 @@ class LogWriter:
                 self._write_group(records, callbacks)
                 self._finished += taken
                 if self._held and self._syncs is not None:  # the caller makes the same check after holding an item
-                    self._syncs.soon(self._thread_rests)
+                    self._syncs.soon(self._resume_if_idle)
                 return True
             item = queue.get()
         return False
 
-    def _execute(self, command: Item) -> bool:
+    def _execute(self, command: QueueItem) -> bool:
         """Returns False after a `Close`."""
-        if isinstance(command, Group):
-            self.sync_times.take(self._files.datasync, self._handle)
-            self._settle(command.end, command.notes)
+        if isinstance(command, WrittenGroup):
+            self.sync_times.time_blocking(self._files.datasync, self._handle)
+            self._mark_synced(command.end, command.positions)
             self._bytes_out += command.size
             for done in command.callbacks:
                 done()
@@ -342,14 +335,14 @@ class LogWriter:
             self._open_last()
         begun, offset = 0, self._segments[-1].end
         for at, record in enumerate(records):
-            size = HEAD_BYTES + len(record[3])
-            has_place = offset + size + HEAD_BYTES <= self._segment_bytes or offset <= self._head_end
-            if not has_place or record[0] in _VOIDING:
+            size = HEADER_BYTES + len(record[3])
+            has_place = offset + size + HEADER_BYTES <= self._segment_bytes or offset <= self._header_end
+            if not has_place or record[0] in _TRUNCATING:
                 self._write_synced(records[begun:at])
                 begun = at
                 if not has_place:
                     self._begin_segment()
-                if record[0] in _VOIDING:
+                if record[0] in _TRUNCATING:
                     self.entry_map.truncate_after(record[2] if record[0] == _TRUNCATE else -1)
                 offset = self._segments[-1].end
             offset += size
@@ -360,14 +353,14 @@ class LogWriter:
         if not records:
             return
         begun = self._segments[-1].end
-        end, notes = self.space.patiently(lambda: self._write(records))
+        end, positions = self.space.retry(lambda: self._write(records))
         until = page_end(end)
         if until > self._size:
             # More large groups are likely to follow a large one, and each chunk has to reacquire the GIL.
-            piece_bytes = PIECE_BYTES if end - begun < PIECE_BYTES else GROW_BYTES
-            self.space.patiently(lambda: self._grow(until, piece_bytes))
-        self.sync_times.take(self._files.datasync, self._handle)
-        self._settle(end, notes)
+            chunk_bytes = ZERO_FILL_BYTES if end - begun < ZERO_FILL_BYTES else GROW_BYTES
+            self.space.retry(lambda: self._grow(until, chunk_bytes))
+        self.sync_times.time_blocking(self._files.datasync, self._handle)
+        self._mark_synced(end, positions)
 
     # -- the caller and the thread
 
@@ -377,14 +370,14 @@ class LogWriter:
         number, group = segment.number, segment.end
         offset = group
         parts: list[bytes] = []
-        notes: list[tuple[int, int]] = []
+        positions: list[tuple[int, int]] = []
         for record in records:
             data = encode(record, number, group)
             kind, raft_term, index, _ = record
             if kind >= FIRST_ENTRY_KIND:
-                notes.append((index, offset))
+                positions.append((index, offset))
                 self._last = (index, raft_term)
-            elif kind in _VOIDING:
+            elif kind in _TRUNCATING:
                 self._last = (index, raft_term)
             elif kind in self._carried:
                 self._carried[kind] = record
@@ -392,16 +385,16 @@ class LogWriter:
             offset += len(data)
         parts.append(_ZEROS[: page_end(offset) - offset])
         write_all(self._files, self._handle, b"".join(parts), group)
-        return offset, notes
+        return offset, positions
 
-    def _settle(self, end: int, notes: list[tuple[int, int]]) -> None:
+    def _mark_synced(self, end: int, positions: list[tuple[int, int]]) -> None:
         """Updates the segment end and the entry index after a group has been synced."""
         segment = self._segments[-1]
         segment.end = end
         self._synced_end.note(segment.number, end)
         self.synced_groups += 1
         note, number = self.entry_map.note, segment.number
-        for index, offset in notes:
+        for index, offset in positions:
             note(index, number, offset)
 
     def _stop(self, error: Exception) -> None:
@@ -409,7 +402,7 @@ class LogWriter:
         if self.failed is not None:
             return
         if isinstance(error, OSError):
-            failed = final_error(error, self._folder)
+            failed = fatal_error(error, self._directory)
             _log.error("%s", failed)
         else:
             failed = SyncFailed(f"The log writer stopped: {error!r}.", "Restart the server and report this.")
@@ -422,10 +415,10 @@ class LogWriter:
             except Exception:
                 _log.critical("nobody could be told that the log has failed", exc_info=True)
 
-    def _grow(self, until: int, piece_bytes: int) -> None:
+    def _grow(self, until: int, chunk_bytes: int) -> None:
         """Zero-fills the file one step ahead of `until`, the end of what has been written."""
         size = max(until, min(self._size + GROW_BYTES, self._segment_bytes))
-        write_zeros(self._files, self._handle, until, size, piece_bytes)
+        write_zeros(self._files, self._handle, until, size, chunk_bytes)
         self._size = size
 
     def _mark_end(self) -> None:
@@ -440,7 +433,7 @@ class LogWriter:
     def _roll(self) -> None:
         if self._handle < 0:
             self._open_last()
-        if self._segments[-1].end > self._head_end:
+        if self._segments[-1].end > self._header_end:
             self._begin_segment()
 
     def _open_last(self) -> None:
@@ -455,28 +448,28 @@ class LogWriter:
         before = self._segments[-1] if self._segments else None
         number = before.number + 1 if before else 1
         index, raft_term = self._last
-        path = self._folder / segment_name(number, index + 1)
-        if self._released.use_again(path):
+        path = self._directory / segment_name(number, index + 1)
+        if self._released.reuse(path):
             handle = self._files.open(path, writable=True)
         else:
-            handle = self.space.patiently(lambda: self._files.open(path, writable=True, create=True))
+            handle = self.space.retry(lambda: self._files.open(path, writable=True, create=True))
         if self._handle >= 0:
             self._files.close(self._handle)
         self._handle, self._size = handle, self._files.size(handle)
-        self._files.sync_folder(self._folder)
-        head = SegmentHead(self.log_id, time.time_ns() // 1_000_000, before.end if before else 0)
+        self._files.sync_directory(self._directory)
+        head = SegmentHeader(self.log_id, time.time_ns() // 1_000_000, before.end if before else 0)
         first = Record(Kind.SEGMENT, raft_term, index, head.encode())
         segment = Segment(number, index + 1, path, 0)
         self.paths[number] = path
         self._segments.append(segment)
         self._write_synced([first, *filter(None, self._carried.values())])
-        self._head_end = segment.end
+        self._header_end = segment.end
         return segment
 
-    def _make_room(self) -> None:
+    def _free_space(self) -> None:
         """Frees space while the thread waits for it, by running early any release that is still queued."""
-        self._released.keep_none()
-        self._release(self._may_go)
+        self._released.stop_recycling()
+        self._release(self._release_index)
 
     def _release(self, index: int) -> None:
         """Removes segments oldest first, syncing each removal before the next so that a crash leaves no gap."""
@@ -487,4 +480,4 @@ class LogWriter:
             self._released.add(segment, has_usual_size=segment.end <= self._segment_bytes)
             del self._segments[0]
             del self.paths[segment.number]
-            self._files.sync_folder(self._folder)
+            self._files.sync_directory(self._directory)

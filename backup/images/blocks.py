@@ -11,11 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from rewinddb.backup.vaults.manifest import Block, TableImage
+from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.sealing import content_hash, decompress, open_sealed
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import Corrupt, UnfitArchive
-from rewinddb.model.packed_rows import rows_in
+from rewinddb.model.packed_rows import decode_rows
 
 Found = TypeVar("Found")
 
@@ -25,7 +25,7 @@ READ_AHEAD: Final = 4  # blocks fetched and decompressed while one is being used
 class BlockContent(NamedTuple):
     """A block's content: `packed` is its zstd frame, if it is compressed, and `plain` the uncompressed bytes."""
 
-    block: Block
+    block: ImageBlock
     packed: bytes | None
     plain: bytes
 
@@ -33,7 +33,7 @@ class BlockContent(NamedTuple):
         """Returns (keys, rows). Raises UnfitArchive if the row count differs from the manifest."""
         block = self.block
         try:
-            keys, rows = rows_in(self.plain)
+            keys, rows = decode_rows(self.plain)
         except Corrupt as error:
             raise UnfitArchive(f"{block.name} is not a block of rows: {error.message}.") from error
         if len(rows) != block.rows:
@@ -41,7 +41,7 @@ class BlockContent(NamedTuple):
         return keys, rows
 
 
-def read_content(vault: Vault, block: Block) -> BlockContent:
+def read_content(vault: Vault, block: ImageBlock) -> BlockContent:
     """Reads a block. Raises UnfitArchive if a hash does not match."""
     stored = vault.get_stored(block.name, block.sha256)
     body, is_compressed = open_sealed(block.name, stored, vault.keyring, is_known=True)
@@ -51,12 +51,14 @@ def read_content(vault: Vault, block: Block) -> BlockContent:
     return BlockContent(block, body if is_compressed else None, plain)
 
 
-def read_block(vault: Vault, block: Block) -> tuple[list[bytes], list[bytes]]:
+def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes]]:
     """Returns (keys, rows) of a block."""
     return read_content(vault, block).rows()
 
 
-def read_ahead(read: Callable[[Vault, Block], Found], vault: Vault, blocks: Sequence[Block]) -> Iterator[Found]:
+def read_ahead(
+    read: Callable[[Vault, ImageBlock], Found], vault: Vault, blocks: Sequence[ImageBlock]
+) -> Iterator[Found]:
     """Yields `read(vault, block)` for each block in order, prefetching in threads."""
     with ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault") as pool:
         under_way = deque(pool.submit(read, vault, block) for block in blocks[:READ_AHEAD])

@@ -20,10 +20,10 @@ from rewinddb.backup.vaults.vault_contents import IMAGES
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.model.near_names import did_you_mean
-from rewinddb.model.scratch import is_scratch
-from rewinddb.storage.documents import creation_effects
-from rewinddb.storage.image import Image
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.suggestions import did_you_mean
+from rewinddb.storage.catalog_documents import creation_effects
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool
     return kept
 
 
-def left_out(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str], ...]:
+def excluded_tables(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str], ...]:
     """Returns the IDs and names of the tables that are not in `tables`."""
     ids = {table.table_id for table in tables}
     return tuple(
@@ -90,14 +90,14 @@ def left_out(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str]
     )
 
 
-class Captured(NamedTuple):
+class CaptureResult(NamedTuple):
     """A completed base backup and the hash of its stored manifest."""
 
     manifest: ImageManifest
     sha256: str
 
 
-def capture(image: Image, vault: Vault, order: CaptureRequest, progress: Progress) -> Captured:
+def capture(image: CheckpointReader, vault: Vault, order: CaptureRequest, progress: Progress) -> CaptureResult:
     """Stores a base backup of a checkpoint. Raises VaultUnavailable, UnfitArchive or Corrupt.
 
     On failure it tries to delete the partial backup, so that a full vault still has room for the log.
@@ -110,7 +110,7 @@ def capture(image: Image, vault: Vault, order: CaptureRequest, progress: Progres
         raise
 
 
-def _capture(image: Image, vault: Vault, order: CaptureRequest, progress: Progress) -> Captured:
+def _capture(image: CheckpointReader, vault: Vault, order: CaptureRequest, progress: Progress) -> CaptureResult:
     began_s = time.monotonic()
     tables = selected_tables(image.catalog, order.selection)
     folder = f"{IMAGES}/{order.image}"
@@ -129,11 +129,11 @@ def _capture(image: Image, vault: Vault, order: CaptureRequest, progress: Progre
         tables=tuple(images),
         parent=order.parent,
         next_id=image.catalog.next_id,
-        left_out=left_out(image.catalog, tables),
+        left_out=excluded_tables(image.catalog, tables),
     )
     name = f"{folder}/manifest"
     text = encode(manifest)
     sha256, _ = vault.put(name, text)
     if vault.get(name, sha256) != text:
         raise UnfitArchive(f"The manifest {name} does not read back as it was written.")
-    return Captured(manifest, sha256)
+    return CaptureResult(manifest, sha256)

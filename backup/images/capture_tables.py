@@ -15,50 +15,55 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from rewinddb.backup.images.packing import (
+from rewinddb.backup.images.block_writer import (
     BlockWriter,
-    Stored,
-    begin_worker,
-    end_at_once,
-    interrupts_held,
-    spare_workers,
+    StoredBlock,
+    init_worker,
+    kill_pool,
+    sigint_blocked,
+    spare_worker_count,
     worker_vault,
 )
-from rewinddb.backup.key_ranges import KeyRange, KeyRanges
+from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.storage.image import Image
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 BLOCK_BYTES: Final = 4 << 20
 RANGE_BYTES: Final = 16 << 20  # bytes read from a key range before an idle process may take the rest
 RANGE_BLOCKS: Final = 100  # block numbers reserved per range, which has at most RANGE_BYTES / BLOCK_BYTES + 1 blocks
-APART_ROWS: Final = 100_000  # with fewer rows, worker processes cost more than they save
-APART_BYTES_PER_S: Final = 64 << 20  # below this rate limit, one process is fast enough
-SIGN_OF_LIFE_S: Final = 5.0
+MIN_PARALLEL_ROWS: Final = 100_000  # with fewer rows, worker processes cost more than they save
+MIN_PARALLEL_BYTES_PER_S: Final = 64 << 20  # below this rate limit, one process is fast enough
+HEARTBEAT_INTERVAL_S: Final = 5.0
 
 Progress = Callable[[str, int, int], None]
 """Called periodically with (table name, rows done, bytes done)."""
 
 
 def capture_tables(
-    image: Image, vault: Vault, tables: Sequence[Table], folder: str, max_bytes_per_s: int, progress: Progress
+    image: CheckpointReader,
+    vault: Vault,
+    tables: Sequence[Table],
+    folder: str,
+    max_bytes_per_s: int,
+    progress: Progress,
 ) -> list[TableImage]:
-    """Stores the blocks of `tables` under `folder` in the vault. `max_bytes_per_s` is 0 for no limit.
+    """Stores the blocks of `tables` under `directory` in the vault. `max_bytes_per_s` is 0 for no limit.
 
     Raises VaultUnavailable, UnfitArchive or Corrupt.
     """
-    found: dict[int, list[Stored]] = {table.table_id: [] for table in tables}
-    for stored in _Capture(image, vault, tables, folder, max_bytes_per_s, progress).run():
+    found: dict[int, list[StoredBlock]] = {table.table_id: [] for table in tables}
+    for stored in _ParallelCapture(image, vault, tables, folder, max_bytes_per_s, progress).run():
         found[stored.table_id].append(stored)
     for table in tables:
         if found[table.table_id]:
-            vault.settle(f"{folder}/{table.uuid}")
+            vault.sync(f"{folder}/{table.uuid}")
     return [_table_image(image, table, found[table.table_id]) for table in tables]
 
 
-def _table_image(image: Image, table: Table, stored: list[Stored]) -> TableImage:
+def _table_image(image: CheckpointReader, table: Table, stored: list[StoredBlock]) -> TableImage:
     """Builds a table's manifest entry with its blocks in key order. Raises UnfitArchive if rows are missing."""
     stored.sort(key=lambda one: one.low)
     rows, counted = sum(one.block.rows for one in stored), image.count(table.table_id)
@@ -76,17 +81,17 @@ def _table_image(image: Image, table: Table, stored: list[Stored]) -> TableImage
     )
 
 
-class Read(NamedTuple):
+class RangeResult(NamedTuple):
     """Result of one read: the blocks (of any range) uploaded meanwhile, and the key at which the range continues."""
 
-    arrived: list[Stored]
+    arrived: list[StoredBlock]
     rest: bytes | None
 
 
 class RangeReader:
     """Reads key ranges in one process and uploads them, within a rate limit."""
 
-    def __init__(self, image: Image, vault: Vault, folders: dict[int, str], bytes_per_s: int) -> None:
+    def __init__(self, image: CheckpointReader, vault: Vault, folders: dict[int, str], bytes_per_s: int) -> None:
         """`folders` maps table IDs to directories in the vault. `bytes_per_s` is 0 for no limit."""
         self._image = image
         self._writer = BlockWriter(vault)
@@ -95,12 +100,12 @@ class RangeReader:
         self._bytes = 0
         self._began_s = time.monotonic()
 
-    def read(self, key_range: KeyRange, tell: Callable[[int, int], None]) -> Read:
+    def read(self, key_range: KeyRange, tell: Callable[[int, int], None]) -> RangeResult:
         """Reads about RANGE_BYTES from the start of a range and starts uploading its blocks.
 
         Calls `tell(rows, bytes)` after each block, and periodically while throttled.
         """
-        arrived: list[Stored] = []
+        arrived: list[StoredBlock] = []
         size = 0
         blocks = self._image.blocks(key_range.table_id, key_range.low, BLOCK_BYTES, key_range.high)
         for number, (table_id, keys, rows) in enumerate(blocks, key_range.number * RANGE_BLOCKS):
@@ -110,10 +115,10 @@ class RangeReader:
             tell(len(rows), row_bytes)
             self._wait_for_limit(row_bytes, lambda: tell(0, 0))
             if size >= RANGE_BYTES:
-                return Read(arrived, keys[-1] + b"\0")
-        return Read(arrived, None)
+                return RangeResult(arrived, keys[-1] + b"\0")
+        return RangeResult(arrived, None)
 
-    def finish(self) -> list[Stored]:
+    def finish(self) -> list[StoredBlock]:
         """Waits for the remaining uploads."""
         return self._writer.finish()
 
@@ -123,19 +128,19 @@ class RangeReader:
             ahead_s = self._bytes / self._bytes_per_s - (time.monotonic() - self._began_s)
             if ahead_s <= 0:
                 return
-            time.sleep(min(ahead_s, SIGN_OF_LIFE_S))
+            time.sleep(min(ahead_s, HEARTBEAT_INTERVAL_S))
             tell()
 
     def close(self) -> None:
         self._writer.close()
 
 
-class _Capture:
+class _ParallelCapture:
     """One backup run and its worker processes."""
 
     def __init__(
         self,
-        image: Image,
+        image: CheckpointReader,
         vault: Vault,
         tables: Sequence[Table],
         folder: str,
@@ -145,25 +150,25 @@ class _Capture:
         self._progress = progress
         self._lock = threading.Lock()
         self._rows = self._bytes = 0
-        self._stored: list[Stored] = []
+        self._stored: list[StoredBlock] = []
         self._names = {table.table_id: table.name for table in tables}
         self._errors: list[Exception] = []
         largest_first = sorted(tables, key=lambda table: -image.count(table.table_id))
         ranges = [(table.table_id, *span) for table in largest_first if (span := image.span(table.table_id))]
-        is_large = sum(image.count(table.table_id) for table in tables) >= APART_ROWS
-        is_fast = not 0 < max_bytes_per_s < APART_BYTES_PER_S
-        workers = spare_workers() if is_large and is_fast else 0
+        is_large = sum(image.count(table.table_id) for table in tables) >= MIN_PARALLEL_ROWS
+        is_fast = not 0 < max_bytes_per_s < MIN_PARALLEL_BYTES_PER_S
+        workers = spare_worker_count() if is_large and is_fast else 0
         share = -(-max_bytes_per_s // (1 + workers))
-        self._ranges = KeyRanges(ranges, 1 + workers)
+        self._ranges = KeyRangeQueue(ranges, 1 + workers)
         folders = {table.table_id: f"{folder}/{table.uuid}" for table in tables}
         self._reader = RangeReader(image, vault, folders, share)
-        begin = (vault, image.folder, folders, share)
-        self._workers = [ProcessPoolExecutor(1, get_context("spawn"), _begin, begin) for _ in range(workers)]
+        begin = (vault, image.directory, folders, share)
+        self._workers = [ProcessPoolExecutor(1, get_context("spawn"), _init_reader, begin) for _ in range(workers)]
         self._drivers = [
             threading.Thread(target=self._drive, name="worker", args=(worker,), daemon=True) for worker in self._workers
         ]
 
-    def run(self) -> list[Stored]:
+    def run(self) -> list[StoredBlock]:
         """Stores all blocks and returns them in no particular order."""
         try:
             for driver in self._drivers:
@@ -178,7 +183,7 @@ class _Capture:
         except BaseException:
             self._ranges.end()
             for worker in self._workers:
-                end_at_once(worker)
+                kill_pool(worker)
             raise
         finally:
             self._reader.close()
@@ -190,20 +195,20 @@ class _Capture:
         """Feeds key ranges to one worker process. Runs in a thread."""
         try:
             while (key_range := self._ranges.next_range()) is not None:
-                with interrupts_held():  # the first submission starts the process
-                    reading = worker.submit(_read_apart, key_range)
+                with sigint_blocked():  # the first submission starts the process
+                    reading = worker.submit(_read_in_worker, key_range)
                 read, rows, size = reading.result()
                 self._progress_of(key_range)(rows, size)
                 self._take_in(key_range, read)
-            self._stored += worker.submit(_finish_apart).result()
+            self._stored += worker.submit(_finish_in_worker).result()
         except (BrokenProcessPool, CancelledError):
             self._fail(RewindError("A process that packed rows has ended unexpectedly."))
         except Exception as error:
             self._fail(error)
 
-    def _take_in(self, key_range: KeyRange, read: Read) -> None:
+    def _take_in(self, key_range: KeyRange, read: RangeResult) -> None:
         self._stored += read.arrived
-        self._ranges.give_back(key_range, read.rest)
+        self._ranges.complete(key_range, read.rest)
 
     def _fail(self, error: Exception) -> None:
         self._errors.append(error)
@@ -223,13 +228,13 @@ class _Capture:
 _READER: RangeReader | None = None  # set in worker processes
 
 
-def _begin(vault: Vault, checkpoint: Path, folders: dict[int, str], bytes_per_s: int) -> None:
+def _init_reader(vault: Vault, checkpoint: Path, folders: dict[int, str], bytes_per_s: int) -> None:
     global _READER
-    begin_worker(vault)
-    _READER = RangeReader(Image(checkpoint), worker_vault(), folders, bytes_per_s)
+    init_worker(vault)
+    _READER = RangeReader(CheckpointReader(checkpoint), worker_vault(), folders, bytes_per_s)
 
 
-def _read_apart(key_range: KeyRange) -> tuple[Read, int, int]:
+def _read_in_worker(key_range: KeyRange) -> tuple[RangeResult, int, int]:
     """Reads a range in a worker process. Returns the result and the numbers of rows and bytes read."""
     assert _READER is not None
     told: list[tuple[int, int]] = []
@@ -237,6 +242,6 @@ def _read_apart(key_range: KeyRange) -> tuple[Read, int, int]:
     return read, sum(rows for rows, _ in told), sum(size for _, size in told)
 
 
-def _finish_apart() -> list[Stored]:
+def _finish_in_worker() -> list[StoredBlock]:
     assert _READER is not None
     return _READER.finish()

@@ -14,19 +14,19 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from rewinddb.backup.images.soundness import CHECKS, Progress, damaged_among
-from rewinddb.backup.vaults.access import PlaceLost
-from rewinddb.backup.vaults.history_choice import only_history
+from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
+from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.plan_expiry import (
+from rewinddb.backup.vaults.retention import (
     DAY_MS,
-    Expiry,
-    Policy,
+    ExpiryPlan,
+    RetentionPolicy,
     StillRequired,
     check_deletion,
-    counted,
     plan_expiry,
-    requirements,
+    qualifying_images,
+    required_images,
 )
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import Vault
@@ -34,104 +34,104 @@ from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
     IMAGES,
     VaultContents,
-    look,
+    list_contents,
     manifest_name,
     missing_blocks,
-    note_expired,
     read_manifest,
+    record_expired_index,
     unfinished_images,
 )
-from rewinddb.backup.vaults.vault_time import dated, end_of
+from rewinddb.backup.vaults.vault_time import listing_end_ms, with_corrected_times
 from rewinddb.model.errors import UnfitArchive
 
-LEFT_OVER_MS: Final = 2 * DAY_MS  # age at which a backup without a manifest counts as abandoned
+ABANDONED_AFTER_MS: Final = 2 * DAY_MS  # age at which a backup without a manifest counts as abandoned
 _STAMP: Final = re.compile(r"(\d{8}T\d{6}Z)-")
 
 
 @dataclass(frozen=True, slots=True)
-class Expired:
+class ExpiryResult:
     """What was deleted, or would be in a dry run. `leftovers` are base backups that were never finished."""
 
-    expiry: Expiry
+    expiry: ExpiryPlan
     leftovers: tuple[str, ...]
 
 
 def expire(
     vault: Vault,
-    policy: Policy,
+    policy: RetentionPolicy,
     now_ms: int,
     dry_run: bool = False,
     running_since_ms: int | None = None,
     progress: Progress = lambda what, done, total: None,
-) -> Expired:
+) -> ExpiryResult:
     """Applies a retention policy. Raises VaultUnavailable, or UnfitArchive while a base backup is damaged.
 
     Args:
         now_ms: the current time; capped at the end of the vault's log.
         running_since_ms: start time of the oldest running backup, if any. A backup may take days.
     """
-    contents = _look(vault)
-    now_ms = _no_later(vault, contents, now_ms)
-    begun_before_ms = now_ms - LEFT_OVER_MS
+    contents = _list_checked(vault)
+    now_ms = _cap_at_log_end(vault, contents, now_ms)
+    begun_before_ms = now_ms - ABANDONED_AFTER_MS
     if running_since_ms is not None:
         begun_before_ms = min(begun_before_ms, running_since_ms - 1000)  # backup names have a resolution of 1 s
     if contents.damaged:
-        raise _damaged(vault, *contents.damaged[0])
-    only_history(contents)
-    slices = (*contents.slices, *contents.cut_off)
-    expiry = plan_expiry(contents.images, slices, contents.held, policy, now_ms)
+        raise _damage_error(vault, *contents.damaged[0])
+    select_history(contents)
+    segments = (*contents.segments, *contents.truncated)
+    expiry = plan_expiry(contents.images, segments, contents.held, policy, now_ms)
     held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
     if held:  # held after the listing
-        expiry = plan_expiry(contents.images, slices, contents.held | held, policy, now_ms)
+        expiry = plan_expiry(contents.images, segments, contents.held | held, policy, now_ms)
     relied_on = _relied_on(contents.images, expiry.images, policy, now_ms)
-    for image, why in damaged_among(vault, relied_on, progress, is_noted=not dry_run).items():
-        raise _damaged(vault, image, why)
+    for image, reason in find_damaged(vault, relied_on, progress, record_checks=not dry_run).items():
+        raise _damage_error(vault, image, reason)
     leftovers = _leftovers(vault, contents, begun_before_ms)
     if not dry_run:
         for image in (*expiry.images, *leftovers):
             delete_image(vault, image)
         if expiry.gap_until > contents.expired_index:
-            note_expired(vault, expiry.gap_until)
-        for piece in expiry.slices:
-            vault.delete(piece.name)
-        _tidy(vault, contents, begun_before_ms)
-    return Expired(expiry, leftovers)
+            record_expired_index(vault, expiry.gap_until)
+        for segment in expiry.segments:
+            vault.delete(segment.name)
+        _remove_empty_directories(vault, contents, begun_before_ms)
+    return ExpiryResult(expiry, leftovers)
 
 
-def _no_later(vault: Vault, contents: VaultContents, now_ms: int) -> int:
+def _cap_at_log_end(vault: Vault, contents: VaultContents, now_ms: int) -> int:
     """Caps `now_ms` at the end of the vault's log, because this machine's clock may be ahead."""
-    return min(now_ms, end_of(vault, contents.marks, contents.slices, contents.images))
+    return min(now_ms, listing_end_ms(vault, contents.marks, contents.segments, contents.images))
 
 
-def _damaged(vault: Vault, image: str, why: str) -> UnfitArchive:
+def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
     return UnfitArchive(
-        f"Nothing is deleted from {vault.url} while it has a damaged image: {image} ({why}).",
+        f"Nothing is deleted from {vault.url} while it has a damaged image: {image} ({reason}).",
         "Look at it with `rewinddb verify`. If it is not needed, delete it by name: `rewinddb expire --image NAME`.",
     )
 
 
-def _look(vault: Vault) -> VaultContents:
+def _list_checked(vault: Vault) -> VaultContents:
     """Lists the vault, counting base backups with missing blocks as damaged so that they satisfy no retention rule.
 
     Raises PlaceLost if the vault disappeared during the listing.
     """
     label = vault.label()
-    contents = look(vault)
+    contents = list_contents(vault)
     hollow = {
         image.image: (manifest_name(image.image), missing)
         for image in contents.images
         if (missing := next(missing_blocks(vault, contents, image), None)) is not None
     }
     if vault.label() != label:
-        raise PlaceLost(vault)
-    whole = dated([image for image in contents.images if image.image not in hollow])
+        raise VaultMissing(vault)
+    whole = with_corrected_times([image for image in contents.images if image.image not in hollow])
     return replace(contents, images=tuple(whole), damaged=(*contents.damaged, *hollow.values()))
 
 
 def delete_images(
     vault: Vault,
     chosen: Collection[str],
-    policy: Policy,
+    policy: RetentionPolicy,
     now_ms: int,
     dry_run: bool = False,
     progress: Progress = lambda what, done, total: None,
@@ -144,37 +144,39 @@ def delete_images(
         StillRequired: retention or a hold covers a backup, or it does not exist.
         UnknownKey: a backup cannot be decrypted here, and may be intact.
     """
-    contents = _look(vault)
-    now_ms = _no_later(vault, contents, now_ms)
+    contents = _list_checked(vault)
+    now_ms = _cap_at_log_end(vault, contents, now_ms)
     damaged = {name.split("/")[1] for name, _ in contents.damaged}.intersection(chosen)
     for image in damaged:
         _check_damaged(vault, image)
-    promised = requirements(contents.images, contents.held, policy, now_ms)
+    promised = required_images(contents.images, contents.held, policy, now_ms)
     asked = [image for image in contents.images if image.image in chosen and image.image in promised]
-    damaged |= damaged_among(vault, asked, progress, is_noted=False).keys()
+    damaged |= find_damaged(vault, asked, progress, record_checks=False).keys()
     for image in damaged & contents.held:
         raise StillRequired(f"The image {image} cannot be deleted: it is held.", "Release the hold, if it is to go.")
     others = [image for image in contents.images if image.image not in damaged]
     uncounted: dict[str, str] = {}
-    while found := damaged_among(vault, _relied_on(others, chosen, policy, now_ms), progress, is_noted=not dry_run):
+    while found := find_damaged(vault, _relied_on(others, chosen, policy, now_ms), progress, record_checks=not dry_run):
         uncounted |= found
         others = [image for image in others if image.image not in found]
     try:
         check_deletion([image for image in chosen if image not in damaged], others, contents.held, policy, now_ms)
     except StillRequired as error:
-        error.message = " ".join([error.message, *(f"{name} does not count: {why}" for name, why in uncounted.items())])
+        error.message = " ".join(
+            [error.message, *(f"{name} does not count: {reason}" for name, reason in uncounted.items())]
+        )
         raise
     for image in () if dry_run else chosen:
         delete_image(vault, image)
 
 
 def _relied_on(
-    images: Sequence[ImageManifest], leaving: Collection[str], policy: Policy, now_ms: int
+    images: Sequence[ImageManifest], leaving: Collection[str], policy: RetentionPolicy, now_ms: int
 ) -> list[ImageManifest]:
     """Returns the remaining base backups that justify deleting those in `leaving`, within the same selections."""
     parts = {frozenset(image.selection) for image in images if image.image in leaving}
     staying = [image for image in images if image.image not in leaving]
-    return [image for image in counted(staying, policy, now_ms) if frozenset(image.selection) in parts]
+    return [image for image in qualifying_images(staying, policy, now_ms) if frozenset(image.selection) in parts]
 
 
 def _check_damaged(vault: Vault, image: str) -> None:
@@ -193,10 +195,10 @@ def _leftovers(vault: Vault, contents: VaultContents, begun_before_ms: int) -> t
     return tuple(image for image in old if not vault.exists(manifest_name(image)))
 
 
-def _tidy(vault: Vault, contents: VaultContents, begun_before_ms: int) -> None:
+def _remove_empty_directories(vault: Vault, contents: VaultContents, begun_before_ms: int) -> None:
     """Removes the empty directories that earlier versions left behind when they deleted a base backup."""
     begun = {name.split("/")[1] for name in contents.sizes}
-    for image in vault.folders(IMAGES):
+    for image in vault.directories(IMAGES):
         if image not in begun and _time_of(image) < begun_before_ms:
             vault.delete_empty(f"{IMAGES}/{image}")
 

@@ -2,7 +2,7 @@
 
 A table counts as loaded only if every block, in order, matches its hash in the manifest and the row count is right.
 Checking the hash over all rows would prove no more and take a fifth of the time; verification and restore drills check
-it (`backup/past/verify`).
+it (`backup/recovery/verify`).
 """
 
 from __future__ import annotations
@@ -16,30 +16,30 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Final
 
+from rewinddb.backup.images.block_writer import init_worker, kill_pool, sigint_blocked, worker_vault
 from rewinddb.backup.images.blocks import check_count, read_ahead, read_block
-from rewinddb.backup.images.packing import begin_worker, end_at_once, interrupts_held, worker_vault
-from rewinddb.backup.vaults.manifest import Block, TableImage
+from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
 from rewinddb.model.errors import RewindError
-from rewinddb.storage.bulk import BulkLoad, SortedFile, write_sorted
+from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 RUN_BYTES: Final = 48 << 20  # bytes of rows per file that a worker process writes
-APART_ROWS: Final = 300_000  # with fewer rows, worker processes cost more than they save
+MIN_PARALLEL_ROWS: Final = 300_000  # with fewer rows, worker processes cost more than they save
 MAX_WORKERS: Final = 8
 
 Progress = Callable[[str, int, int], None]
 
 
-def all_workers() -> int:
+def max_worker_count() -> int:
     """Returns the number of worker processes to use when no server needs the CPU: one per core."""
     cores = core_count()
     return min(cores, MAX_WORKERS) if cores > 1 else 0
 
 
-class Loading:
-    """Loads tables with `workers` processes, or in threads if that is 0. For `is_packed`, see `storage/bulk`."""
+class ImageLoader:
+    """Loads tables with `workers` processes, or in threads if that is 0. For `is_packed`, see `storage/bulk_load`."""
 
     def __init__(self, vault: Vault, workers: int, settings: RocksSettings = DEFAULT_SETTINGS, is_packed: bool = True):
         self._vault = vault
@@ -51,7 +51,7 @@ class Loading:
         """Adds the rows of all tables. Raises UnfitArchive, VaultUnavailable, Corrupt or DiskFull."""
         total = sum(table.rows for table in tables)
         ordered = sorted(tables, key=lambda table: table.table_id)
-        if self._workers and total >= APART_ROWS:
+        if self._workers and total >= MIN_PARALLEL_ROWS:
             self._load_apart(ordered, load, progress, total)
             return
         loaded = 0
@@ -65,9 +65,9 @@ class Loading:
 
     def _load_apart(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
         """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
-        pool = ProcessPoolExecutor(self._workers, get_context("spawn"), begin_worker, (self._vault,))
+        pool = ProcessPoolExecutor(self._workers, get_context("spawn"), init_worker, (self._vault,))
         try:
-            runs = ((table, run) for table in tables for run in runs_of(table.blocks))
+            runs = ((table, run) for table in tables for run in split_into_runs(table.blocks))
             waiting: deque[tuple[TableImage, Future[SortedFile | None]]] = deque()
 
             def submit(count: int) -> None:
@@ -75,7 +75,7 @@ class Loading:
                     job = (run, table.table_id, load.new_file(), self._settings, self._is_packed)
                     waiting.append((table, pool.submit(_load_run, *job)))
 
-            with interrupts_held():  # the first submission starts them
+            with sigint_blocked():  # the first submission starts them
                 submit(2 * self._workers)
             loaded = 0
             counts: Counter[int] = Counter()
@@ -91,14 +91,14 @@ class Loading:
             for table in tables:
                 check_count(table, counts[table.table_id])
         except BaseException:
-            end_at_once(pool)
+            kill_pool(pool)
             raise
         pool.shutdown(wait=True)
 
 
-def runs_of(blocks: Sequence[Block]) -> Iterator[tuple[Block, ...]]:
+def split_into_runs(blocks: Sequence[ImageBlock]) -> Iterator[tuple[ImageBlock, ...]]:
     """Splits a table's blocks into consecutive runs of about RUN_BYTES of rows."""
-    run: list[Block] = []
+    run: list[ImageBlock] = []
     size = 0
     for block in blocks:
         run.append(block)
@@ -111,7 +111,7 @@ def runs_of(blocks: Sequence[Block]) -> Iterator[tuple[Block, ...]]:
 
 
 def _load_run(
-    run: tuple[Block, ...], table_id: int, path: Path, settings: RocksSettings, is_packed: bool
+    run: tuple[ImageBlock, ...], table_id: int, path: Path, settings: RocksSettings, is_packed: bool
 ) -> SortedFile | None:
     """Writes a run of blocks to a sorted file, in a worker process. Returns None if there are no rows."""
     return write_sorted(path, table_id, read_ahead(read_block, worker_vault(), run), settings, is_packed)

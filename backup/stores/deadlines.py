@@ -14,32 +14,36 @@ from typing import Final, TypeVar
 T = TypeVar("T")
 
 PROBE_AFTER_S: Final = 5.0
-ANSWER_S: Final = 15.0
-WRITE_S: Final = 40.0  # a small write must finish before another server may take over the vault (`fence.STILL_S`)
-SLOWEST_BYTES_PER_S: Final = 32 << 10
+PROBE_TIMEOUT_S: Final = 15.0
+WRITE_TIMEOUT_S: Final = (
+    40.0  # a small write must finish before another server may take over the vault (`fence.LEASE_TIMEOUT_S`)
+)
+MIN_BYTES_PER_S: Final = 32 << 10
 
 
 def write_deadline_s(size_bytes: int) -> float:
     """Returns the time limit for a write, which applies even while the store answers probes."""
-    return max(WRITE_S, size_bytes / SLOWEST_BYTES_PER_S)
+    return max(WRITE_TIMEOUT_S, size_bytes / MIN_BYTES_PER_S)
 
 
-async def while_answering(
+async def run_with_probe(
     request: Awaitable[T], probe: Callable[[], Awaitable[object]], deadline_s: float | None = None
 ) -> T:
     """Awaits the request. Raises TimeoutError if a probe goes unanswered or the deadline passes."""
-    work, watch = asyncio.ensure_future(request), asyncio.ensure_future(_until_silent(probe))
+    work, watch = asyncio.ensure_future(request), asyncio.ensure_future(_until_probe_times_out(probe))
     try:
         await asyncio.wait((work, watch), timeout=deadline_s, return_when=asyncio.FIRST_COMPLETED)
         if work.done():
             return work.result()
-        raise TimeoutError(f"no answer within {PROBE_AFTER_S + ANSWER_S if watch.done() else deadline_s:.0f} seconds")
+        raise TimeoutError(
+            f"no answer within {PROBE_AFTER_S + PROBE_TIMEOUT_S if watch.done() else deadline_s:.0f} seconds"
+        )
     finally:
         work.cancel()
         watch.cancel()
 
 
-async def _until_silent(probe: Callable[[], Awaitable[object]]) -> None:
+async def _until_probe_times_out(probe: Callable[[], Awaitable[object]]) -> None:
     async def ask() -> None:
         with suppress(Exception):  # an error response shows that the store is alive; the request reports its own errors
             await probe()
@@ -47,6 +51,6 @@ async def _until_silent(probe: Callable[[], Awaitable[object]]) -> None:
     while True:
         await asyncio.sleep(PROBE_AFTER_S)
         try:
-            await asyncio.wait_for(ask(), ANSWER_S)
+            await asyncio.wait_for(ask(), PROBE_TIMEOUT_S)
         except TimeoutError:
             return

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from rewinddb.backup.stores.deadlines import while_answering, write_deadline_s
-from rewinddb.backup.stores.store import part_of
+from rewinddb.backup.stores.deadlines import run_with_probe, write_deadline_s
+from rewinddb.backup.stores.store import partial_name
 
 
 class BoundedFileSystem:
@@ -42,7 +42,7 @@ class BoundedFileSystem:
         return self._run(self.wrapped._ls(path, detail=detail))
 
     def _run(self, request: Awaitable[Any], deadline_s: float | None = None) -> Any:
-        bounded = while_answering(request, lambda: self.wrapped._info(self._probed), deadline_s)
+        bounded = run_with_probe(request, lambda: self.wrapped._info(self._probed), deadline_s)
         return asyncio.run_coroutine_threadsafe(bounded, self.wrapped.loop).result()
 
 
@@ -52,7 +52,7 @@ class FsspecStore:
     def __init__(self, fs: Any, is_whole: bool) -> None:
         self._fs = fs
         self._is_whole = is_whole
-        self._lists_at_once = _lists_at_once(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
+        self._lists_at_once = _has_native_find(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
 
     def read(self, path: str) -> bytes:
         content: bytes = self._fs.cat_file(path)
@@ -65,12 +65,12 @@ class FsspecStore:
             return None
         return None if found["type"] == "directory" else int(found["size"] or 0)
 
-    def write(self, path: str, content: bytes, is_settled: bool) -> None:
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         if self._is_whole:
             self._fs.pipe_file(path, content)
             return
         self._fs.makedirs(path.rpartition("/")[0], exist_ok=True)
-        part = part_of(path)
+        part = partial_name(path)
         try:
             self._fs.pipe_file(part, content)
             self._fs.mv(part, path)
@@ -79,7 +79,7 @@ class FsspecStore:
                 self._fs.rm_file(part)
             raise
 
-    def settle(self, folder: str) -> None:
+    def sync(self, directory: str) -> None:
         """Does nothing: these stores acknowledge a write once it is durable."""
 
     def delete(self, path: str) -> None:
@@ -87,43 +87,43 @@ class FsspecStore:
             with suppress(FileNotFoundError):
                 self._fs.rm_file(path)
 
-    def files(self, folder: str) -> list[tuple[str, int]]:
+    def files(self, directory: str) -> list[tuple[str, int]]:
         self._fs.invalidate_cache()
-        return list(self._found(folder))
+        return list(self._found(directory))
 
-    def _found(self, folder: str) -> Iterator[tuple[str, int]]:
+    def _found(self, directory: str) -> Iterator[tuple[str, int]]:
         if self._lists_at_once:
             with suppress(FileNotFoundError):
-                for path, detail in self._fs.find(folder, detail=True).items():
+                for path, detail in self._fs.find(directory, detail=True).items():
                     yield path, int(detail.get("size") or 0)
             return
-        for detail in self._listed(folder):
+        for detail in self._listed(directory):
             path = str(detail["name"]).rstrip("/")
-            if path == folder:
+            if path == directory:
                 continue
             if detail["type"] == "directory":
                 yield from self._found(path)
             else:
                 yield path, int(detail.get("size") or 0)
 
-    def _listed(self, folder: str) -> list[Any]:
+    def _listed(self, directory: str) -> list[Any]:
         try:
-            return list(self._fs.ls(folder, detail=True))
+            return list(self._fs.ls(directory, detail=True))
         except FileNotFoundError:
             return []
 
-    def folders(self, folder: str) -> list[str]:
+    def directories(self, directory: str) -> list[str]:
         """Returns nothing: in these stores a directory is only a prefix of object names."""
         return []
 
-    def delete_empty(self, folder: str) -> None:
+    def delete_empty(self, directory: str) -> None:
         """Does nothing: these stores have no empty directories."""
 
-    def mode(self, folder: str) -> int | None:
+    def mode(self, directory: str) -> int | None:
         return None
 
 
-def _lists_at_once(fs: Any) -> bool:
+def _has_native_find(fs: Any) -> bool:
     """Whether the file system overrides `find`. The default implementation skips directories that fail to list."""
     from fsspec import AbstractFileSystem  # type: ignore[import-untyped]
     from fsspec.asyn import AsyncFileSystem  # type: ignore[import-untyped]

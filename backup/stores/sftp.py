@@ -22,7 +22,7 @@ from asyncssh import (
 )
 from fsspec.asyn import sync  # type: ignore[import-untyped]
 
-from rewinddb.backup.stores.store import FILE_MODE, FOLDER_MODE, part_of
+from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, partial_name
 from rewinddb.model.errors import BadSetting
 
 T = TypeVar("T")
@@ -81,46 +81,46 @@ class SftpStore:
         except FileNotFoundError:
             return None
 
-    def write(self, path: str, content: bytes, is_settled: bool) -> None:
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         self._do(lambda sftp: _write(sftp, path, content))
 
-    def settle(self, folder: str) -> None:
+    def sync(self, directory: str) -> None:
         """Does nothing: SFTP cannot sync a directory, so durability depends on the server's file system."""
 
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
             self._do(lambda sftp: sftp.remove(path))
 
-    def files(self, folder: str) -> list[tuple[str, int]]:
-        return self._do(lambda sftp: _files(sftp, folder))
+    def files(self, directory: str) -> list[tuple[str, int]]:
+        return self._do(lambda sftp: _files(sftp, directory))
 
-    def folders(self, folder: str) -> list[str]:
+    def directories(self, directory: str) -> list[str]:
         async def folders(sftp: SFTPClient) -> list[str]:
-            return [name for name, attributes in await _entries(sftp, folder) if _is_folder(attributes)]
+            return [name for name, attributes in await _entries(sftp, directory) if _is_directory(attributes)]
 
         return self._do(folders)
 
-    def delete_empty(self, folder: str) -> None:
-        for name in self.folders(folder):
-            self.delete_empty(f"{folder}/{name}")
+    def delete_empty(self, directory: str) -> None:
+        for name in self.directories(directory):
+            self.delete_empty(f"{directory}/{name}")
         with suppress(FileNotFoundError, SFTPFailure):  # servers report a non-empty directory as a generic failure
-            self._do(lambda sftp: sftp.rmdir(folder))
+            self._do(lambda sftp: sftp.rmdir(directory))
 
-    def mode(self, folder: str) -> int | None:
+    def mode(self, directory: str) -> int | None:
         async def mode(sftp: SFTPClient) -> int | None:
-            permissions = (await sftp.stat(folder)).permissions
+            permissions = (await sftp.stat(directory)).permissions
             return None if permissions is None else permissions & 0o777
 
         return self._do(mode)
 
 
 async def _write(sftp: SFTPClient, path: str, content: bytes) -> None:
-    part = part_of(path)
+    part = partial_name(path)
     try:
         try:
             await _write_synced(sftp, part, content)
         except SFTPNoSuchFile:
-            await sftp.makedirs(path.rpartition("/")[0], SFTPAttrs(permissions=FOLDER_MODE), exist_ok=True)
+            await sftp.makedirs(path.rpartition("/")[0], SFTPAttrs(permissions=DIRECTORY_MODE), exist_ok=True)
             await _write_synced(sftp, part, content)
         try:
             await sftp.posix_rename(part, path)
@@ -139,21 +139,21 @@ async def _write_synced(sftp: SFTPClient, path: str, content: bytes) -> None:
             await file.fsync()
 
 
-async def _files(sftp: SFTPClient, folder: str) -> list[tuple[str, int]]:
+async def _files(sftp: SFTPClient, directory: str) -> list[tuple[str, int]]:
     found: list[tuple[str, int]] = []
-    for name, attributes in await _entries(sftp, folder):
-        path = f"{folder}/{name}"
-        if _is_folder(attributes):
+    for name, attributes in await _entries(sftp, directory):
+        path = f"{directory}/{name}"
+        if _is_directory(attributes):
             found += await _files(sftp, path)
         else:
             found.append((path, attributes.size or 0))
     return found
 
 
-async def _entries(sftp: SFTPClient, folder: str) -> list[tuple[str, SFTPAttrs]]:
+async def _entries(sftp: SFTPClient, directory: str) -> list[tuple[str, SFTPAttrs]]:
     """Lists a directory as (name, attributes), following symlinks. A missing directory counts as empty."""
     try:
-        found = await sftp.readdir(folder)
+        found = await sftp.readdir(directory)
     except SFTPNoSuchFile:
         return []
     entries = []
@@ -163,14 +163,14 @@ async def _entries(sftp: SFTPClient, folder: str) -> list[tuple[str, SFTPAttrs]]
             continue
         if attributes.permissions is None or stat.S_ISLNK(attributes.permissions):
             try:
-                attributes = await sftp.stat(f"{folder}/{name}")
+                attributes = await sftp.stat(f"{directory}/{name}")
             except SFTPNoSuchFile as error:
                 if attributes.permissions is None:
                     continue  # deleted since it was listed
-                raise OSError(f"{folder}/{name} is a link, and what it leads to is not there") from error
+                raise OSError(f"{directory}/{name} is a link, and what it leads to is not there") from error
         entries.append((name, attributes))
     return entries
 
 
-def _is_folder(attributes: SFTPAttrs) -> bool:
+def _is_directory(attributes: SFTPAttrs) -> bool:
     return attributes.permissions is not None and stat.S_ISDIR(attributes.permissions)

@@ -10,13 +10,13 @@ from __future__ import annotations
 import secrets
 from typing import Final, Protocol
 
-PART: Final = ".part-"  # marks the names of incomplete files
-FOLDER_MODE: Final = 0o700  # vaults hold all data and the users' credentials
+PARTIAL_MARKER: Final = ".part-"  # marks the names of incomplete files
+DIRECTORY_MODE: Final = 0o700  # vaults hold all data and the users' credentials
 FILE_MODE: Final = 0o600
-OTHERS: Final = 0o077
+GROUP_AND_OTHER_BITS: Final = 0o077
 
 
-class Store(Protocol):
+class ObjectStore(Protocol):
     """Objects addressed by path. On failure, every method raises OSError or an error of the client library."""
 
     def read(self, path: str) -> bytes:
@@ -25,28 +25,28 @@ class Store(Protocol):
     def size(self, path: str) -> int | None:
         """Returns None if the store reports that the object does not exist."""
 
-    def write(self, path: str, content: bytes, is_settled: bool) -> None:
-        """Stores an object atomically. Unless `is_settled`, a power loss before `settle` may lose it."""
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
+        """Stores an object atomically. Unless `sync_directory`, a power loss before `sync` may lose it."""
 
-    def settle(self, folder: str) -> None:
+    def sync(self, directory: str) -> None:
         """Makes the entries of a directory durable."""
 
     def delete(self, path: str) -> None:
         """Deletes an object if it exists."""
 
-    def files(self, folder: str) -> list[tuple[str, int]]:
+    def files(self, directory: str) -> list[tuple[str, int]]:
         """Lists (path, size) of all objects below a directory. A missing directory counts as empty."""
 
-    def folders(self, folder: str) -> list[str]:
+    def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones. Returns nothing if directories are only name prefixes."""
 
-    def delete_empty(self, folder: str) -> None:
-        """Recursively removes the directories that contain no objects, including `folder` itself."""
+    def delete_empty(self, directory: str) -> None:
+        """Recursively removes the directories that contain no objects, including `directory` itself."""
 
-    def mode(self, folder: str) -> int | None:
+    def mode(self, directory: str) -> int | None:
         """Returns the permission bits of a directory, or None if the store has none."""
 
 
-def part_of(path: str) -> str:
+def partial_name(path: str) -> str:
     """Returns a unique temporary name for an object that is being written to `path`."""
-    return f"{path}{PART}{secrets.token_hex(4)}"
+    return f"{path}{PARTIAL_MARKER}{secrets.token_hex(4)}"

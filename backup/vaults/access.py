@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from rewinddb.backup.vaults.places import settled_url, url_as_stored
-from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, keyring_from
-from rewinddb.backup.vaults.vault import PAUSES_S, Vault, VaultUnavailable, check_new_url, check_url
+from rewinddb.backup.vaults.locations import absolute_url, resolve_stored_url
+from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, load_keyring
+from rewinddb.backup.vaults.vault import RETRY_DELAYS_S, Vault, VaultUnavailable, check_new_url, check_url
 from rewinddb.backup.vaults.vault_contents import check_keys
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.file_names import with_home
 from rewinddb.model.text_files import read_text
+from rewinddb.model.user_paths import expand_home
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}\Z")
 MAX_LEVEL: Final = 19
@@ -62,13 +62,13 @@ class VaultAccess:
     def __post_init__(self) -> None:
         """Validates the settings and makes paths absolute, so that they do not depend on the working directory."""
         _check(self)
-        object.__setattr__(self, "url", settled_url(self.url))
+        object.__setattr__(self, "url", absolute_url(self.url))
         for name in FILE_FIELDS:
             if file := getattr(self, name):
-                object.__setattr__(self, name, str(Path(with_home(file)).absolute()))
+                object.__setattr__(self, name, str(Path(expand_home(file)).absolute()))
 
     def as_plain(self) -> dict[str, Any]:
-        """Serializes the settings for a child process's job; `access_from` is the inverse."""
+        """Serializes the settings for a child process's job; `parse_access` is the inverse."""
         return asdict(self)
 
 
@@ -76,7 +76,7 @@ FILE_FIELDS: Final = ("key_file", "passphrase_file", "options_file")
 ACCESS_FIELDS: Final = tuple(f.name for f in fields(VaultAccess))
 
 
-def access_from(plain: Mapping[str, Any]) -> VaultAccess:
+def parse_access(plain: Mapping[str, Any]) -> VaultAccess:
     """Parses the settings in a row or job, ignoring unrelated fields. Raises BadSetting."""
     given = {name: plain[name] for name in ACCESS_FIELDS if plain.get(name) is not None}
     lacking = next((name for name in ("name", "url") if name not in given), None)
@@ -91,10 +91,10 @@ def stored_access(document: Mapping[str, Any]) -> VaultAccess:
     Earlier versions stored paths as typed and resolved relative ones against the server's working directory.
     """
     files = {name: f"./{file}" for name in FILE_FIELDS if (file := document.get(name) or "").startswith("~")}
-    return access_from({**document, **files, "url": url_as_stored(document["url"])})
+    return parse_access({**document, **files, "url": resolve_stored_url(document["url"])})
 
 
-def access_to_url(url: str, key_file: str = "", passphrase_file: str = "", options_file: str = "") -> VaultAccess:
+def access_for_url(url: str, key_file: str = "", passphrase_file: str = "", options_file: str = "") -> VaultAccess:
     """Builds the settings for a vault that is given by URL, as on a command line. Raises BadSetting."""
     check_new_url(url)
     check_no_secrets({"url": url})
@@ -107,15 +107,15 @@ def open_vault(access: VaultAccess) -> Vault:
     The options are read again on every reconnect.
     """
     files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
-    with _reading_files_of(access):
-        keyring = keyring_from({name: file for name, file in files.items() if file})
-    return Vault(access.url, partial(_options_of, access), keyring, access.level, PAUSES_S)
+    with _translate_file_errors(access):
+        keyring = load_keyring({name: file for name, file in files.items() if file})
+    return Vault(access.url, partial(_client_options, access), keyring, access.level, RETRY_DELAYS_S)
 
 
-def _options_of(access: VaultAccess) -> dict[str, Any]:
+def _client_options(access: VaultAccess) -> dict[str, Any]:
     """Returns all options for the storage client, including secrets."""
-    with _reading_files_of(access):
-        options = {**access.options, **_options_in(access.options_file)}
+    with _translate_file_errors(access):
+        options = {**access.options, **_read_options_file(access.options_file)}
     for option, variable in access.environment.items():
         if not os.environ.get(variable):
             raise BadSetting(
@@ -128,14 +128,14 @@ def _options_of(access: VaultAccess) -> dict[str, Any]:
 
 
 @contextmanager
-def _reading_files_of(access: VaultAccess) -> Iterator[None]:
+def _translate_file_errors(access: VaultAccess) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         raise BadSetting(f"The vault {access.name} names a file that cannot be read: {error}.") from error
 
 
-def versions_of_files(access: VaultAccess) -> list[tuple[int, int, int] | None]:
+def file_fingerprints(access: VaultAccess) -> list[tuple[int, int, int] | None]:
     """Returns a fingerprint that changes when a key or options file is modified, replaced or removed."""
     versions: list[tuple[int, int, int] | None] = []
     for file in filter(None, (access.key_file, access.passphrase_file, access.options_file)):
@@ -148,7 +148,7 @@ def versions_of_files(access: VaultAccess) -> list[tuple[int, int, int] | None]:
     return versions
 
 
-class PlaceLost(VaultUnavailable):
+class VaultMissing(VaultUnavailable):
     """The URL no longer leads to the vault: its volume is not mounted, or a different one is."""
 
     def __init__(self, vault: Vault, owner: str = "") -> None:
@@ -171,7 +171,7 @@ class UnusableAccess(BadSetting):
     is_of_source = True
 
 
-def vault_of(job: Mapping[str, Any]) -> Vault:
+def open_job_vault(job: Mapping[str, Any]) -> Vault:
     """Opens the vault named in a child process's job.
 
     Raises:
@@ -181,18 +181,18 @@ def vault_of(job: Mapping[str, Any]) -> Vault:
         VaultUnavailable: the store cannot be reached.
     """
     try:
-        vault = open_vault(access_from(job["vault"]))
+        vault = open_vault(parse_access(job["vault"]))
     except BadSetting as error:
         raise UnusableAccess(error.message, error.hint) from error
     label = vault.label() if job.get("is_known") or job.get("cluster_id") else None
     if label is None and job.get("is_known"):
-        raise PlaceLost(vault)
+        raise VaultMissing(vault)
     if label is not None and label["cluster_id"] != job.get("cluster_id", label["cluster_id"]):
-        raise PlaceLost(vault, label["cluster_id"])
+        raise VaultMissing(vault, label["cluster_id"])
     return vault
 
 
-def enter(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
+def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
     """Prepares a vault for writing, and claims it for this cluster if it is new.
 
     Raises:
@@ -202,13 +202,13 @@ def enter(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
             new vault.
     """
     if is_known and vault.label() is None:
-        raise PlaceLost(vault)
+        raise VaultMissing(vault)
     vault.claim(cluster_id, time_ms)
     check_keys(vault)
 
 
 @contextmanager
-def staying(vault: Vault) -> Iterator[None]:
+def check_still_mounted(vault: Vault) -> Iterator[None]:
     """Raises PlaceLost on exit if the vault's label is missing or has changed.
 
     Writes to a mount point succeed even after the volume is unmounted.
@@ -216,10 +216,10 @@ def staying(vault: Vault) -> Iterator[None]:
     label = vault.label()
     yield
     if label is None or vault.label() != label:
-        raise PlaceLost(vault)
+        raise VaultMissing(vault)
 
 
-def secret_in(vault: Mapping[str, Any]) -> str:
+def find_secret(vault: Mapping[str, Any]) -> str:
     """Returns the path of a field in `url` or `options` that looks like a secret, or "" if there is none."""
     pending: list[tuple[str, Any]] = [(name, vault.get(name)) for name in ("url", "options")]
     while pending:
@@ -239,18 +239,18 @@ def secret_in(vault: Mapping[str, Any]) -> str:
 
 def check_no_secrets(vault: Mapping[str, Any]) -> None:
     """Raises BadSetting if storing these settings would put a secret into the log. Stored vaults are not checked."""
-    if path := secret_in(vault):
-        raise _secret_refused(path)
+    if path := find_secret(vault):
+        raise _secret_error(path)
 
 
-def _secret_refused(path: str) -> BadSetting:
+def _secret_error(path: str) -> BadSetting:
     return BadSetting(
         f"A vault's `url` and `options` are in the log and shown to who reads the table; `{path}` looks like a secret.",
         "Put it into an `options_file`, or name an environment variable in `environment`.",
     )
 
 
-def _options_in(file: str) -> dict[str, Any]:
+def _read_options_file(file: str) -> dict[str, Any]:
     if not file:
         return {}
     try:
@@ -286,4 +286,4 @@ def _check(access: VaultAccess) -> None:
         raise BadSetting("A vault's `options` is an object.")
     for option in access.options:
         if any(word in str(option).lower() for word in _SECRET_WORDS) or option == "key":
-            raise _secret_refused(option)
+            raise _secret_error(option)

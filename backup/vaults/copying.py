@@ -9,17 +9,25 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from rewinddb.backup.vaults.access import staying
+from rewinddb.backup.vaults.access import check_still_mounted
 from rewinddb.backup.vaults.sealing import key_for
 from rewinddb.backup.vaults.vault import LABEL, NotInVault, Vault
-from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES, LOG, MARKS, look, mark_name, note_expired
+from rewinddb.backup.vaults.vault_contents import (
+    HOLDS,
+    IMAGES,
+    LOG,
+    MARKS,
+    list_contents,
+    mark_name,
+    record_expired_index,
+)
 from rewinddb.model.errors import UnfitArchive
 
 Progress = Callable[[str, int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Copied:
+class CopyResult:
     """What one run copied, not counting existing objects. `problems` describes what could not be copied."""
 
     images: int
@@ -28,7 +36,7 @@ class Copied:
     problems: tuple[str, ...] = ()
 
 
-def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None = None) -> Copied:
+def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None = None) -> CopyResult:
     """Copies what the target lacks: the log, and all base backups or those in `images`.
 
     Raises UnfitArchive for a damaged object.
@@ -37,16 +45,16 @@ def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collect
     if label is None:
         raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
     target.claim(label["cluster_id"], label.get("created_ms", 0))
-    with staying(target):
+    with check_still_mounted(target):
         return _copy(source, target, progress, images)
 
 
-def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None) -> Copied:
-    contents = look(source)
-    there = {name for folder in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(folder)}
+def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None) -> CopyResult:
+    contents = list_contents(source)
+    there = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
     chosen = [image for image in contents.images if images is None or image.image in images]
     chosen = [image for image in chosen if f"{IMAGES}/{image.image}/manifest" not in there]
-    names = [*(piece.name for piece in contents.slices), *map(mark_name, contents.marks)]
+    names = [*(segment.name for segment in contents.segments), *map(mark_name, contents.marks)]
     names += [f"{HOLDS}/{image}" for image in contents.held]
     names = [name for name in names if name not in there]
     blocks = [block for image in chosen for table in image.tables for block in table.blocks]
@@ -83,6 +91,6 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
                 raise
             # The mark was replaced, or the hold released, after the listing.
     if contents.expired_index and not any(name.startswith(f"{LOG}/") for name in there):
-        note_expired(target, contents.expired_index)  # a target that already had log follows its own retention
-    problems = tuple(f"{name} is not copied: {why}" for name, why in contents.damaged)
-    return Copied(len(chosen), objects, size, problems)
+        record_expired_index(target, contents.expired_index)  # a target that already had log follows its own retention
+    problems = tuple(f"{name} is not copied: {reason}" for name, reason in contents.damaged)
+    return CopyResult(len(chosen), objects, size, problems)

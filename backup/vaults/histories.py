@@ -15,16 +15,16 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import Final
 
-from rewinddb.backup.vaults.manifest import ImageManifest, LogSlice, SliceName, merged_name
+from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageManifest, SliceName, merged_name
 from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.model.errors import UnfitArchive
 
 ID_BYTES: Final = 4
-Read = Callable[[SliceName], LogSlice]
+ReadSegment = Callable[[SliceName], ArchivedSegment]
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class LogHistory:
     """One branch of a forked log. `after_index` is the last common entry, `forked_ms` the time of the next."""
 
     history: str
@@ -32,7 +32,7 @@ class History:
     forked_ms: int
     last_index: int
     last_ms: int
-    slices: tuple[SliceName, ...]
+    segments: tuple[SliceName, ...]
     images: tuple[ImageManifest, ...]
 
     def describe(self, own: str) -> str:
@@ -45,7 +45,7 @@ class History:
 
 @dataclass(slots=True)
 class _Branch:
-    slices: list[SliceName]
+    segments: list[SliceName]
     end: int
     entries: dict[int, tuple[int, bytes]] = field(default_factory=dict)  # index -> raft_term, hash
 
@@ -53,52 +53,52 @@ class _Branch:
     def raft_term(self) -> int:
         return self.entries[self.end][0] if self.end in self.entries else 0
 
-    def add_slice(self, log_slice: SliceName, entries: dict[int, tuple[int, bytes]]) -> None:
-        if log_slice.last_index > self.end or log_slice.first_index <= self.slices[-1].first_index:
-            self.slices.append(log_slice)
+    def add_slice(self, segment: SliceName, entries: dict[int, tuple[int, bytes]]) -> None:
+        if segment.last_index > self.end or segment.first_index <= self.segments[-1].first_index:
+            self.segments.append(segment)
         self.entries.update(entries)
-        self.end = max(self.end, log_slice.last_index)
+        self.end = max(self.end, segment.last_index)
 
 
-def histories_of(images: Sequence[ImageManifest], slices: Sequence[SliceName], read: Read) -> tuple[History, ...]:
+def find_histories(
+    images: Sequence[ImageManifest], segments: Sequence[SliceName], read: ReadSegment
+) -> tuple[LogHistory, ...]:
     """Returns the histories of a forked log, or () if there is no fork. Propagates errors of `read`."""
-    groups = list(_overlapping(slices))
+    groups = list(_overlapping(segments))
     known: dict[str, dict[int, tuple[int, bytes]]] = {}
 
-    def entries_of(log_slice: SliceName) -> dict[int, tuple[int, bytes]]:
-        if log_slice.name not in known:
+    def entries_of(segment: SliceName) -> dict[int, tuple[int, bytes]]:
+        if segment.name not in known:
             try:
-                entries = read(log_slice).entries
+                entries = read(segment).entries
             except (NotInVault, UnfitArchive):  # merged since the listing, or damaged (reported elsewhere)
                 entries = ()
-            known[log_slice.name] = {
+            known[segment.name] = {
                 index: (term, blake2b(data, digest_size=16).digest()) for index, term, _, data in entries
             }
-        return known[log_slice.name]
+        return known[segment.name]
 
     for at, group in enumerate(groups):
         if not _is_merge(group) and _differ(map(entries_of, group)):
-            common = [log_slice for earlier in groups[:at] for log_slice in earlier]
-            rest = [log_slice for later in groups[at:] for log_slice in later]
-            return _told_apart(images, _branches(common, rest, entries_of))
+            common = [segment for earlier in groups[:at] for segment in earlier]
+            rest = [segment for later in groups[at:] for segment in later]
+            return _build_histories(images, _branches(common, rest, entries_of))
     return ()
 
 
-def contradicting(slices: Iterable[SliceName]) -> Iterator[list[SliceName]]:
+def conflicting_groups(segments: Iterable[SliceName]) -> Iterator[list[SliceName]]:
     """Yields the groups of overlapping segments that a merge does not explain."""
-    return (group for group in _overlapping(slices) if not _is_merge(group))
+    return (group for group in _overlapping(segments) if not _is_merge(group))
 
 
-def _overlapping(slices: Iterable[SliceName]) -> Iterable[list[SliceName]]:
+def _overlapping(segments: Iterable[SliceName]) -> Iterable[list[SliceName]]:
     """Yields the segments in order, in groups that overlap."""
     group: list[SliceName] = []
-    for log_slice in sorted(
-        slices, key=lambda log_slice: (log_slice.first_index, log_slice.last_index, log_slice.first_ms)
-    ):
-        if group and log_slice.first_index > max(one.last_index for one in group):
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, segment.last_index, segment.first_ms)):
+        if group and segment.first_index > max(one.last_index for one in group):
             yield group
             group = []
-        group.append(log_slice)
+        group.append(segment)
     if group:
         yield group
 
@@ -107,8 +107,8 @@ def _is_merge(group: Sequence[SliceName]) -> bool:
     """Whether the names show a single segment, or a merged segment and its parts."""
     if len(group) == 1:
         return True
-    whole = max(group, key=lambda log_slice: (log_slice.last_index - log_slice.first_index, log_slice.name))
-    parts = [log_slice for log_slice in group if log_slice is not whole]
+    whole = max(group, key=lambda segment: (segment.last_index - segment.first_index, segment.name))
+    parts = [segment for segment in group if segment is not whole]
     follow = all(after.first_index == before.last_index + 1 for before, after in pairwise(parts))
     return follow and merged_name(parts).name == whole.name
 
@@ -122,11 +122,11 @@ def _branches(
     common: list[SliceName], rest: Sequence[SliceName], entries_of: Callable[[SliceName], dict[int, tuple[int, bytes]]]
 ) -> list[_Branch]:
     branches: list[_Branch] = []
-    for log_slice in rest:
-        entries = entries_of(log_slice)
+    for segment in rest:
+        entries = entries_of(segment)
         if not entries:
             continue
-        first, raft_term = log_slice.first_index, entries[log_slice.first_index][0]
+        first, raft_term = segment.first_index, entries[segment.first_index][0]
         same = [
             branch
             for branch in branches
@@ -135,54 +135,54 @@ def _branches(
         ]
         following = [branch for branch in branches if first > branch.end and raft_term >= branch.raft_term]
         if same:
-            same[0].add_slice(log_slice, entries)
+            same[0].add_slice(segment, entries)
         elif following:  # prefer the branch that ends just before it, in the same raft_term, closest in time
             best = min(
                 following,
                 key=lambda one: (
                     first - one.end,
                     raft_term - one.raft_term,
-                    abs(log_slice.first_ms - one.slices[-1].last_ms),
+                    abs(segment.first_ms - one.segments[-1].last_ms),
                 ),
             )
-            best.add_slice(log_slice, entries)
+            best.add_slice(segment, entries)
         else:
-            branches.append(_fork(branches, common, log_slice, entries))
+            branches.append(_fork(branches, common, segment, entries))
     return branches
 
 
 def _fork(
-    branches: Sequence[_Branch], common: list[SliceName], log_slice: SliceName, entries: dict[int, tuple[int, bytes]]
+    branches: Sequence[_Branch], common: list[SliceName], segment: SliceName, entries: dict[int, tuple[int, bytes]]
 ) -> _Branch:
-    """Creates a branch that diverges from an existing one just before `log_slice`."""
-    before = log_slice.first_index - 1
-    first = entries[log_slice.first_index]
+    """Creates a branch that diverges from an existing one just before `segment`."""
+    before = segment.first_index - 1
+    first = entries[segment.first_index]
 
     def distance(branch: _Branch) -> tuple[bool, bool, int, int]:
         """Ranks a branch as parent (lower is better) by first entry, then raft_term, then time."""
         terms = first[0] - branch.entries[before][0]
-        last_ms = next(one.last_ms for one in branch.slices if one.last_index >= before)
-        return branch.entries.get(before + 1) != first, terms < 0, terms, abs(log_slice.first_ms - last_ms)
+        last_ms = next(one.last_ms for one in branch.segments if one.last_index >= before)
+        return branch.entries.get(before + 1) != first, terms < 0, terms, abs(segment.first_ms - last_ms)
 
     parent = min((one for one in branches if before in one.entries), key=distance, default=None)
-    slices = common if parent is None else [one for one in parent.slices if one.last_index <= before]
+    segments = common if parent is None else [one for one in parent.segments if one.last_index <= before]
     shared = {} if parent is None else {index: entry for index, entry in parent.entries.items() if index <= before}
-    return _Branch([*slices, log_slice], log_slice.last_index, {**shared, **entries})
+    return _Branch([*segments, segment], segment.last_index, {**shared, **entries})
 
 
-def _told_apart(images: Sequence[ImageManifest], branches: Sequence[_Branch]) -> tuple[History, ...]:
+def _build_histories(images: Sequence[ImageManifest], branches: Sequence[_Branch]) -> tuple[LogHistory, ...]:
     forks = {id(one): [_first_difference(one, other) for other in branches if other is not one] for one in branches}
     after = min(min(differences) for differences in forks.values()) - 1
-    forked_ms = min(log_slice.first_ms for one in branches for log_slice in one.slices if log_slice.last_index > after)
+    forked_ms = min(segment.first_ms for one in branches for segment in one.segments if segment.last_index > after)
     owner = {image.image: min(branches, key=lambda one: _distance(image, one)) for image in images}
     return tuple(
-        History(
+        LogHistory(
             _name(one, max(forks[id(one)])),
             after,
             forked_ms,
             one.end,
-            max(log_slice.last_ms for log_slice in one.slices),
-            tuple(one.slices),
+            max(segment.last_ms for segment in one.segments),
+            tuple(one.segments),
             tuple(image for image in images if image.log_index <= after or owner[image.image] is one),
         )
         for one in branches
@@ -198,7 +198,7 @@ def _distance(image: ImageManifest, branch: _Branch) -> tuple[bool, int]:
     """Ranks a branch as the owner of a base backup (lower is better) by raft_term, then time."""
     entry = branch.entries.get(image.log_index)
     raft_term = branch.raft_term if entry is None else entry[0]
-    nearest = min(branch.slices, key=lambda log_slice: abs(log_slice.last_index - image.log_index))
+    nearest = min(branch.segments, key=lambda segment: abs(segment.last_index - image.log_index))
     return raft_term != image.raft_term, abs(nearest.last_ms - image.time_ms)
 
 

@@ -9,19 +9,19 @@ from rewinddb.model.errors import UnfitArchive
 
 def hold(vault: Vault, image: str) -> None:
     """Holds a base backup, but not the log after it. Raises UnfitArchive if the backup does not exist."""
-    if not is_there(vault, image):
+    if not image_exists(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")
     if not vault.exists(f"{HOLDS}/{image}"):
         vault.put(f"{HOLDS}/{image}", b"")
 
 
-def is_there(vault: Vault, image: str) -> bool:
+def image_exists(vault: Vault, image: str) -> bool:
     """Whether the vault contains the base backup."""
     return vault.exists(f"{IMAGES}/{image}/manifest")
 
 
 def release(vault: Vault, image: str) -> None:
     """Releases the hold on a base backup, if any. Raises UnfitArchive if the backup does not exist."""
-    if not is_there(vault, image):
+    if not image_exists(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")
     vault.delete(f"{HOLDS}/{image}")

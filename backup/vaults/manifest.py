@@ -24,7 +24,7 @@ OWN_LOG: Final = "own-log"  # name of the placeholder base backup that precedes 
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class ImageBlock:
     """Rows of one table, in key order.
 
     Attributes:
@@ -54,7 +54,7 @@ class TableImage:
     rows: int
     row_bytes: int
     row_hash: str
-    blocks: tuple[Block, ...]
+    blocks: tuple[ImageBlock, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class ImageManifest:
         return sum(block.stored_bytes for table in self.tables for block in table.blocks)
 
     @property
-    def is_whole(self) -> bool:
+    def is_full(self) -> bool:
         """Whether this is a full backup, on which the whole log can be replayed."""
         return not self.selection
 
@@ -140,7 +140,7 @@ class SliceName:
         return f"log/{self.first_index:016x}-{self.last_index:016x}-{self.first_ms:012x}-{self.last_ms:012x}"
 
 
-def parse_slice_name(name: str, stored_bytes: int = 0) -> SliceName | None:
+def parse_segment_name(name: str, stored_bytes: int = 0) -> SliceName | None:
     """Parses an object name. Returns None if it is not that of an archived segment."""
     parts = name.removeprefix("log/").split("-")
     if not name.startswith("log/") or len(parts) != 4 or [len(part) for part in parts] != [16, 16, 12, 12]:
@@ -152,14 +152,14 @@ def parse_slice_name(name: str, stored_bytes: int = 0) -> SliceName | None:
     return SliceName(first, last, first_ms, last_ms, stored_bytes) if first <= last else None
 
 
-def merged_name(log_slices: Sequence[SliceName]) -> SliceName:
+def merged_name(segments: Sequence[SliceName]) -> SliceName:
     """Returns the name of the segment that results from merging consecutive segments."""
-    times = (log_slices[0].first_ms, max(log_slice.last_ms for log_slice in log_slices))
-    return SliceName(log_slices[0].first_index, log_slices[-1].last_index, *times)
+    times = (segments[0].first_ms, max(segment.last_ms for segment in segments))
+    return SliceName(segments[0].first_index, segments[-1].last_index, *times)
 
 
 @dataclass(frozen=True, slots=True)
-class LogSlice:
+class ArchivedSegment:
     """An archived segment: consecutive log entries as (log_index, raft_term, kind, data)."""
 
     cluster_id: str
@@ -167,20 +167,20 @@ class LogSlice:
     format: int = FORMAT
 
 
-def encode_slice(part: LogSlice) -> bytes:
+def encode_segment(part: ArchivedSegment) -> bytes:
     return msgspec.msgpack.encode({"format": part.format, "cluster_id": part.cluster_id, "entries": part.entries})
 
 
-class _SliceBody(msgspec.Struct):
+class _SegmentBody(msgspec.Struct):
     format: int
     cluster_id: str
     entries: list[tuple[int, int, int, bytes]]
 
 
-def decode_slice(content: bytes, name: SliceName) -> LogSlice:
+def decode_segment(content: bytes, name: SliceName) -> ArchivedSegment:
     """Decodes a segment. Raises UnfitArchive unless it holds exactly the entries that its name states."""
     try:
-        body = msgspec.msgpack.decode(content, type=_SliceBody)
+        body = msgspec.msgpack.decode(content, type=_SegmentBody)
     except UNDECODABLE as error:
         raise UnfitArchive(f"The log slice {name.name} is not one: {error}.") from error
     if body.format != FORMAT:
@@ -189,10 +189,10 @@ def decode_slice(content: bytes, name: SliceName) -> LogSlice:
     has_count = len(indexes) == name.last_index - name.first_index + 1  # checked first: the range may be huge
     if not has_count or indexes != list(range(name.first_index, name.last_index + 1)):
         raise UnfitArchive(f"The log slice {name.name} does not hold the entries that its name says.")
-    return LogSlice(body.cluster_id, body.entries)
+    return ArchivedSegment(body.cluster_id, body.entries)
 
 
-def as_plain(manifest: ImageManifest) -> dict[str, Any]:
+def summarize_image(manifest: ImageManifest) -> dict[str, Any]:
     """Returns the JSON summary of a base backup for listings."""
     return {
         "image": manifest.image,

@@ -12,9 +12,9 @@ from typing import Final
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
 from rewinddb.model.errors import RewindError
 
-NEWEST: Final = "latest"
+LATEST: Final = "latest"
 
-ReadEntries = Callable[["Plan"], Iterable[tuple[int, int, int, bytes]]]
+ReadEntries = Callable[["ReplayPlan"], Iterable[tuple[int, int, int, bytes]]]
 """Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `past.entries.entries_of`."""
 
 
@@ -30,14 +30,14 @@ class LogGap(RewindError):
     is_of_source = True
 
 
-class EndsEarly(RewindError):
+class LogEndsEarly(RewindError):
     """The archived log ends before the recovery target."""
 
     is_of_source = True
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class StopPoint:
     """A resolved recovery target. Exactly one field is set."""
 
     index: int | None = None
@@ -46,20 +46,20 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
-class Replay:
+class ReplayStep:
     """A step that applies the entries `first_index` to `last_index` of a segment."""
 
-    log_slice: SliceName
+    segment: SliceName
     first_index: int
     last_index: int
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ReplayPlan:
     """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`."""
 
     image: ImageManifest
-    replays: tuple[Replay, ...]
+    replays: tuple[ReplayStep, ...]
     until_ms: int | None
 
     @property
@@ -70,21 +70,21 @@ class Plan:
     @property
     def stored_bytes(self) -> int:
         """The number of bytes to read from the vault."""
-        return self.image.stored_bytes + sum(replay.log_slice.stored_bytes for replay in self.replays)
+        return self.image.stored_bytes + sum(replay.segment.stored_bytes for replay in self.replays)
 
     def describe(self) -> list[str]:
         """Returns one line of text per step."""
         image = self.image
         lines = [f"install image {image.image} (log index {image.log_index}, {image.rows} rows)"]
         for replay in self.replays:
-            lines.append(f"replay {replay.log_slice.name}: entries {replay.first_index} to {replay.last_index}")
+            lines.append(f"replay {replay.segment.name}: entries {replay.first_index} to {replay.last_index}")
         if self.until_ms is not None:
             lines.append("stop before the first entry that is later than the wanted time")
         return lines
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class IdleMark:
     """A heartbeat of an idle log: at `time_ms`, the last entry was `index`."""
 
     index: int
@@ -100,11 +100,11 @@ def covers(selection: Collection[str], wanted: Collection[str]) -> bool:
 
 def plan_restore(
     images: Iterable[ImageManifest],
-    slices: Sequence[SliceName],
-    stop: Stop,
-    marks: Iterable[Mark] = (),
+    segments: Sequence[SliceName],
+    stop: StopPoint,
+    marks: Iterable[IdleMark] = (),
     wanted: Collection[str] = (),
-) -> Plan:
+) -> ReplayPlan:
     """Returns the shortest plan that reaches `stop`. Raises NoBaseImage, LogGap or EndsEarly.
 
     `wanted` limits the restore to some "db" and "db.table" names, so that partial backups that cover them qualify too.
@@ -117,20 +117,20 @@ def plan_restore(
             f"The vault holds no image of the whole server, nor of all that is wanted, only of {', '.join(names)}.",
             "Name what is wanted of that, or take one with `rewinddb backup`.",
         )
-    base = _base(fit, stop)
-    chain, end = _chain(slices, base.log_index, stop)
+    base = _choose_base(fit, stop)
+    chain, end = _chain(segments, base.log_index, stop)
     if stop.index is not None and end < stop.index:
-        raise _missing(slices, end, stop.index)
+        raise _missing_entries_error(segments, end, stop.index)
     if stop.newest:
-        _check_newest(slices, marks, end)
+        _check_newest(segments, marks, end)
     if stop.time_ms is not None and not _reaches(chain, base, stop.time_ms):
         quiet_until_ms = max((mark.time_ms for mark in marks if mark.index == end), default=0)
         if quiet_until_ms < stop.time_ms:
-            _check_time(slices, end)
-    return Plan(base, tuple(chain), stop.time_ms)
+            _check_time(segments, end)
+    return ReplayPlan(base, tuple(chain), stop.time_ms)
 
 
-def _base(images: Sequence[ImageManifest], stop: Stop) -> ImageManifest:
+def _choose_base(images: Sequence[ImageManifest], stop: StopPoint) -> ImageManifest:
     fit = [
         image
         for image in images
@@ -152,38 +152,38 @@ def _base(images: Sequence[ImageManifest], stop: Stop) -> ImageManifest:
     )
 
 
-def _chain(slices: Iterable[SliceName], have: int, stop: Stop) -> tuple[list[Replay], int]:
+def _chain(segments: Iterable[SliceName], have: int, stop: StopPoint) -> tuple[list[ReplayStep], int]:
     """Returns the replays that follow entry `have` without a gap, and the last entry that they reach."""
-    steps: list[Replay] = []
-    for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
-        if log_slice.last_index <= have:
+    steps: list[ReplayStep] = []
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
+        if segment.last_index <= have:
             continue
-        if log_slice.first_index > have + 1:
+        if segment.first_index > have + 1:
             break
         if stop.index is not None and have >= stop.index:
             break
-        if stop.time_ms is not None and log_slice.first_ms > stop.time_ms and log_slice.first_index == have + 1:
+        if stop.time_ms is not None and segment.first_ms > stop.time_ms and segment.first_index == have + 1:
             break
-        last = log_slice.last_index if stop.index is None else min(log_slice.last_index, stop.index)
-        steps.append(Replay(log_slice, have + 1, last))
+        last = segment.last_index if stop.index is None else min(segment.last_index, stop.index)
+        steps.append(ReplayStep(segment, have + 1, last))
         have = last
     return steps, have
 
 
-def _reaches(chain: Sequence[Replay], base: ImageManifest, time_ms: int) -> bool:
-    last_ms = chain[-1].log_slice.last_ms if chain else base.time_ms
+def _reaches(chain: Sequence[ReplayStep], base: ImageManifest, time_ms: int) -> bool:
+    last_ms = chain[-1].segment.last_ms if chain else base.time_ms
     return last_ms >= time_ms
 
 
-def _check_time(slices: Iterable[SliceName], end: int) -> None:
+def _check_time(segments: Iterable[SliceName], end: int) -> None:
     """Checks a chain that ends before the target time. It is complete only if the next entry is archived too."""
-    later = [log_slice for log_slice in slices if log_slice.first_index > end]
+    later = [segment for segment in segments if segment.first_index > end]
     if not later:
-        raise EndsEarly(
+        raise LogEndsEarly(
             f"The log is known up to entry {end}; nothing says what happened between it and the wanted time.",
             "Restore to `latest`, or wait until the log is shipped.",
         )
-    following = min(later, key=lambda log_slice: log_slice.first_index)
+    following = min(later, key=lambda segment: segment.first_index)
     if following.first_index != end + 1:
         raise LogGap(
             f"The vault lacks the log entries {end + 1} to {following.first_index - 1}, which the wanted time needs.",
@@ -191,9 +191,9 @@ def _check_time(slices: Iterable[SliceName], end: int) -> None:
         )
 
 
-def _check_newest(slices: Iterable[SliceName], marks: Iterable[Mark], end: int) -> None:
+def _check_newest(segments: Iterable[SliceName], marks: Iterable[IdleMark], end: int) -> None:
     """Raises LogGap if the vault has evidence of entries beyond the reachable ones."""
-    later = [log_slice.first_index for log_slice in slices if log_slice.first_index > end + 1]
+    later = [segment.first_index for segment in segments if segment.first_index > end + 1]
     known = max((mark.index for mark in marks), default=0)
     if later or known > end:
         last = min(later) - 1 if later else known
@@ -203,29 +203,31 @@ def _check_newest(slices: Iterable[SliceName], marks: Iterable[Mark], end: int) 
         )
 
 
-def _missing(slices: Iterable[SliceName], end: int, wanted: int) -> RewindError:
-    later = [log_slice.first_index for log_slice in slices if log_slice.first_index > end]
+def _missing_entries_error(segments: Iterable[SliceName], end: int, wanted: int) -> RewindError:
+    later = [segment.first_index for segment in segments if segment.first_index > end]
     if later:
         return LogGap(f"The vault lacks the log entries {end + 1} to {min(later) - 1}.")
-    return EndsEarly(
+    return LogEndsEarly(
         f"The log is known up to entry {end}; entry {wanted} is not there.",
         "`rewinddb backups` lists the moments that can be restored.",
     )
 
 
-def oldest_moments(images: Iterable[ImageManifest], slices: Iterable[SliceName]) -> dict[tuple[str, ...], int]:
+def oldest_restorable_times(
+    images: Iterable[ImageManifest], segments: Iterable[SliceName]
+) -> dict[tuple[str, ...], int]:
     """Maps each selection to the time of its oldest base backup from which the log is complete to its end."""
-    known, log_slices = sorted(images, key=lambda image: -image.log_index), list(slices)
-    last = max([*(image.log_index for image in known), *(log_slice.last_index for log_slice in log_slices)], default=0)
+    known, all_segments = sorted(images, key=lambda image: -image.log_index), list(segments)
+    last = max([*(image.log_index for image in known), *(segment.last_index for segment in all_segments)], default=0)
     found: dict[tuple[str, ...], int] = {}
     for image in known:
-        if _chain(log_slices, image.log_index, Stop(newest=True))[1] == last:
+        if _chain(all_segments, image.log_index, StopPoint(newest=True))[1] == last:
             found[image.selection] = image.time_ms
     return found
 
 
 @dataclass(frozen=True, slots=True)
-class Range:
+class RestorableRange:
     """A range of recovery targets: a base backup and the contiguous log after it."""
 
     first_index: int
@@ -234,14 +236,14 @@ class Range:
     last_ms: int
 
 
-def restorable_ranges(images: Iterable[ImageManifest], slices: Iterable[SliceName]) -> list[Range]:
+def restorable_ranges(images: Iterable[ImageManifest], segments: Iterable[SliceName]) -> list[RestorableRange]:
     """Returns all targets that `plan_restore` can reach, as disjoint ranges."""
-    log_slices = list(slices)
-    found: list[Range] = []
-    for image in sorted((image for image in images if image.is_whole), key=lambda image: image.log_index):
+    all_segments = list(segments)
+    found: list[RestorableRange] = []
+    for image in sorted((image for image in images if image.is_full), key=lambda image: image.log_index):
         if found and found[-1].last_index >= image.log_index:
             continue  # already covered by the previous range
-        chain, end = _chain(log_slices, image.log_index, Stop(newest=True))
-        last_ms = max((replay.log_slice.last_ms for replay in chain), default=image.time_ms)
-        found.append(Range(image.log_index, end, image.time_ms, max(last_ms, image.time_ms)))
+        chain, end = _chain(all_segments, image.log_index, StopPoint(newest=True))
+        last_ms = max((replay.segment.last_ms for replay in chain), default=image.time_ms)
+        found.append(RestorableRange(image.log_index, end, image.time_ms, max(last_ms, image.time_ms)))
     return found

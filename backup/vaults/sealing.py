@@ -47,7 +47,7 @@ HASH_BYTES: Final = 16
 DEFAULT_LEVEL: Final = 2  # of zstd; level 3 takes twice the time and makes rows of JSON no smaller
 FAST_WINDOW_LOG: Final = 18
 FAST_HASH_LOG: Final = 15
-LEAST_BYTES: Final = 14 + HASH_BYTES + 1  # minimum size of a valid object
+MIN_OBJECT_BYTES: Final = 14 + HASH_BYTES + 1  # minimum size of a valid object
 MAX_OBJECT_BYTES: Final = 1 << 30  # uncompressed; checked before decompression
 _CONTENT_KEY: Final = hashlib.blake2b(b"rewinddb contents, version 1", digest_size=32).digest()
 _SCRYPT_SALT: Final = b"rewinddb vault key, version 1"  # fixed: a passphrase must give the same key on every server
@@ -132,7 +132,9 @@ def seal(
     body: bytes | bytearray = content
     if level:
         flags |= ZSTD
-        body = zstandard.ZstdCompressor(compression_params=_how_to_pack(level, len(content), threads)).compress(content)
+        body = zstandard.ZstdCompressor(
+            compression_params=_compression_parameters(level, len(content), threads)
+        ).compress(content)
     if not keyring.encrypts:
         return _with_hash(name, MAGIC + bytes((VERSION, flags)) + NO_KEY, body)
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -143,7 +145,7 @@ def seal(
     return _with_hash(name, head + nonce, ChaCha20Poly1305(key).encrypt(nonce, body, head + name.encode()))
 
 
-def _how_to_pack(level: int, size: int, threads: int) -> zstandard.ZstdCompressionParameters:
+def _compression_parameters(level: int, size: int, threads: int) -> zstandard.ZstdCompressionParameters:
     """Returns zstd parameters.
 
     Fast levels use tables that fit the CPU cache, which saves 1/7 of the time and makes JSON rows 1/30 larger.
@@ -156,19 +158,19 @@ def _with_hash(name: str, *parts: bytes | bytearray) -> Sealed:
     whole = hashlib.sha256()
     for part in parts:
         whole.update(part)
-    named = _named(name, whole.digest())
+    named = _name_hash(name, whole.digest())
     whole.update(named)
     return Sealed(b"".join((*parts, named)), whole.hexdigest())
 
 
-def _named(name: str, sha256: bytes) -> bytes:
+def _name_hash(name: str, sha256: bytes) -> bytes:
     return hashlib.blake2b(name.encode() + sha256, digest_size=HASH_BYTES, person=b"rewind object 2").digest()
 
 
 def _hash(version: int, name: str, before: bytes | memoryview) -> bytes:
     """Computes the trailing hash of an object from the bytes that precede it."""
     if version != FIRST_VERSION:
-        return _named(name, hashlib.sha256(before).digest())
+        return _name_hash(name, hashlib.sha256(before).digest())
     named = hashlib.blake2b(name.encode(), digest_size=HASH_BYTES, person=b"rewind object")
     named.update(before)
     return named.digest()
@@ -248,7 +250,7 @@ def content_hash(content: bytes | bytearray) -> str:
     return Poly1305.generate_tag(_CONTENT_KEY, content).hex()
 
 
-def keyring_from(settings: Mapping[str, str]) -> Keyring:
+def load_keyring(settings: Mapping[str, str]) -> Keyring:
     """Loads the keyring from `key_file` or `passphrase_file`; it is empty if neither is set. Raises BadSetting."""
     if "key_file" in settings:
         return read_key_file(Path(settings["key_file"]))

@@ -15,32 +15,32 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final
 
-from rewinddb.backup.vaults.access import PlaceLost, enter
-from rewinddb.backup.vaults.fence import AS_NEW_CLUSTER
-from rewinddb.backup.vaults.histories import contradicting
-from rewinddb.backup.vaults.manifest import LogSlice, SliceName, decode_slice, encode_slice, merged_name
-from rewinddb.backup.vaults.plan import Mark
+from rewinddb.backup.vaults.access import VaultMissing, prepare_for_writing
+from rewinddb.backup.vaults.histories import conflicting_groups
+from rewinddb.backup.vaults.lease import AS_NEW_CLUSTER_HINT
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, decode_segment, encode_segment, merged_name
+from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import UnknownKey, seal, unseal
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import is_cut_off, mark_name, marks_of, read_slice, slices_of
+from rewinddb.backup.vaults.vault_contents import is_truncated, list_marks, list_segments, mark_name, read_segment
 from rewinddb.model.effect import is_packed, time_of
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known, LogTail
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
-SLICE_BYTES: Final = 4 << 20
+SEGMENT_BYTES: Final = 4 << 20
 MERGED_BYTES: Final = 16 << 20
-MERGE_SLICES: Final = 60  # number of consecutive small segments that triggers a merge
-MERGE_AT_MOST: Final = 600
-LATE_MS: Final = 3_600_000  # a write request cannot arrive later than this
+MIN_MERGE_SEGMENTS: Final = 60  # number of consecutive small segments that triggers a merge
+MAX_MERGE_SEGMENTS: Final = 600
+MAX_LATE_WRITE_MS: Final = 3_600_000  # a write request cannot arrive later than this
 REMOVAL_DELAY_S: Final = 600.0  # keeps merged parts available to restores that began before the merge
 
 
-class WrongVault(UnfitArchive):
+class HistoryMismatch(UnfitArchive):
     """The vault holds a different log history from this server's."""
 
 
-class EndLost(VaultUnavailable):
+class LastSegmentMissing(VaultUnavailable):
     """The newest segment has disappeared from the vault, so the archived position must be determined again."""
 
     def __init__(self, vault: Vault, index: int) -> None:
@@ -51,7 +51,7 @@ class EndLost(VaultUnavailable):
 
 
 @dataclass(frozen=True, slots=True)
-class Shipped:
+class ShippedSegment:
     """A segment that has been stored and read back."""
 
     last_index: int
@@ -79,7 +79,7 @@ class Shipper:
         cluster_id: str,
         clock_ms: Callable[[], int],
         seconds: Callable[[], float],
-        slice_bytes: int = SLICE_BYTES,
+        slice_bytes: int = SEGMENT_BYTES,
         guard: Callable[[], None] = lambda: None,
         renew: Callable[[], None] = lambda: None,
     ) -> None:
@@ -91,8 +91,8 @@ class Shipper:
         self._clock_ms = clock_ms
         self._seconds = seconds
         self._slice_bytes = slice_bytes
-        self._under_way: tuple[SliceName, bytes] | None = None  # sealed, and possibly stored already
-        self._mark: Mark | None = None
+        self._in_flight: tuple[SliceName, bytes] | None = None  # sealed, and possibly stored already
+        self._mark: IdleMark | None = None
         self._label: dict[str, Any] | None = None
         self._covered: dict[str, float] = {}  # part of a merged segment -> when it was first seen as such
         self._strange: set[str] = set()  # covered segments whose entries differ from the merged segment's
@@ -109,11 +109,11 @@ class Shipper:
 
         `is_known` means that the vault was claimed before. Raises WrongVault.
         """
-        enter(self._vault, self._cluster_id, is_known, self._clock_ms())
+        prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms())
         self._label = self._vault.label()
         self._damaged.clear()
         for last in sorted(
-            slices_of(self._vault), key=lambda log_slice: (-log_slice.last_index, -log_slice.stored_bytes)
+            list_segments(self._vault), key=lambda segment: (-segment.last_index, -segment.stored_bytes)
         ):
             if self._is_sound(last, known):
                 break
@@ -123,13 +123,13 @@ class Shipper:
             self.shipped_index = start_after
             return
         self._last, self.shipped_index, self.shipped_ms = last, last.last_index, last.last_ms
-        self._mark = max(marks_of(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
+        self._mark = max(list_marks(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
 
     def _is_sound(self, last: SliceName, known: Known) -> bool:
         """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
         try:
             self._check_history(last, known)
-        except (WrongVault, UnknownKey):
+        except (HistoryMismatch, UnknownKey):
             raise
         except UnfitArchive:
             if last.first_index < known.first_index or last.last_index > known.last_index:
@@ -139,40 +139,40 @@ class Shipper:
 
     def _check_history(self, last: SliceName, known: Known) -> None:
         """Raises WrongVault unless the last archived entry matches this server's log."""
-        part = read_slice(self._vault, last)
+        part = read_segment(self._vault, last)
         index, raft_term, _, data = part.entries[-1]
         same = part.cluster_id == self._cluster_id and index <= known.last_index
         if same and index >= known.first_index:
             mine = self._tail.read(index, known._replace(last_index=index), 1)
             same = (mine[0].raft_term, mine[0].payload) == (raft_term, data)
         if not same:
-            raise WrongVault(
+            raise HistoryMismatch(
                 f"The vault {self._vault.url} holds entry {index} of the log, which this server does not have: "
                 "the server's data are older than the vault, or of another history.",
-                f"Give this server a new vault, or restore from this one into a new folder. {AS_NEW_CLUSTER}",
+                f"Give this server a new vault, or restore from this one into a new folder. {AS_NEW_CLUSTER_HINT}",
             )
 
-    def ship(self, known: Known) -> Shipped | None:
+    def ship(self, known: Known) -> ShippedSegment | None:
         """Archives the next segment of committed entries. Returns None if there are none.
 
         Raises EntriesGone if they were already released from the WAL; `skip_to` then resumes after the gap.
         """
-        if self._under_way is None:
+        if self._in_flight is None:
             records = self._tail.read(self.shipped_index + 1, known, self._slice_bytes)
             if not records:
                 return None
-            self._under_way = self._sealed(records, self.shipped_ms)
-        log_slice, stored = self._under_way
+            self._in_flight = self._sealed(records, self.shipped_ms)
+        segment, stored = self._in_flight
         self._check_place()
         self._check_end()
         while self._damaged:
             self._vault.delete(self._damaged[-1])
             self._damaged.pop()
-        self._store(log_slice, stored)
+        self._store(segment, stored)
         self._check_place()
-        self._under_way = None
-        self._last, self.shipped_index, self.shipped_ms = log_slice, log_slice.last_index, log_slice.last_ms
-        return Shipped(log_slice.last_index, log_slice.last_ms, len(stored))
+        self._in_flight = None
+        self._last, self.shipped_index, self.shipped_ms = segment, segment.last_index, segment.last_ms
+        return ShippedSegment(segment.last_index, segment.last_ms, len(stored))
 
     def _check_place(self) -> None:
         """Checks the lease, and raises PlaceLost if the vault is gone.
@@ -181,57 +181,57 @@ class Shipper:
         """
         self._guard()
         if self._vault.label() != self._label:
-            raise PlaceLost(self._vault)
+            raise VaultMissing(self._vault)
 
     def _check_end(self) -> None:
         """Raises EndLost if the last archived segment is gone, because the next one would follow a gap."""
         last = self._last
         if last is None or self._vault.exists(last.name):
             return
-        merged = [one for one in slices_of(self._vault) if one.first_index <= last.last_index <= one.last_index]
+        merged = [one for one in list_segments(self._vault) if one.first_index <= last.last_index <= one.last_index]
         if not merged:
-            self._under_way = None
-            raise EndLost(self._vault, last.last_index)
+            self._in_flight = None
+            raise LastSegmentMissing(self._vault, last.last_index)
         self._last = merged[0]
 
-    def _store(self, log_slice: SliceName, stored: bytes) -> None:
+    def _store(self, segment: SliceName, stored: bytes) -> None:
         """Stores a segment and reads it back. Retries must pass the same bytes: a failed write may have landed."""
         try:
-            self._vault.put_stored(log_slice.name, stored)
+            self._vault.put_stored(segment.name, stored)
         except UnfitArchive:
             # An earlier process may have stored the same entries, sealed differently.
             try:
-                there = read_slice(self._vault, log_slice)
+                there = read_segment(self._vault, segment)
             except UnknownKey:
                 raise
             except UnfitArchive as error:  # a store without atomic writes may keep a partial object
-                raise self._removed(log_slice, error) from error
-            mine = decode_slice(unseal(log_slice.name, stored, self._vault.keyring), log_slice)
+                raise self._removed(segment, error) from error
+            mine = decode_segment(unseal(segment.name, stored, self._vault.keyring), segment)
             if (there.cluster_id, there.entries) != (mine.cluster_id, mine.entries):
                 raise
             return
         try:
-            self._vault.read_back(log_slice.name, stored)
+            self._vault.read_back(segment.name, stored)
         except UnfitArchive as error:
-            raise self._removed(log_slice, error) from error
+            raise self._removed(segment, error) from error
 
-    def _removed(self, log_slice: SliceName, error: UnfitArchive) -> VaultUnavailable:
-        self._vault.delete(log_slice.name)
+    def _removed(self, segment: SliceName, error: UnfitArchive) -> VaultUnavailable:
+        self._vault.delete(segment.name)
         return VaultUnavailable(f"{error} It is removed, to be written again.")
 
     def skip_to(self, first_index: int) -> None:
         """Resumes at `first_index`, because earlier entries are lost. The vault then needs a new base backup."""
-        self._under_way = self._last = None
+        self._in_flight = self._last = None
         self.shipped_index = max(self.shipped_index, first_index - 1)
 
     def _sealed(self, records: Sequence[Record], before_ms: int) -> tuple[SliceName, bytes]:
         """Names and seals a segment. `before_ms` is the timestamp of the preceding entry."""
         times = [time_ms for record in records if (time_ms := _time_of(record)) is not None]
         first_ms = times[0] if times else before_ms
-        log_slice = SliceName(records[0].log_index, records[-1].log_index, first_ms, max(times, default=before_ms))
+        segment = SliceName(records[0].log_index, records[-1].log_index, first_ms, max(times, default=before_ms))
         entries = [(r.log_index, r.raft_term, r.kind - FIRST_ENTRY_KIND, r.payload) for r in records]
-        text = encode_slice(LogSlice(self._cluster_id, entries))
-        return log_slice, seal(log_slice.name, text, self._vault.keyring, self._level_for(records)).stored
+        text = encode_segment(ArchivedSegment(self._cluster_id, entries))
+        return segment, seal(segment.name, text, self._vault.keyring, self._level_for(records)).stored
 
     def _level_for(self, records: Sequence[Record]) -> int:
         """Returns the compression level: 0 if the records are mostly compressed already."""
@@ -242,7 +242,7 @@ class Shipper:
         """Records that `index` was still the last entry at `time_ms`, replacing the previous mark."""
         if index != self.shipped_index or not index:
             return
-        mark, before = Mark(index, time_ms), self._mark
+        mark, before = IdleMark(index, time_ms), self._mark
         if before == mark:
             return
         self._check_place()
@@ -259,22 +259,22 @@ class Shipper:
 
         Returns the new segment, or None if nothing more can be repaired.
         """
-        slices = []
-        for log_slice in slices_of(self._vault):
-            is_suspect = is_cut_off(log_slice) or log_slice.name in self._damaged_before
-            if not is_suspect or self._read_sound(log_slice) is not None:
-                slices.append(log_slice)
-            elif known.first_index <= log_slice.first_index and log_slice.last_index <= self.shipped_index:
+        segments = []
+        for segment in list_segments(self._vault):
+            is_suspect = is_truncated(segment) or segment.name in self._damaged_before
+            if not is_suspect or self._read_sound(segment) is not None:
+                segments.append(segment)
+            elif known.first_index <= segment.first_index and segment.last_index <= self.shipped_index:
                 self._check_place()
-                self._vault.delete(log_slice.name)
-        for before, first, last in holes_between(slices):
+                self._vault.delete(segment.name)
+        for before, first, last in gaps_between(segments):
             if known.first_index <= last:
                 wanted = known._replace(last_index=last)
                 records = self._tail.read(max(first, known.first_index), wanted, self._slice_bytes)
-                log_slice, stored = self._sealed(records, before.last_ms)
+                segment, stored = self._sealed(records, before.last_ms)
                 self._check_place()
-                self._store(log_slice, stored)
-                return log_slice
+                self._store(segment, stored)
+                return segment
         return None
 
     def remove_late(self, known: Known) -> list[SliceName]:
@@ -284,12 +284,12 @@ class Shipper:
         log, and the vault also holds this server's version of the entry. Older segments belong to another history and
         are kept.
         """
-        slices = slices_of(self._vault)
-        newest_ms = max((one.last_ms for one in slices), default=0)
+        segments = list_segments(self._vault)
+        newest_ms = max((one.last_ms for one in segments), default=0)
         found = []
-        for group in contradicting(slices):
+        for group in conflicting_groups(segments):
             for one in group:
-                is_new = one.last_ms >= newest_ms - LATE_MS and one.name not in self._not_late
+                is_new = one.last_ms >= newest_ms - MAX_LATE_WRITE_MS and one.name not in self._not_late
                 if is_new and self._is_late(one, group, known):
                     self._guard()
                     self._vault.delete(one.name)
@@ -311,37 +311,37 @@ class Shipper:
                 return any(self._has(one, own) for one in others)
         return False
 
-    def _has(self, log_slice: SliceName, record: Record) -> bool:
-        part = self._read_sound(log_slice)
+    def _has(self, segment: SliceName, record: Record) -> bool:
+        part = self._read_sound(segment)
         if part is None:
             return False
-        _, raft_term, _, data = part.entries[record.log_index - log_slice.first_index]
+        _, raft_term, _, data = part.entries[record.log_index - segment.first_index]
         return (raft_term, data) == (record.raft_term, record.payload)
 
     # -- merging
 
     def merge(self) -> SliceName | None:
         """Merges one run of small segments. Returns the new segment, or None if there is nothing to merge."""
-        unfit, listed = self._damaged_before | self._locked, slices_of(self._vault)
-        slices = [one for one in listed if not is_cut_off(one) and one.name not in unfit]
-        self._remove_covered(slices)
-        chosen = slices_to_merge(slices)
+        unfit, listed = self._damaged_before | self._locked, list_segments(self._vault)
+        segments = [one for one in listed if not is_truncated(one) and one.name not in unfit]
+        self._remove_covered(segments)
+        chosen = segments_to_merge(segments)
         merged = merged_name(chosen) if chosen else None
         if merged is None or merged.name in self._locked:
             return None
         parts = []
-        for log_slice in chosen:
+        for segment in chosen:
             self._renew()
-            part = self._read_sound(log_slice)
+            part = self._read_sound(segment)
             if part is None:
                 return None
             parts.append(part)
         if any(part.cluster_id != self._cluster_id for part in parts):
-            raise WrongVault(f"The vault {self._vault.url} holds slices of another cluster's log.")
+            raise HistoryMismatch(f"The vault {self._vault.url} holds slices of another cluster's log.")
         if any(after.entries[0][1] < before.entries[-1][1] for before, after in pairwise(parts)):
             return None  # raft_term never decreases, so two servers wrote these (see `histories`)
         entries = [entry for part in parts for entry in part.entries]
-        text = encode_slice(LogSlice(self._cluster_id, entries))
+        text = encode_segment(ArchivedSegment(self._cluster_id, entries))
         self._guard()
         if any(one.name == merged.name for one in listed):  # it is damaged, or its parts would not be chosen
             self._vault.delete(merged.name)
@@ -351,24 +351,24 @@ class Shipper:
             raise UnfitArchive(f"The merged slice {merged.name} does not read back as it was written.")
         return merged
 
-    def _read_sound(self, log_slice: SliceName) -> LogSlice | None:
+    def _read_sound(self, segment: SliceName) -> ArchivedSegment | None:
         """Reads a segment. Returns None if its key is unknown (it is left alone) or it is damaged (see `mend`)."""
-        self._damaged_before.discard(log_slice.name)
+        self._damaged_before.discard(segment.name)
         try:
-            return read_slice(self._vault, log_slice)
+            return read_segment(self._vault, segment)
         except UnknownKey:
-            self._locked.add(log_slice.name)
+            self._locked.add(segment.name)
         except UnfitArchive:
-            self._damaged_before.add(log_slice.name)
+            self._damaged_before.add(segment.name)
         return None
 
-    def _remove_covered(self, slices: Sequence[SliceName]) -> None:
+    def _remove_covered(self, segments: Sequence[SliceName]) -> None:
         """Deletes segments that a merged one has covered for REMOVAL_DELAY_S, after comparing their entries.
 
         A segment that differs came from another server and is kept.
         """
         now_s = self._seconds()
-        covered = covered_slices(slices)
+        covered = covered_segments(segments)
         self._covered = {name: self._covered.get(name, now_s) for name in covered}
         due = [name for name, since_s in self._covered.items() if now_s - since_s >= REMOVAL_DELAY_S]
         covers = {cover.name: self._read_sound(cover) for cover in {covered[name] for name in due}}
@@ -377,8 +377,8 @@ class Shipper:
             if cover is None:
                 continue  # the parts are the only readable copy
             entries = {entry[0]: entry for entry in cover.entries}
-            log_slice = next(log_slice for log_slice in slices if log_slice.name == name)
-            part = self._read_sound(log_slice)
+            segment = next(segment for segment in segments if segment.name == name)
+            part = self._read_sound(segment)
             self._guard()
             if part is None:
                 continue
@@ -394,47 +394,47 @@ def _time_of(record: Record) -> int | None:
     return time_of(record.payload) if is_batch else None
 
 
-def holes_between(slices: Iterable[SliceName]) -> Iterator[tuple[SliceName, int, int]]:
+def gaps_between(segments: Iterable[SliceName]) -> Iterator[tuple[SliceName, int, int]]:
     """Yields (preceding segment, first entry, last entry) for each gap between segments."""
     before: SliceName | None = None
-    for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
-        if before is not None and log_slice.first_index > before.last_index + 1:
-            yield before, before.last_index + 1, log_slice.first_index - 1
-        if before is None or log_slice.last_index > before.last_index:
-            before = log_slice
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
+        if before is not None and segment.first_index > before.last_index + 1:
+            yield before, before.last_index + 1, segment.first_index - 1
+        if before is None or segment.last_index > before.last_index:
+            before = segment
 
 
-def covered_slices(slices: Iterable[SliceName]) -> dict[str, SliceName]:
+def covered_segments(segments: Iterable[SliceName]) -> dict[str, SliceName]:
     """Maps the name of each segment that is contained in another to the containing segment."""
     covered: dict[str, SliceName] = {}
     cover: SliceName | None = None
-    for log_slice in sorted(slices, key=lambda log_slice: (log_slice.first_index, -log_slice.last_index)):
-        if cover is not None and log_slice.last_index <= cover.last_index:
-            covered[log_slice.name] = cover
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
+        if cover is not None and segment.last_index <= cover.last_index:
+            covered[segment.name] = cover
         else:
-            cover = log_slice
+            cover = segment
     return covered
 
 
-def slices_to_merge(slices: Sequence[SliceName]) -> list[SliceName]:
+def segments_to_merge(segments: Sequence[SliceName]) -> list[SliceName]:
     """Returns the first run of consecutive small segments that is worth merging, or []."""
-    inside = covered_slices(slices)
+    inside = covered_segments(segments)
     run: list[SliceName] = []
     size = 0
-    for log_slice in slices:
-        if log_slice.name in inside:
+    for segment in segments:
+        if segment.name in inside:
             continue
-        is_next = not run or log_slice.first_index == run[-1].last_index + 1
-        fits = size + log_slice.stored_bytes <= MERGED_BYTES and len(run) < MERGE_AT_MOST
-        if is_next and fits and log_slice.stored_bytes < MERGED_BYTES // 2:
-            run.append(log_slice)
-            size += log_slice.stored_bytes
+        is_next = not run or segment.first_index == run[-1].last_index + 1
+        fits = size + segment.stored_bytes <= MERGED_BYTES and len(run) < MAX_MERGE_SEGMENTS
+        if is_next and fits and segment.stored_bytes < MERGED_BYTES // 2:
+            run.append(segment)
+            size += segment.stored_bytes
             continue
-        if _is_worth_it(run, size, is_closed=is_next):
+        if _is_worth_merging(run, size, is_closed=is_next):
             return run
-        run, size = ([log_slice], log_slice.stored_bytes) if log_slice.stored_bytes < MERGED_BYTES // 2 else ([], 0)
-    return run if _is_worth_it(run, size, is_closed=False) else []
+        run, size = ([segment], segment.stored_bytes) if segment.stored_bytes < MERGED_BYTES // 2 else ([], 0)
+    return run if _is_worth_merging(run, size, is_closed=False) else []
 
 
-def _is_worth_it(run: Sequence[SliceName], size: int, is_closed: bool) -> bool:
-    return len(run) >= MERGE_SLICES or (is_closed and len(run) > 1 and size >= MERGED_BYTES // 2)
+def _is_worth_merging(run: Sequence[SliceName], size: int, is_closed: bool) -> bool:
+    return len(run) >= MIN_MERGE_SEGMENTS or (is_closed and len(run) > 1 and size >= MERGED_BYTES // 2)

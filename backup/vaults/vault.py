@@ -25,12 +25,12 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
-from rewinddb.backup.stores.opening import open_store
-from rewinddb.backup.stores.store import OTHERS, PART, Store
-from rewinddb.backup.vaults.places import folder_of
+from rewinddb.backup.stores.factory import open_store
+from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore
+from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, Keyring, digest, seal, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
-from rewinddb.model.file_names import has_variable
+from rewinddb.model.user_paths import has_variable
 
 FORMAT: Final = 1
 LABEL: Final = "vault.json"
@@ -53,14 +53,14 @@ class DamagedLabel(UnfitArchive):
 
 T = TypeVar("T")
 Options = Mapping[str, Any]
-WRONG_CLOCK: Final = (
+WRONG_CLOCK_HINT: Final = (
     "The clock of this machine may be wrong: S3 refuses one that is 15 minutes off. Look at `timedatectl`."
 )
-_OF_CLOCKS: Final = re.compile(
+_CLOCK_ERRORS: Final = re.compile(
     r"TimeTooSkewed|request time|not yet valid|certificate has expired|date header|iat and exp", re.IGNORECASE
 )
 """Matches the errors that S3, TLS, Azure and Google Cloud give when the local clock is wrong."""
-PAUSES_S: Final = (0.2, 1.0, 3.0)  # between attempts
+RETRY_DELAYS_S: Final = (0.2, 1.0, 3.0)  # between attempts
 MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the report of an outage by minutes
 
 
@@ -80,16 +80,16 @@ class Vault:
         options: Options | Callable[[], Options] | None = None,
         keyring: Keyring | None = None,
         level: int = DEFAULT_LEVEL,
-        pauses_s: Sequence[float] = (),
+        retry_delays_s: Sequence[float] = (),
     ) -> None:
         check_url(url)
         self.url = url
         self.keyring = keyring if keyring is not None else Keyring()
         self.level = level
         self._options = options
-        self._pauses_s = pauses_s
+        self._retry_delays_s = retry_delays_s
         self._opening = threading.Lock()
-        self._store: Store | None = None
+        self._store: ObjectStore | None = None
         self._root = ""
         self._try("open", lambda store: None)
 
@@ -108,23 +108,23 @@ class Vault:
         self.put_stored(name, sealed.stored)
         return sealed.sha256, len(sealed.stored)
 
-    def put_stored(self, name: str, stored: bytes, is_settled: bool = True) -> None:
-        """Stores sealed bytes. Unless `is_settled`, a power loss before `settle` may lose the object."""
+    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True) -> None:
+        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object."""
         path = self._path(name)
 
-        def put(store: Store) -> None:
+        def put(store: ObjectStore) -> None:
             if store.size(path) is None:
-                store.write(path, stored, is_settled)
+                store.write(path, stored, sync_directory)
             elif store.read(path) != stored:
                 raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
-            elif is_settled:  # retry of an upload that may have stopped before the directory was synced
-                store.settle(path.rpartition("/")[0])
+            elif sync_directory:  # retry of an upload that may have stopped before the directory was synced
+                store.sync(path.rpartition("/")[0])
 
         self._retried(f"write {name}", put)
 
-    def settle(self, folder: str) -> None:
+    def sync(self, directory: str) -> None:
         """Makes the objects in a directory durable."""
-        self._retried(f"settle {folder}", lambda store: store.settle(self._path(folder)))
+        self._retried(f"settle {directory}", lambda store: store.sync(self._path(directory)))
 
     def read_back(self, name: str, stored: bytes) -> None:
         """Verifies an object that was just stored. Raises UnfitArchive if it differs from `stored`."""
@@ -141,7 +141,7 @@ class Vault:
         """Returns an object's stored bytes. Raises NotInVault if it does not exist."""
         path = self._path(name)
 
-        def get(store: Store) -> bytes:
+        def get(store: ObjectStore) -> bytes:
             try:
                 return store.read(path)
             except FileNotFoundError as error:
@@ -160,36 +160,38 @@ class Vault:
         """Deletes an object if it exists."""
         self._retried(f"delete {name}", lambda store: store.delete(self._path(name)))
 
-    def names(self, folder: str) -> list[tuple[str, int]]:
+    def names(self, directory: str) -> list[tuple[str, int]]:
         """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
 
         Skips incomplete uploads, and foreign files whose names are not valid object names.
         """
-        return [(name, size) for name, size in self._listed(folder) if PART not in name and NAME.match(name)]
+        return [
+            (name, size) for name, size in self._listed(directory) if PARTIAL_MARKER not in name and NAME.match(name)
+        ]
 
-    def _listed(self, folder: str) -> list[tuple[str, int]]:
-        found = self._retried(f"list {folder}", lambda store: store.files(self._path(folder)))
+    def _listed(self, directory: str) -> list[tuple[str, int]]:
+        found = self._retried(f"list {directory}", lambda store: store.files(self._path(directory)))
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
-    def sweep(self, folder: str) -> int:
+    def sweep(self, directory: str) -> int:
         """Deletes the leftovers of interrupted uploads and returns their number."""
-        left = [name for name, _ in self._listed(folder) if PART in name]
+        left = [name for name, _ in self._listed(directory) if PARTIAL_MARKER in name]
         for name in left:
             self.delete(name)
         return len(left)
 
-    def folders(self, folder: str) -> list[str]:
+    def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones, if the store has directories."""
-        return self._retried(f"list {folder}", lambda store: store.folders(self._path(folder)))
+        return self._retried(f"list {directory}", lambda store: store.directories(self._path(directory)))
 
-    def delete_empty(self, folder: str) -> None:
-        """Recursively removes empty directories, including `folder` itself."""
-        self._retried(f"tidy {folder}", lambda store: store.delete_empty(self._path(folder)))
+    def delete_empty(self, directory: str) -> None:
+        """Recursively removes empty directories, including `directory` itself."""
+        self._retried(f"tidy {directory}", lambda store: store.delete_empty(self._path(directory)))
 
-    def exposure(self) -> str:
+    def permissions_warning(self) -> str:
         """Returns a warning if other OS users have access to the vault's directory, or else ""."""
         mode = self._retried("look at its folder", lambda store: store.mode(self._root))
-        if mode is None or not mode & OTHERS:
+        if mode is None or not mode & GROUP_AND_OTHER_BITS:
             return ""
         return (
             f"The vault {self.url} is open to other accounts of its machine (mode {mode:04o}): it holds all data. "
@@ -239,10 +241,10 @@ class Vault:
 
     # -- internals
 
-    def _retried(self, what: str, ask: Callable[[Store], T]) -> T:
-        """Runs a request, retrying after each delay in `pauses_s` while the store is unavailable."""
+    def _retried(self, what: str, ask: Callable[[ObjectStore], T]) -> T:
+        """Runs a request, retrying after each delay in `retry_delays_s` while the store is unavailable."""
         timeouts = 0
-        for pause_s in self._pauses_s:
+        for pause_s in self._retry_delays_s:
             try:
                 return self._try(what, ask)
             except NotInVault:
@@ -254,7 +256,7 @@ class Vault:
                 time.sleep(pause_s)
         return self._try(what, ask)
 
-    def _try(self, what: str, ask: Callable[[Store], T]) -> T:
+    def _try(self, what: str, ask: Callable[[ObjectStore], T]) -> T:
         """Runs a request once, converting the store's errors to VaultUnavailable."""
         store = None
         try:
@@ -270,20 +272,20 @@ class Vault:
                 if self._store is store:  # unless another thread has already reopened it
                     self._store = None
             reason = str(error) or type(error).__name__
-            hint = WRONG_CLOCK if _OF_CLOCKS.search(reason) else ""
+            hint = WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else ""
             raise VaultUnavailable(f"The vault {self.url} fails to {what}: {reason}.", hint) from error
 
-    def _open(self) -> tuple[Store, str]:
+    def _open(self) -> tuple[ObjectStore, str]:
         options = self._options() if callable(self._options) else self._options
         return open_store(self.url, options or {})
 
     def _path(self, name: str) -> str:
-        if (PART not in name and not NAME.match(name)) or ".." in name.split("/"):
+        if (PARTIAL_MARKER not in name and not NAME.match(name)) or ".." in name.split("/"):
             raise UnfitArchive(f"{name!r} cannot be the name of an object in a vault.")
         return f"{self._root}/{name}"
 
 
-def other_owner_in(error: str) -> str:
+def parse_other_owner(error: str) -> str:
     """Extracts the owning cluster from an error message of `Vault.claim`. Returns "" for other errors."""
     found = re.search(r" belongs to the cluster (\S+), not to ", error)
     return found[1] if found else ""
@@ -294,16 +296,16 @@ def check_new_url(url: str) -> None:
     from fsspec.registry import available_protocols  # type: ignore[import-untyped]
 
     kind, _, place = url.partition("://")
-    folder = folder_of(url)
-    if url != url.strip() and not (folder and Path(folder).is_dir()):
+    directory = local_directory(url)
+    if url != url.strip() and not (directory and Path(directory).is_dir()):
         raise BadSetting(f"The URL {url!r} begins or ends with white space.", "Write it without.")
     if kind.partition("::")[0] not in available_protocols():
         raise BadSetting(
             f"{kind}:// is no kind of place that is known.", "Use file://, s3://, gs://, abfs://, ssh:// or sftp://."
         )
-    if has_variable(url) and not (folder and Path(folder).is_dir()):
+    if has_variable(url) and not (directory and Path(directory).is_dir()):
         raise BadSetting(f"{url} holds a variable, which nobody fills in here.", "Write what it stands for.")
-    if folder is not None:
+    if directory is not None:
         return
     if not place.strip("/"):
         raise BadSetting(f"{url} names no place.", f"Write it behind the slashes: {kind}://PLACE/FOLDER.")

@@ -8,10 +8,17 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from rewinddb.backup.vaults.histories import History, histories_of
-from rewinddb.backup.vaults.manifest import ImageManifest, LogSlice, SliceName, decode, decode_slice, parse_slice_name
-from rewinddb.backup.vaults.plan import Mark
-from rewinddb.backup.vaults.sealing import LEAST_BYTES, MAGIC, UnknownKey, digest, key_for, unseal
+from rewinddb.backup.vaults.histories import LogHistory, find_histories
+from rewinddb.backup.vaults.manifest import (
+    ArchivedSegment,
+    ImageManifest,
+    SliceName,
+    decode,
+    decode_segment,
+    parse_segment_name,
+)
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
 from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
@@ -25,7 +32,7 @@ EXPIRED = "expired"
 _IS_INDEX = re.compile(r"[0-9a-f]{16}\Z")
 
 
-def _as_it_is(image: ImageManifest) -> ImageManifest:
+def _identity(image: ImageManifest) -> ImageManifest:
     return image
 
 
@@ -41,17 +48,17 @@ class VaultContents:
     """
 
     images: tuple[ImageManifest, ...]
-    slices: tuple[SliceName, ...]
+    segments: tuple[SliceName, ...]
     held: frozenset[str]
-    marks: tuple[Mark, ...]
+    marks: tuple[IdleMark, ...]
     damaged: tuple[tuple[str, str], ...]
-    cut_off: tuple[SliceName, ...] = ()
+    truncated: tuple[SliceName, ...] = ()
     sizes: Mapping[str, int] = field(default_factory=dict)
     expired_index: int = 0
-    histories: tuple[History, ...] = ()  # empty unless the log has forked
+    histories: tuple[LogHistory, ...] = ()  # empty unless the log has forked
     clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `leaps`)
-    tells_all_steps: bool = False  # whether the known clock steps are complete
-    describe: Callable[[ImageManifest], ImageManifest] = _as_it_is
+    has_all_clock_steps: bool = False  # whether the known clock steps are complete
+    describe: Callable[[ImageManifest], ImageManifest] = _identity
     """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
 
     def without(self, images: Collection[str]) -> VaultContents:
@@ -59,7 +66,7 @@ class VaultContents:
         return replace(self, images=tuple(image for image in self.images if image.image not in images))
 
 
-def look(vault: Vault) -> VaultContents:
+def list_contents(vault: Vault) -> VaultContents:
     """Reads all manifests and lists the log. Raises VaultUnavailable, or UnknownKey if no manifest can be decrypted.
 
     The order of the reads matters because of concurrent writes. Marks are read before the log, so they never point past
@@ -79,20 +86,20 @@ def look(vault: Vault) -> VaultContents:
                 locked = error if isinstance(error, UnknownKey) else locked
     if locked is not None and not images:
         raise locked
-    marks = marks_of(vault)
+    marks = list_marks(vault)
     images.sort(key=lambda image: (image.log_index, image.image))
-    found = slices_of(vault)
-    slices = tuple(log_slice for log_slice in found if not is_cut_off(log_slice))
+    found = list_segments(vault)
+    segments = tuple(segment for segment in found if not is_truncated(segment))
     return VaultContents(
         tuple(images),
-        slices,
+        segments,
         frozenset(name.split("/")[1] for name, _ in vault.names(HOLDS)),
         marks,
         tuple(damaged),
-        tuple(log_slice for log_slice in found if is_cut_off(log_slice)),
+        tuple(segment for segment in found if is_truncated(segment)),
         sizes,
         expired_index(vault),
-        histories_of(images, slices, partial(read_slice, vault)),
+        find_histories(images, segments, partial(read_segment, vault)),
     )
 
 
@@ -113,13 +120,13 @@ def unfinished_images(contents: VaultContents) -> list[str]:
     return sorted(image for image in begun if manifest_name(image) not in contents.sizes)
 
 
-def marks_of(vault: Vault) -> tuple[Mark, ...]:
+def list_marks(vault: Vault) -> tuple[IdleMark, ...]:
     """Lists the marks in a vault: objects named marks/<index>-<time>, both in hex."""
     found = []
     for name, _ in vault.names(MARKS):
         index, _, time_ms = name.removeprefix(f"{MARKS}/").partition("-")
         try:
-            found.append(Mark(int(index, 16), int(time_ms, 16)))
+            found.append(IdleMark(int(index, 16), int(time_ms, 16)))
         except ValueError:
             continue  # a foreign file
     return tuple(found)
@@ -131,7 +138,7 @@ def expired_index(vault: Vault) -> int:
     return max((int(number, 16) for number in numbers if _IS_INDEX.match(number)), default=0)
 
 
-def note_expired(vault: Vault, index: int) -> None:
+def record_expired_index(vault: Vault, index: int) -> None:
     """Records a new `expired_index` and removes lower ones."""
     before = [name for name, _ in vault.names(EXPIRED)]
     name = f"{EXPIRED}/{index:016x}"
@@ -142,21 +149,19 @@ def note_expired(vault: Vault, index: int) -> None:
             vault.delete(old)
 
 
-def mark_name(mark: Mark) -> str:
+def mark_name(mark: IdleMark) -> str:
     return f"{MARKS}/{mark.index:016x}-{mark.time_ms:012x}"
 
 
-def slices_of(vault: Vault) -> tuple[SliceName, ...]:
+def list_segments(vault: Vault) -> tuple[SliceName, ...]:
     """Lists the archived segments in log order."""
-    found = (parse_slice_name(name, size) for name, size in vault.names(LOG))
-    return tuple(
-        sorted((log_slice for log_slice in found if log_slice is not None), key=lambda log_slice: log_slice.first_index)
-    )
+    found = (parse_segment_name(name, size) for name, size in vault.names(LOG))
+    return tuple(sorted((segment for segment in found if segment is not None), key=lambda segment: segment.first_index))
 
 
-def is_cut_off(log_slice: SliceName) -> bool:
+def is_truncated(segment: SliceName) -> bool:
     """Whether a segment's object is too small to be valid, as after an interrupted copy."""
-    return log_slice.stored_bytes < LEAST_BYTES
+    return segment.stored_bytes < MIN_OBJECT_BYTES
 
 
 def check_keys(vault: Vault) -> None:
@@ -164,12 +169,12 @@ def check_keys(vault: Vault) -> None:
 
     Called before writing, because the holder of the vault's key could not read the new objects.
     """
-    newest = sorted(slices_of(vault), key=lambda log_slice: log_slice.last_index, reverse=True)
-    names = [log_slice.name for log_slice in newest if not is_cut_off(log_slice)]
+    newest = sorted(list_segments(vault), key=lambda segment: segment.last_index, reverse=True)
+    names = [segment.name for segment in newest if not is_truncated(segment)]
     for name in names or sorted((name for name, _ in vault.names(IMAGES) if name.endswith("/manifest")), reverse=True):
         with suppress(NotInVault):  # merged or deleted since it was listed
             stored = vault.get_stored(name)
-            if stored.startswith(MAGIC) and len(stored) >= LEAST_BYTES:
+            if stored.startswith(MAGIC) and len(stored) >= MIN_OBJECT_BYTES:
                 key_for(name, stored, vault.keyring)
                 return
 
@@ -193,5 +198,5 @@ def is_stored_as(vault: Vault, manifest: ImageManifest, sha256: str) -> bool:
     return digest(stored) == sha256 and decode(unseal(name, stored, vault.keyring), name) == manifest
 
 
-def read_slice(vault: Vault, log_slice: SliceName) -> LogSlice:
-    return decode_slice(vault.get(log_slice.name), log_slice)
+def read_segment(vault: Vault, segment: SliceName) -> ArchivedSegment:
+    return decode_segment(vault.get(segment.name), segment)

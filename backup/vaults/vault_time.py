@@ -9,46 +9,46 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.plan import Mark
+from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.vault import NotInVault, Vault
-from rewinddb.backup.vaults.vault_contents import marks_of, read_slice, slices_of
+from rewinddb.backup.vaults.vault_contents import list_marks, list_segments, read_segment
 from rewinddb.consensus.messages import EntryKind
-from rewinddb.model.clock_steps import ClockStep, right_ms, steps_told, wrong_times
+from rewinddb.model.clock_steps import ClockStep, corrected_ms, merge_steps, skewed_ranges
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
 
 
-def end_ms(vault: Vault) -> int:
+def log_end_ms(vault: Vault) -> int:
     """Returns the timestamp at the end of the vault's log, or 0 if it has no log."""
-    return end_of(vault, marks_of(vault), slices_of(vault))
+    return listing_end_ms(vault, list_marks(vault), list_segments(vault))
 
 
-def end_of(
-    vault: Vault, marks: Iterable[Mark], slices: Iterable[SliceName], images: Iterable[ImageManifest] = ()
+def listing_end_ms(
+    vault: Vault, marks: Iterable[IdleMark], segments: Iterable[SliceName], images: Iterable[ImageManifest] = ()
 ) -> int:
-    """Like `end_ms`, for an existing listing. A base backup that is newer than the log supplies the time."""
+    """Like `log_end_ms`, for an existing listing. A base backup that is newer than the log supplies the time."""
     known = [(mark.index, mark.time_ms) for mark in marks] + [(image.log_index, image.time_ms) for image in images]
     last_index, time_ms = max(known, default=(0, 0))
-    last = max(slices, key=lambda log_slice: log_slice.last_index, default=None)
+    last = max(segments, key=lambda segment: segment.last_index, default=None)
     if last is None or last.last_index <= last_index:
         return time_ms
     try:
-        entries = read_slice(vault, last).entries
+        entries = read_segment(vault, last).entries
     except (UnfitArchive, NotInVault):  # merged meanwhile, or damaged: use the time in its name
         return last.first_ms
     return next((time_of(data) for _, _, kind, data in reversed(entries) if kind == EntryKind.NORMAL and data), time_ms)
 
 
-def dated(images: Sequence[ImageManifest], steps: Iterable[ClockStep] = ()) -> list[ImageManifest]:
+def with_corrected_times(images: Sequence[ImageManifest], steps: Iterable[ClockStep] = ()) -> list[ImageManifest]:
     """Returns the base backups with the timestamps that retention uses: corrected, and in log order.
 
     Otherwise a backup taken while the clock was behind would expire at once. `steps` are clock steps in addition to
     those that the newest backup records.
     """
-    newest = max(images, key=lambda image: (image.is_whole, image.log_index), default=None)
-    wrong = [] if newest is None else wrong_times(steps_told(newest.catalog, steps))
+    newest = max(images, key=lambda image: (image.is_full, image.log_index), default=None)
+    wrong = [] if newest is None else skewed_ranges(merge_steps(newest.catalog, steps))
     right = [
-        replace(image, time_ms=right_ms(wrong, image.log_index, image.time_ms))
+        replace(image, time_ms=corrected_ms(wrong, image.log_index, image.time_ms))
         for image in sorted(images, key=lambda image: image.log_index)
     ]
     earliest_ms, found = 0, []

@@ -27,7 +27,7 @@ from benchmarks.everyday.forms import Anew, AnyOrder
 from benchmarks.everyday.queries import FAMILIES
 from benchmarks.everyday.rows import load
 from integration.raw_driver import CONTINUE, RawDriver, encode
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 DATABASE = "everyday"
 PARTIAL = 3  # the type of a response that others follow

@@ -12,13 +12,13 @@ import orjson
 
 from integration.beside_rethinkdb import administration
 from integration.beside_rethinkdb.compare import (
-    AS_BEFORE,
+    RESET_QUERY,
     STATE,
     Side,
-    are_the_same,
     contents,
     prepare,
     query_of,
+    responses_match,
     text_of,
     writes_of,
 )
@@ -61,7 +61,7 @@ def main() -> int:
     wanted = parser.parse_args()
     ports = wanted.rethinkdb, wanted.rewinddb
     for port in ports:
-        if wanted.administration and (found := administration.in_the_way(*contents(port))):
+        if wanted.administration and (found := administration.conflicting_objects(*contents(port))):
             parser.error(
                 f"--administration drops all databases and users, and the server on port {port} has "
                 f"{', '.join(found)}. Give it servers with empty folders."
@@ -74,16 +74,18 @@ def main() -> int:
     for seed in () if wanted.feeds else seeds:
         asked = []
         if wanted.administration:
-            queries = [*administration.AS_BEFORE, *administration.Administration(seed).program()]
+            queries = [*administration.RESET_QUERIES, *administration.Administration(seed).program()]
         else:
             queries = writes_of(seed) if wanted.writes else [query_of(seed)]
         for query in queries:
             asked.append(query)
             answers = [side.nameless(side.answer(query)) for side in sides]
-            if not are_the_same(*answers):
+            if not responses_match(*answers):
                 differences += 1
                 shown = [
-                    text_of(query) for query in asked if query not in (AS_BEFORE, STATE, *administration.AS_BEFORE)
+                    text_of(query)
+                    for query in asked
+                    if query not in (RESET_QUERY, STATE, *administration.RESET_QUERIES)
                 ]
                 sys.stdout.write(f"seed {seed}: {'; '.join(shown)}\n")
                 show(answers)

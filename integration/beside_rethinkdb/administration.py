@@ -32,7 +32,7 @@ _IS_OTHER: Final = term("FUNC", array(2), term("NE", term("BRACKET", term("VAR",
 _OWN: Final = {DATABASE, "adm_a", "adm_b", "ok_1"}  # what programs make
 
 
-def in_the_way(databases: dict[str, list[str]], users: list[str]) -> list[str]:
+def conflicting_objects(databases: dict[str, list[str]], users: list[str]) -> list[str]:
     """What programs would drop although none of them made it. databases: the tables of each."""
     found = [
         name for name, tables in databases.items() if name not in {*_OWN, "rethinkdb"} and (tables or name != "test")
@@ -40,7 +40,7 @@ def in_the_way(databases: dict[str, list[str]], users: list[str]) -> list[str]:
     return found + [f"user {name}" for name in users if name not in {*USERS, "admin"}]
 
 
-AS_BEFORE: Final = (
+RESET_QUERIES: Final = (
     term("FOR_EACH", term("FILTER", _system("db_config"), _IS_OURS),
          term("FUNC", array(3), term("DB_DROP", term("BRACKET", term("VAR", 3), "name")))),
     term("DELETE", term("FILTER", _system("users"), _IS_OTHER)),
@@ -63,7 +63,7 @@ class Administration:
         out = []
         for _ in range(QUERIES):
             out.append(dice.choice(_CHANGES)(self))
-            out.append(dice.choice(_LOOKS)(self))
+            out.append(dice.choice(_READS)(self))
         return out
 
     def one_of(self, *choices: Any) -> Any:
@@ -160,7 +160,7 @@ _CHANGES: Final[tuple[_Make, ...]] = (
     lambda a: term("INSERT", _system(a.one_of("table_status", "stats", "nope")), {"id": 1}),
 )  # fmt: skip
 
-_LOOKS: Final[tuple[_Make, ...]] = (
+_READS: Final[tuple[_Make, ...]] = (
     lambda a: term("DB_LIST"),
     lambda a: term("TABLE_LIST", a.database()),
     lambda a: term("INDEX_LIST", a.table()),

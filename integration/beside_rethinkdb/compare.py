@@ -15,7 +15,7 @@ from rethinkdb import r
 
 from integration.beside_rethinkdb.queries import DATABASE, WRITTEN, WRITTEN_ROWS, Queries, array, term
 from integration.raw_driver import CONTINUE, SERVER_INFO, RawDriver
-from rewinddb.proxy.reql.ids import Term
+from rewinddb.reql.ids import Term
 
 PARTIAL: Final = 3
 INTERNAL_ERROR: Final = 1_000_000
@@ -98,7 +98,7 @@ class Side:
                 rows += response["r"]
         except OSError as error:
             self._driver.close()
-            self._driver = _come_back(self._port)
+            self._driver = _reconnect(self._port)
             return {"lost": repr(error)}
         return {**response, "r": rows}
 
@@ -108,7 +108,7 @@ class Side:
 
 
 _FEW: Final = term("LIMIT", term("ORDER_BY", term("TABLE", "t"), index="id"), 8)
-AS_BEFORE: Final = array(
+RESET_QUERY: Final = array(
     term("SET_WRITE_HOOK", WRITTEN, None),
     term("DELETE", WRITTEN, durability="soft"),
     term("INSERT", WRITTEN, _FEW, durability="soft"),
@@ -125,12 +125,12 @@ STATE: Final = array(
 
 
 def writes_of(seed: int) -> list[Any]:
-    """The queries of a seed that change the table `w`, which begins `AS_BEFORE`; after each comes `STATE`."""
+    """The queries of a seed that change the table `w`, which begins `RESET_QUERY`; after each comes `STATE`."""
     queries = Queries(seed, wrong=(0.0, 0.02, 0.06)[seed % 3])
-    return [AS_BEFORE, *(query for _ in range(WRITES) for query in (queries.write(), STATE))]
+    return [RESET_QUERY, *(query for _ in range(WRITES) for query in (queries.write(), STATE))]
 
 
-def _come_back(port: int) -> RawDriver:
+def _reconnect(port: int) -> RawDriver:
     """A new connection, also to a server that is being started again (random queries end RethinkDB now and then)."""
     gives_up_s = time.monotonic() + RESTART_S
     while True:
@@ -147,7 +147,7 @@ def query_of(seed: int) -> Any:
     return Queries(seed, wrong=(0.0, 0.02, 0.06)[seed % 3]).query()
 
 
-def are_the_same(one: dict[str, Any], other: dict[str, Any]) -> bool:
+def responses_match(one: dict[str, Any], other: dict[str, Any]) -> bool:
     """Whether two answers are the same."""
     if "lost" in one or "lost" in other:
         return False

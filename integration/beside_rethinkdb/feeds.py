@@ -14,14 +14,14 @@ from typing import Any, Final
 
 import orjson
 
-from integration.beside_rethinkdb.compare import AS_BEFORE, DEFAULT_DATABASE, plain
+from integration.beside_rethinkdb.compare import DEFAULT_DATABASE, RESET_QUERY, plain
 from integration.beside_rethinkdb.queries import KEYS, WRITTEN, Queries, array, term
 from integration.raw_driver import CONTINUE, RawDriver
-from rewinddb.proxy.reql.ids import Term
+from rewinddb.reql.ids import Term
 
 FEEDS: Final = 3
 CHANGES: Final = 6
-PATIENCE_S: Final = 1.0
+TIMEOUT_S: Final = 1.0
 QUIET_S: Final = 0.03
 STOP: Final = b"[3]"
 _PARTIAL: Final = 3
@@ -140,7 +140,7 @@ class Listener:
         self._answer = None
         self._driver.say(_ASK, _start(query))
         while self._answer is None:
-            self.hear(PATIENCE_S)
+            self.hear(TIMEOUT_S)
 
     def hear(self, most_s: float) -> bool:
         """Takes what has come, or comes within that time; whether anything did."""
@@ -169,7 +169,7 @@ class Listener:
         """Stops the feeds that are still open."""
         for number in list(self._is_open):
             self._driver.say(number, STOP)
-        while self._is_open and self.hear(PATIENCE_S):
+        while self._is_open and self.hear(TIMEOUT_S):
             pass
         self._selector.close()
         self._driver.close()
@@ -184,25 +184,25 @@ def difference(program: Program, ports: tuple[int, int]) -> tuple[int, list[list
     listeners = [Listener(port) for port in ports]
     try:
         for listener in listeners:
-            listener.ask(AS_BEFORE)
+            listener.ask(RESET_QUERY)
         for listener in listeners:
             listener.open(program.feeds)
-        _hear_all(listeners)  # nobody says when a feed has begun to listen
+        _receive_all(listeners)  # nobody says when a feed has begun to listen
         for write in program.writes:
             for listener in listeners:
                 listener.ask(write)
             if program.squashes:  # of two writes, one may tell the outcome and the other one each
-                _hear_all(listeners)
+                _receive_all(listeners)
             if _settle(listeners) is not None:
                 break
-        _hear_all(listeners)
+        _receive_all(listeners)
         return _settle(listeners)  # the last news may have come to one just after it was heard
     finally:
         for listener in listeners:
             listener.close()
 
 
-def _hear_all(listeners: list[Listener]) -> None:
+def _receive_all(listeners: list[Listener]) -> None:
     """Returns when nothing comes any more."""
     for listener in listeners:
         while listener.hear(QUIET_S):
@@ -210,8 +210,8 @@ def _hear_all(listeners: list[Listener]) -> None:
 
 
 def _settle(listeners: list[Listener]) -> tuple[int, list[list[str]]] | None:
-    """Waits until both have told the same, at most for `PATIENCE_S`; what they tell differently then."""
-    ends = time.monotonic() + PATIENCE_S
+    """Waits until both have told the same, at most for `TIMEOUT_S`; what they tell differently then."""
+    ends = time.monotonic() + TIMEOUT_S
     found = None
     while time.monotonic() < ends:
         for listener in listeners:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from integration.beside_rethinkdb.signatures import BY_RESULT, OPTARGS_OF, WRITES_BY_RESULT, Signature
-from rewinddb.proxy.reql.ids import Term
+from rewinddb.reql.ids import Term
 
 DATABASE: Final = "beside"
 FIELDS: Final = ("id", "n", "s", "b", "a", "o", "t", "p", "k", "m", "bin", "absent")
@@ -34,7 +34,7 @@ STRINGS: Final = (
     " sp ",
     "id",
 )
-MOMENTS: Final = (
+TIMESTAMPS: Final = (
     "2014-01-02T03:04:05Z", "1970-01-01T00:00:00Z", "2000-02-29T23:59:59.999+05:30", "1999-12-31T23:30:00-08:00",
 )  # fmt: skip
 WRONG: Final = ("num", "str", "bool", "null", "obj", "arr", "time", "bin", "point", "rows", "table", "row", "func1:any")
@@ -242,7 +242,7 @@ _LITERALS: Final[dict[str, Callable[[Queries, random.Random], Any]]] = {
     "objects": lambda q, dice: array(*(q.row() for _ in range(dice.randint(0, 4)))),
     "obj": lambda q, dice: q.object("num", "str", "bool", "null", "numbers"),
     "layer": lambda q, dice: q.object("num", "str", "bool", "null", "obj"),
-    "time": lambda q, dice: term("ISO8601", dice.choice(MOMENTS)),
+    "time": lambda q, dice: term("ISO8601", dice.choice(TIMESTAMPS)),
     "point": lambda q, dice: term("POINT", dice.choice((0, 1, -1, 20.5, 179)), dice.choice((0, 1, -1, 37.7, 89))),
     "line": lambda q, dice: term("LINE", q.literal("point"), q.literal("point")),
     "polygon": _polygon,
@@ -291,7 +291,7 @@ _CHOICES: Final[dict[str, tuple[Any, ...]]] = {
     "as_array": ("array",),
     "regex": ("a", "^a", "(?i)A", "(b)(c)?", "[", "\\d+", "(?P<n>o+)"),
     "json": ("1", "[1,2]", '{"a":{"b":null}}', "x", "", "1e400", '{"a":1,"a":2}', "[1,", "-0", "1.0"),
-    "iso": (*MOMENTS, "2014", "2014-W01-1", "bad", "2014-13-01", "2014-001", "20140102T030405Z"),
+    "iso": (*TIMESTAMPS, "2014", "2014-W01-1", "bad", "2014-13-01", "2014-001", "20140102T030405Z"),
     "zone": ("Z", "+00:00", "-08:00", "+05:30", "bad", "+25:00"),
     "year": (1970, 2014, 1400, 9999, 1399, 10000, 2016),
     "month": (1, 2, 12, 0, 13),

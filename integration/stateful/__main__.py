@@ -9,7 +9,7 @@ from collections import Counter
 from itertools import count
 
 from integration.stateful.runner import BATCH, GROUPS, RULES, Report, run_batch
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 
 
 def parse_arguments():

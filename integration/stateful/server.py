@@ -14,7 +14,7 @@ from rethinkdb.errors import ReqlRuntimeError
 
 from integration import DEADLINE_S
 from integration.stateful.oracle import ADMIN, USERS, require
-from rewinddb.server.process.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 SYSTEM = r.db("rethinkdb")
 POLL_S = 0.02

@@ -10,7 +10,7 @@ import pytest
 
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.runner import Report, run_batch
-from rewinddb.server.process.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND
 
 IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
 BATCHES = 100 if IS_EXPLORING else 7

@@ -11,17 +11,17 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.alarms import Delays
-from rewinddb.server.alerts.messages import Row, Sender
-from rewinddb.server.alerts.sending import Threads, send
-from rewinddb.server.alerts.service import Alerts, LocalBook, LogBook
-from rewinddb.server.alerts.table import LATER_FIELDS, targets_table
-from rewinddb.server.backups.records import BackupRecords
-from rewinddb.server.host.data_folder import DataFolder
-from rewinddb.server.membership.cluster import Cluster
-from rewinddb.server.membership.shared_status import SharedStatus
-from rewinddb.server.monitoring.issues import LEADERLESS, Issues
-from rewinddb.server.monitoring.leader_issues import issues_of_leader
+from rewinddb.server.alerts.delivery import Threads, send
+from rewinddb.server.alerts.messages import AlertSource, Row
+from rewinddb.server.alerts.service import AlertService, LocalAlertStore, ReplicatedAlertStore
+from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.targets_table import LATER_FIELDS, targets_table
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.monitoring.issues import LEADERLESS, IssueRegistry
+from rewinddb.server.monitoring.leader_issues import share_leader_issues
 from rewinddb.server.system_tables import SystemTables
 from rewinddb.server.system_tables.alert_documents import TARGETS
 
@@ -30,14 +30,14 @@ SUBJECT: Final = "alerts"  # `SharedStatus` subject under which the leader publi
 
 def wire_alerts(
     system: SystemTables,
-    issues: Issues,
+    issues: IssueRegistry,
     catalog: Catalog,
-    records: BackupRecords,
+    records: SystemDocuments,
     cluster: Cluster,
     shared_status: SharedStatus,
     soon: Callable[..., object],
-    folder: DataFolder,
-    delays: Delays,
+    folder: DataDirectory,
+    delays: AlertDelays,
 ) -> Callable[[], None]:
     """Adds the table `alert_targets` and returns a function to call once per second.
 
@@ -51,18 +51,18 @@ def wire_alerts(
     def targets() -> Mapping[str, Row]:
         return {name: LATER_FIELDS | document for name, document in records.documents(TARGETS).items()}
 
-    def sender() -> Sender:
-        return Sender(cluster.name, cluster.cluster_id)
+    def sender() -> AlertSource:
+        return AlertSource(cluster.name, cluster.cluster_id)
 
-    def deliver(target: Row, sender: Sender, told: Sequence[Row]) -> Deferred[None]:
+    def deliver(target: Row, sender: AlertSource, told: Sequence[Row]) -> Deferred[None]:
         return threads.run(partial(send, target, sender, told))
 
     parts: Any = (targets, sender, deliver, time.monotonic, records.now_ms, delays)
-    of_leader = Alerts(LogBook(records), current, *parts)
-    book = LocalBook(folder.alerts_note, folder.note_alerts, cluster.cluster_id)
-    leaderless = Alerts(book, lambda: _leaderless(current(), cluster, book.alarms()), *parts)
+    of_leader = AlertService(ReplicatedAlertStore(records), current, *parts)
+    book = LocalAlertStore(folder.alert_state, folder.store_alert_state, cluster.cluster_id)
+    leaderless = AlertService(book, lambda: _leaderless(current(), cluster, book.alarms()), *parts)
     system.add(targets_table(of_leader))
-    issues.add(issues_of_leader(SUBJECT, of_leader.issues, cluster, shared_status))
+    issues.add(share_leader_issues(SUBJECT, of_leader.issues, cluster, shared_status))
 
     def tick() -> None:
         of_leader.tick()
@@ -77,6 +77,6 @@ def _leaderless(issues: Iterable[Issue], cluster: Cluster, own_alarms: Mapping[s
     A server with an open alert in `own_alarms` keeps reporting, however the links change.
     """
     if cluster.leader_id is None:
-        reached = [cluster.member_id, *(cluster.links_of(cluster.member_id) or ())]
+        reached = [cluster.member_id, *(cluster.linked_members(cluster.member_id) or ())]
         if any(record["until"] is None for record in own_alarms.values()) or min(reached) == cluster.member_id:
             yield from (issue for issue in issues if issue.kind == LEADERLESS)

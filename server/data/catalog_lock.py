@@ -11,16 +11,16 @@ from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
 
-from rewinddb.proxy.answers import Done
-from rewinddb.server.data.ports import Waits
+from rewinddb.reql.responses import DoneCallback
+from rewinddb.server.data.ports import FiberWaiter
 
 
 class CatalogLock:
     """A first-in, first-out lock for fibers (`acquire`) and for callback code (`run`)."""
 
-    def __init__(self, fibers: Waits) -> None:
+    def __init__(self, fibers: FiberWaiter) -> None:
         self._fibers = fibers
-        self._waiting: deque[Done] = deque()
+        self._waiting: deque[DoneCallback] = deque()
         self._is_locked = False
         self._pending_releases = 0
 
@@ -45,9 +45,9 @@ class CatalogLock:
         if not self._is_locked:
             self._is_locked = True
             return
-        mine: list[Done] = []
+        mine: list[DoneCallback] = []
 
-        def begin(done: Done) -> None:
+        def begin(done: DoneCallback) -> None:
             mine.append(done)
             self._waiting.append(done)
 

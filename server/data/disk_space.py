@@ -13,45 +13,45 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
-from rewinddb.consensus.flushing import DEFAULT_FLUSH_BYTES
+from rewinddb.consensus.flush_policy import DEFAULT_FLUSH_BYTES
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
 from rewinddb.model.issue import Issue
 from rewinddb.server.data.replica import Replica
-from rewinddb.server.host.data_folder import DataFolder
+from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.server")
 
 MAX_RESERVED_BYTES: Final = 64 << 20
-RESERVED_SHARE: Final = 10  # 1/N of a small disk is kept free
-ENOUGH: Final = 1.5  # writes resume when this multiple of the reserve is free
-LOG_SHARE: Final = 2  # the retained log may take 1/N of its own size plus the free space
-FLUSH_SHARE: Final = 16  # flush whenever the log grows by 1/N of that sum, since only flushed log can be released
+RESERVED_DIVISOR: Final = 10  # 1/N of a small disk is kept free
+RESUME_FACTOR: Final = 1.5  # writes resume when this multiple of the reserve is free
+LOG_DIVISOR: Final = 2  # the retained log may take 1/N of its own size plus the free space
+FLUSH_DIVISOR: Final = 16  # flush whenever the log grows by 1/N of that sum, since only flushed log can be released
 MIN_FLUSH_BYTES: Final = 4 << 20
 DISK_NAME: Final = "The disk of this server"
 MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
 
 
-def disk_of(folder: Path) -> tuple[int, int]:
-    """Returns (free bytes, total bytes) of the disk that holds `folder`. Raises OSError."""
-    disk = os.statvfs(folder)
+def disk_usage(directory: Path) -> tuple[int, int]:
+    """Returns (free bytes, total bytes) of the disk that holds `directory`. Raises OSError."""
+    disk = os.statvfs(directory)
     return disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
 
 
 def reserved_bytes(disk_bytes: int) -> int:
     """The free space below which a disk of this size counts as full."""
-    return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_SHARE)
+    return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_DIVISOR)
 
 
-def memtable_bytes(folder: Path) -> int:
-    """The memtable size limit for the disk that holds `folder`.
+def memtable_bytes(directory: Path) -> int:
+    """The memtable size limit for the disk that holds `directory`.
 
     After running out of space, RocksDB resumes only when a whole memtable's worth is free, so a memtable must not
     exceed the reserve.
     """
-    return reserved_bytes(disk_of(folder)[1]) or MAX_RESERVED_BYTES  # some network file systems report no size
+    return reserved_bytes(disk_usage(directory)[1]) or MAX_RESERVED_BYTES  # some network file systems report no size
 
 
 class RetainedHistory(Protocol):
@@ -64,8 +64,8 @@ class RetainedHistory(Protocol):
     def has_just_freed_space(self) -> bool: ...
 
 
-class PatientMachine:
-    """A state machine wrapper that reports a full disk as a retryable stall, once `is_patient` is set.
+class RetryOnFullDisk:
+    """A state machine wrapper that reports a full disk as a retryable stall, once `is_retry_enabled` is set.
 
     The node retries every few milliseconds; `failures` counts the attempts.
     """
@@ -73,7 +73,7 @@ class PatientMachine:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.flush = machine.flush
-        self.is_patient = False
+        self.is_retry_enabled = False
         self.is_waiting = False
         self.failures = 0
 
@@ -86,7 +86,7 @@ class PatientMachine:
         try:
             self._machine.apply(entries)
         except NoSpace as error:
-            if not self.is_patient:
+            if not self.is_retry_enabled:
                 raise
             if not self.is_waiting:
                 log.error("rows wait for free space on the disk: %s", error.message)
@@ -96,30 +96,30 @@ class PatientMachine:
         self.is_waiting = False
 
 
-class Space:
+class DiskSpaceMonitor:
     """The disk space monitor. After `begin`, `tick` must be called every second."""
 
     def __init__(
         self,
-        folder: DataFolder,
+        directory: DataDirectory,
         store: LogStore,
         machine: Machine,
         history: RetainedHistory,
         on_fatal: Callable[[Exception], None],
-        disk: Callable[[Path], tuple[int, int]] = disk_of,
+        disk: Callable[[Path], tuple[int, int]] = disk_usage,
         disk_name: str = DISK_NAME,
     ) -> None:
-        self._data_folder = folder
-        self._folder = folder.path
+        self._data_directory = directory
+        self._path = directory.path
         self._store = store
         self._history = history
         self._on_fatal = on_fatal
-        self.machine = PatientMachine(machine)
+        self.machine = RetryOnFullDisk(machine)
         self._disk = disk
         self._disk_name = disk_name
         self._node: Node
         self._replica: Replica
-        self.free_bytes, self._disk_bytes = disk(folder.path)
+        self.free_bytes, self._disk_bytes = disk(directory.path)
         self.is_short = False
         self._stalled_ticks = 0
         self._failures = 0
@@ -127,43 +127,43 @@ class Space:
     def begin(self, node: Node, replica: Replica) -> None:
         """Call once the server is up. From then on, writes wait for space instead of failing fatally."""
         self._node, self._replica = node, replica
-        self.machine.is_patient = True
+        self.machine.is_retry_enabled = True
         self._store.wait_for_space(lambda: self.machine.is_waiting)
         self.tick()
 
     def log_limit(self) -> int:
         """How many bytes of log may be retained for archiving, lagging members and reads of past states."""
-        free_bytes, _ = self._disk(self._folder)  # the last tick's value may be hundreds of megabytes too high
-        return (free_bytes + self._log_bytes()) // LOG_SHARE
+        free_bytes, _ = self._disk(self._path)  # the last tick's value may be hundreds of megabytes too high
+        return (free_bytes + self._log_bytes()) // LOG_DIVISOR
 
     def tick(self) -> None:
         """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
         try:
-            self._data_folder.check()
+            self._data_directory.check()
         except FolderGone as error:
             self._on_fatal(error)
             return
-        self.free_bytes, self._disk_bytes = self._disk(self._folder)
-        flushing = self._node.flushing
-        room = self.free_bytes + self._log_bytes()
-        flushing.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, room // FLUSH_SHARE))
+        self.free_bytes, self._disk_bytes = self._disk(self._path)
+        flusher = self._node.flusher
+        usable_bytes = self.free_bytes + self._log_bytes()
+        flusher.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, usable_bytes // FLUSH_DIVISOR))
         reserved = reserved_bytes(self._disk_bytes)
         if self.machine.failures == self._failures:
             self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
         self._failures = self.machine.failures
         is_waiting = self._store.is_out_of_space or self.machine.is_waiting
         was_short = self.is_short
-        self.is_short = is_waiting or self.free_bytes < (reserved * ENOUGH if was_short else reserved)
+        self.is_short = is_waiting or self.free_bytes < (reserved * RESUME_FACTOR if was_short else reserved)
         self._check_engine(reserved)
         if self.is_short and not was_short and self._is_about_to_recover(reserved):
             self.is_short = False
             self._store.drop_spares()
-            flushing.release()
-            flushing.hurry(self._node.applied_index)
+            flusher.release()
+            flusher.flush_early(self._node.applied_index)
         if self.is_short or self._log_bytes() > self.log_limit():
-            flushing.release()
+            flusher.release()
         if self.is_short:
-            self._note_shortage(is_waiting, was_short)
+            self._handle_shortage(is_waiting, was_short)
         elif was_short:
             log.warning("the disk has free space again (%d MB): rows are written again", self.free_bytes // 1_000_000)
             self._replica.shortage = ""
@@ -175,12 +175,12 @@ class Space:
 
     def _check_engine(self, reserved: int) -> None:
         """Stops the server if the storage engine stays stalled despite free space. A restart fixes that."""
-        is_stalled = self.machine.is_waiting and self.free_bytes >= reserved * ENOUGH
+        is_stalled = self.machine.is_waiting and self.free_bytes >= reserved * RESUME_FACTOR
         self._stalled_ticks = self._stalled_ticks + 1 if is_stalled else 0
         if self._stalled_ticks == MAX_STALL_TICKS:
             self._on_fatal(
                 DiskFull(
-                    f"The storage engine in {self._folder} found the disk full, and has not written since, although "
+                    f"The storage engine in {self._path} found the disk full, and has not written since, although "
                     f"{self.free_bytes // 1_000_000} MB are free.",
                     "Start the server again. Nothing that was acknowledged is lost: the log has it.",
                 )
@@ -189,22 +189,22 @@ class Space:
     def issues(self) -> Iterator[Issue]:
         """The disk issues, for `current_issues`."""
         if self.is_short:
-            info = {"free_bytes": self.free_bytes, "folder": str(self._folder)}
-            yield Issue("disk_full", str(self._folder), True, self._replica.shortage, info)
+            info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
+            yield Issue("disk_full", str(self._path), True, self._replica.shortage, info)
 
-    def _note_shortage(self, is_waiting: bool, was_short: bool) -> None:
-        may = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"
+    def _handle_shortage(self, is_waiting: bool, was_short: bool) -> None:
+        allowed = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"
         self._replica.may_delete = not is_waiting
         self._replica.shortage = (
-            f"{self._disk_name} is full ({self.free_bytes // 1_000_000} MB are free): rows can be {may} until "
-            f"there is more space. The data folder is {self._folder}."
+            f"{self._disk_name} is full ({self.free_bytes // 1_000_000} MB are free): rows can be {allowed} until "
+            f"there is more space. The data folder is {self._path}."
         )
         if not was_short:
             log.error("%s", self._replica.shortage)
             self._store.drop_spares()
-        self._node.flushing.hurry(self._node.applied_index)
+        self._node.flusher.flush_early(self._node.applied_index)
         if is_waiting:  # fail the waiting writes instead of blocking them indefinitely
-            self._node.give_up_waiting(self._node.core.raft_term, self._replica.shortage)
+            self._node.fail_waiters(self._node.core.raft_term, self._replica.shortage)
 
     def _log_bytes(self) -> int:
         return sum(segment.end for segment in self._store.segments)

@@ -10,7 +10,7 @@ from rewinddb.storage.machine import Machine
 PAUSE_S = 0.0  # between slices; even 0 yields to the event loop
 
 
-class IndexBuilding:
+class IndexBuildScheduler:
     """Calls `build_step` while work remains. `on_fatal` receives any error."""
 
     def __init__(self, machine: Machine, reactor: Any, on_fatal: Callable[[Exception], None]) -> None:

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from rewinddb.model.effect import Effect
-from rewinddb.proxy.answers import Done
-from rewinddb.proxy.reql.env import Rows
+from rewinddb.reql.env import RowReader
+from rewinddb.reql.responses import DoneCallback
 
 
-class Log(Protocol):
+class ReplicatedLog(Protocol):
     """The log, as far as queries need it (`consensus.node.Node`)."""
 
     applied_index: int
@@ -18,15 +18,15 @@ class Log(Protocol):
     @property
     def can_serve(self) -> bool: ...
     @property
-    def takes_proposals(self) -> bool: ...
+    def accepts_proposals(self) -> bool: ...
     def can_read(self, log_index: int = 0) -> bool: ...
     def propose(self, payload: bytes) -> tuple[int, int]: ...
-    def before_turn(self, call: Callable[[], object]) -> None: ...
+    def before_iteration(self, call: Callable[[], object]) -> None: ...
     def when_applied(self, log_index: int, raft_term: int, done: Callable[[Exception | None], None]) -> None: ...
     def read_index(self, done: Callable[[Exception | None], None]) -> None: ...
 
 
-class FixedRows(Rows, Protocol):
+class SnapshotRows(RowReader, Protocol):
     """A point-in-time read (`storage.rows.StoreView`)."""
 
     @property
@@ -34,15 +34,15 @@ class FixedRows(Rows, Protocol):
     def close(self) -> None: ...
 
 
-class LiveRows(Rows, Protocol):
+class LiveRows(RowReader, Protocol):
     """The live applied state (`storage.rows.LiveStore`)."""
 
     replaced: Callable[[int, int], tuple[int, dict[tuple[int, bytes], list[bytes]]]]
 
-    def view(self) -> FixedRows: ...
+    def view(self) -> SnapshotRows: ...
 
 
-class PastEntry(Protocol):
+class RetainedEntry(Protocol):
     """One entry of the log."""
 
     @property
@@ -53,11 +53,11 @@ class PastEntry(Protocol):
     def data(self) -> bytes: ...
 
 
-class PastLog(Protocol):
+class RetainedEntries(Protocol):
     """The entries that the log still has (`consensus.logstore.LogStore`)."""
 
     def first_index(self) -> int: ...
-    def entries(self, low: int, high: int, max_bytes: int) -> Sequence[PastEntry]:
+    def entries(self, low: int, high: int, max_bytes: int) -> Sequence[RetainedEntry]:
         """Entries low to high - 1, at least one."""
 
 
@@ -74,9 +74,9 @@ class PendingRows(Protocol):
     def drop(self) -> None: ...
 
 
-class Waits(Protocol):
+class FiberWaiter(Protocol):
     """The fiber pool. `current` is the running fiber."""
 
     current: Any
 
-    def wait_for(self, begin: Callable[[Done], object], timeout_s: float | None = None) -> Any: ...
+    def wait_for(self, begin: Callable[[DoneCallback], object], timeout_s: float | None = None) -> Any: ...

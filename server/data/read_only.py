@@ -12,7 +12,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 
 
-class ReadOnly:
+class WriteRestrictions:
     """The current write restrictions.
 
     Attributes:
@@ -21,14 +21,14 @@ class ReadOnly:
     """
 
     def __init__(self) -> None:
-        self.why: Mapping[int | str, str] = {}
-        self.keeper: Any = None
+        self.reasons: Mapping[int | str, str] = {}
+        self.exempt_fiber: Any = None
 
     def check(self, effects: Iterable[Effect], fiber: Any) -> None:
         """Raises ReqlOpFailedError if the fiber may not make these changes."""
-        if self.keeper is not None and fiber is self.keeper:
+        if self.exempt_fiber is not None and fiber is self.exempt_fiber:
             return
         for effect in effects:
-            why = self.why.get(effect[1])
+            why = self.reasons.get(effect[1])
             if why is not None:
                 raise ReqlOpFailedError(why)

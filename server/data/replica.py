@@ -18,16 +18,16 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
-from rewinddb.proxy.answers import Done
-from rewinddb.proxy.reql.dropped_rights import with_rights
-from rewinddb.proxy.reql.env import CatalogChange
+from rewinddb.reql.env import CatalogChange
+from rewinddb.reql.historical_permissions import with_permission_effects
+from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.catalog_lock import CatalogLock
-from rewinddb.server.data.held import HeldData
-from rewinddb.server.data.ports import FixedRows, LiveRows, Log, PastLog, PendingRows, Waits
-from rewinddb.server.data.read_only import ReadOnly
+from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
+from rewinddb.server.data.read_only import WriteRestrictions
+from rewinddb.server.data.snapshot_reads import SnapshotReadData
 from rewinddb.server.data.write_batch import WriteBatch
 
-SOFT_WAITING_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
+MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
 ROW_EFFECTS: Final = (PUT_ROW, DELETE_ROW)
 GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
@@ -40,23 +40,23 @@ NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
 class CommitOutcome:
     """The outcome of a commit, which can be awaited before or after it completes."""
 
-    __slots__ = ("_answer", "_callback")
+    __slots__ = ("_callback", "_outcome")
 
     def __init__(self) -> None:
-        self._answer: tuple[Exception | None] | None = None
-        self._callback: Done | None = None
+        self._outcome: tuple[Exception | None] | None = None
+        self._callback: DoneCallback | None = None
 
     def done(self, error: Exception | None = None) -> None:
         """Records the outcome."""
-        self._answer = (error,)
+        self._outcome = (error,)
         if self._callback is not None:
             self._callback(error)
 
-    def when_done(self, told: Done) -> None:
-        """Calls `told` when the commit completes, or immediately if it already has."""
-        self._callback = told
-        if self._answer is not None:
-            told(*self._answer)
+    def when_done(self, callback: DoneCallback) -> None:
+        """Calls `callback` when the commit completes, or immediately if it already has."""
+        self._callback = callback
+        if self._outcome is not None:
+            callback(*self._outcome)
 
 
 class Replica:
@@ -64,13 +64,13 @@ class Replica:
 
     def __init__(
         self,
-        log: Log,
+        log: ReplicatedLog,
         rows: LiveRows,
         pending: PendingRows,
-        fibers: Waits,
+        fibers: FiberWaiter,
         now_ms: Callable[[], int],
         on_proposed: Callable[[int, bytes, tuple[int, list[Effect]]], None] | None = None,
-        past: PastLog | None = None,
+        past: RetainedEntries | None = None,
         on_catalog_changed: Callable[[], None] | None = None,
         on_soft_write: Callable[[int], None] | None = None,
         followed: Collection[int] = frozenset(),
@@ -94,8 +94,8 @@ class Replica:
         self.past = past
         self.newest_soft = NOTHING_PROPOSED  # the newest acknowledged soft write: (log_index, raft_term)
         self._newest = NOTHING_PROPOSED
-        self._waiting: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
-        self._waiting_bytes = 0
+        self._unapplied: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
+        self._unapplied_bytes = 0
         self._batch: WriteBatch | None = None  # the open batch; see _add_to_batch
         self._shared: deque[int] = deque()  # entries that are not applied yet and hold writes of several queries
         self._marks = OriginMarks()
@@ -103,7 +103,7 @@ class Replica:
         self.on_catalog_changed = on_catalog_changed
         self.on_soft_write = on_soft_write
         self.followed = followed
-        self.read_only = ReadOnly()
+        self.read_only = WriteRestrictions()
         self.refusal = ""  # if set, the reason why all writes are rejected
         self.shortage = ""  # if set, the reason why no rows can be added
         self.may_delete = True  # whether deletes are allowed during a shortage
@@ -140,18 +140,18 @@ class Replica:
     def unapplied_entries(self) -> list[tuple[int, bytes]]:
         """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
         self._close_batch()
-        return list(self._waiting)
+        return list(self._unapplied)
 
     def prepare_read(self, read_mode: str) -> None:
         """Waits until the applied state may be read. Raises NotLeader if this server may not serve the read."""
-        if not self._may_look(read_mode):
+        if not self._wait_until_readable(read_mode):
             return
         if self.newest_soft[0] > self._log.applied_index:
             self._wait_for_soft_writes()
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
         """Like `prepare_read`, but ignores soft writes to other rows. Returns whether all rows are readable."""
-        if not self._may_look(read_mode):
+        if not self._wait_until_readable(read_mode):
             return True
         if self.newest_soft[0] <= self._log.applied_index:
             return True
@@ -169,11 +169,11 @@ class Replica:
         return not self.refusal and self._log.can_serve
 
     @property
-    def is_amid_writes(self) -> bool:
+    def has_active_writers(self) -> bool:
         """Whether a running query has written, and may write more."""
         return any(fiber.item is not None for fiber in self.writers)
 
-    def _may_look(self, read_mode: str) -> bool:
+    def _wait_until_readable(self, read_mode: str) -> bool:
         """Waits until the applied state has every hard write that the read must see.
 
         Returns whether the read must also wait for soft writes that this server has acknowledged. An outdated read sees
@@ -189,7 +189,7 @@ class Replica:
         if read_mode != "majority" and self._log.can_read():
             return
         if not self._log.can_serve:
-            raise _not_leading()
+            raise _not_leader_error()
         self._fibers.wait_for(self._log.read_index)
 
     def commit(self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0) -> None:
@@ -202,38 +202,38 @@ class Replica:
             query: The query to record as the origin.
             new: How many of the rows did not exist before.
         """
-        begin = self._begin(effects, durability, query, new, goes_on=True)
+        begin = self._begin(effects, durability, query, new, may_write_more=True)
         if begin is not None:
             self._fibers.wait_for(begin)
 
     def promise(
         self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0
-    ) -> Callable[[Done], object] | None:
+    ) -> Callable[[DoneCallback], object] | None:
         """Like `commit` without waiting: returns `begin(done)` to await the write, or None if there is no need.
 
         For a query's last write, which its response follows. Changefeeds on the table get the change first.
         """
-        begin = self._begin(effects, durability, query, new, goes_on=False)
+        begin = self._begin(effects, durability, query, new, may_write_more=False)
         if begin is None and self.followed and any(effect[1] in self.followed for effect in effects):
             return partial(self._log.when_applied, *self.newest_soft)
         return begin
 
     def _begin(
-        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, goes_on: bool
-    ) -> Callable[[Done], object] | None:
-        may_share = len(effects) == 1 and durability == "hard" and effects[0][0] in ROW_EFFECTS
-        if self.read_only.why:
+        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, may_write_more: bool
+    ) -> Callable[[DoneCallback], object] | None:
+        may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in ROW_EFFECTS
+        if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
         is_open = not self.refusal and not self.shortage and not self.is_leaving
-        if may_share and is_open and self._log.takes_proposals:  # otherwise `_propose` rejects it right away
-            return self._add_to_batch(effects[0], query, new, goes_on)
-        place = self._propose(effects, query, new, goes_on)
-        if durability == "soft" and self._waiting_bytes < SOFT_WAITING_BYTES:
-            self.newest_soft = place
+        if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
+            return self._add_to_batch(effects[0], query, new, may_write_more)
+        position = self._propose(effects, query, new, may_write_more)
+        if durability == "soft" and self._unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
+            self.newest_soft = position
             if self.on_soft_write is not None:
-                self.on_soft_write(place[0])
+                self.on_soft_write(position[0])
             return None
-        return partial(self._log.when_applied, *place)
+        return partial(self._log.when_applied, *position)
 
     def commit_later(
         self, effects: list[Effect], query: WritingQuery | None = None, made: list[Effect] | None = None
@@ -264,16 +264,20 @@ class Replica:
         try:
             unused = count(self.catalog.next_id)
             effects, result = change(self.catalog, unused.__next__)
-            place = self._propose(with_rights(self.catalog, effects), query, are_rows=False) if effects else None
+            position = (
+                self._propose(with_permission_effects(self.catalog, effects), query, are_rows=False)
+                if effects
+                else None
+            )
         except BaseException:
             self.catalog_lock.release()
             raise
-        if place is None:
+        if position is None:
             self.catalog_lock.release()
             return result
         # The lock is released when the change is applied, even if its query ends earlier.
-        self._log.when_applied(*place, lambda error: self.catalog_lock.release())
-        self._wait_until_applied(place)
+        self._log.when_applied(*position, lambda error: self.catalog_lock.release())
+        self._wait_until_applied(position)
         if self.on_catalog_changed is not None:
             self.on_catalog_changed()
         return result
@@ -282,13 +286,13 @@ class Replica:
         """Logs a query's change to an object outside the catalog, as (change, what, name)."""
         self._wait_until_applied(self._propose([catalog_mark(query, done)], None, are_rows=False))
 
-    def view(self) -> FixedRows:
+    def view(self) -> SnapshotRows:
         """A snapshot of the applied state, which the caller must close."""
         return self._rows.view()
 
-    def hold(self) -> HeldData:
+    def hold(self) -> SnapshotReadData:
         """Data access with snapshot reads, for a query that writes while it reads."""
-        return HeldData(self, self._rows.view())
+        return SnapshotReadData(self, self._rows.view())
 
     def sync(self, table_id: int) -> None:
         """Waits until all proposals are on disk and applied. All tables share one log, so `table_id` is ignored."""
@@ -298,9 +302,9 @@ class Replica:
 
     def settle(self, applied_index: int) -> None:
         """Drops the applied writes from the pending state. Call before their waiters are notified."""
-        waiting = self._waiting
+        waiting = self._unapplied
         while waiting and waiting[0][0] <= applied_index:
-            self._waiting_bytes -= len(waiting.popleft()[1])
+            self._unapplied_bytes -= len(waiting.popleft()[1])
         while self._shared and self._shared[0] <= applied_index:
             self._shared.popleft()
         self._pending.settle(applied_index)
@@ -311,55 +315,55 @@ class Replica:
 
     def drop(self) -> None:
         """Discards the pending writes, which may never be applied. Call when leadership is lost."""
-        self._waiting.clear()
-        self._waiting_bytes = 0
+        self._unapplied.clear()
+        self._unapplied_bytes = 0
         self._shared.clear()
         self._pending.drop()
-        self._marks.begin_chapter()
+        self._marks.begin_window()
         batch, self._batch = self._batch, None
         if batch is not None:
-            self._refuse(batch, _not_leading())
+            self._refuse(batch, _not_leader_error())
 
     def _propose(
         self,
         effects: list[Effect],
         query: WritingQuery | None,
         new: int = 0,
-        goes_on: bool = True,
+        may_write_more: bool = True,
         are_rows: bool = True,
         made: list[Effect] | None = None,
     ) -> tuple[int, int]:
         if self.refusal or not self._log.can_serve:
             raise self._refusal()
-        if self.read_only.why:
+        if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
         if self.shortage and not (self.may_delete and all(effect[0] not in GROWING_EFFECTS for effect in effects)):
             raise ReqlOpFailedError(self.shortage)
         if self.is_leaving and self._fibers.current not in self.writers:
-            raise _not_leading()
+            raise _not_leader_error()
         self._close_batch()
         if query is None:
-            place = self._put_into_log(effects, are_rows, made)
+            position = self._append(effects, are_rows, made)
         else:
             if not are_rows:
                 effects = [catalog_mark(query), *effects]
             elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
                 effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
-            place = self._put_into_log(effects, are_rows, made)
-            if goes_on:
-                query.began(place[0], 0)
+            position = self._append(effects, are_rows, made)
+            if may_write_more:
+                query.began(position[0], 0)
         if self._fibers.current is not None:
             self.writers.add(self._fibers.current)
-        return place
+        return position
 
     def _refusal(self) -> Exception:
         """The error for a write that cannot be accepted."""
         # The server may be the leader again in a later term, before its pending writes are complete.
-        return ReqlOpFailedError(self.refusal) if self.refusal else _not_leading()
+        return ReqlOpFailedError(self.refusal) if self.refusal else _not_leader_error()
 
     def _add_to_batch(
-        self, effect: Effect, query: WritingQuery | None, new: int, goes_on: bool
-    ) -> Callable[[Done], object]:
+        self, effect: Effect, query: WritingQuery | None, new: int, may_write_more: bool
+    ) -> Callable[[DoneCallback], object]:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
         batch = self._batch
         is_first = batch is None
@@ -371,15 +375,15 @@ class Replica:
             batch.writers.append(writer)
         row = effect[3] if effect[0] == PUT_ROW else None
         if query is not None:
-            if goes_on:
-                batch.going_on.append((query, len(batch.effects)))
+            if may_write_more:
+                batch.continuing_queries.append((query, len(batch.effects)))
             effect = (*effect, self._marks.mark(query, new))
         elif batch.effects:
             effect = (*effect, UNKNOWN_MARK)
         is_full = batch.add(effect, row)
         self._pending.batched[effect[1], effect[2]] = row
         if is_first:
-            self._log.before_turn(self._propose_batch)
+            self._log.before_iteration(self._propose_batch)
         if is_full:
             self._propose_batch()
         return batch.wait
@@ -400,43 +404,43 @@ class Replica:
         try:
             if self.refusal or not self._log.can_serve:
                 raise self._refusal()
-            place = self._put_into_log(batch.effects)
+            position = self._append(batch.effects)
         except Exception as error:  # any error must reach all waiters
             self._refuse(batch, error)
             return error
-        for query, at in batch.going_on:
-            query.began(place[0], at)
+        for query, at in batch.continuing_queries:
+            query.began(position[0], at)
         if len(batch.effects) > 1:
-            self._shared.append(place[0])
-        batch.close(partial(self._log.when_applied, *place))
+            self._shared.append(position[0])
+        batch.close(partial(self._log.when_applied, *position))
         return None
 
     def _refuse(self, batch: WriteBatch, error: Exception) -> None:
-        self._marks.begin_chapter()
+        self._marks.begin_window()
         self.writers.difference_update(batch.writers)
         batch.close(lambda done: done(error))
 
-    def _put_into_log(
+    def _append(
         self, effects: list[Effect], are_rows: bool = True, made: list[Effect] | None = None
     ) -> tuple[int, int]:
         time_ms = self._now_ms()
         payload = encode(effects, time_ms)
         try:
-            self._newest = place = self._log.propose(payload)
+            self._newest = position = self._log.propose(payload)
         except BaseException:
-            self._marks.begin_chapter()
+            self._marks.begin_window()
             raise
-        log_index, size = place[0], len(payload)
+        log_index, size = position[0], len(payload)
         self._marks.count_entry(size)
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if made is None else made))
-        self._waiting.append((log_index, payload))
-        self._waiting_bytes += size
-        return place
+        self._unapplied.append((log_index, payload))
+        self._unapplied_bytes += size
+        return position
 
-    def _wait_until_applied(self, place: tuple[int, int]) -> None:
-        self._fibers.wait_for(lambda done: self._log.when_applied(*place, done))
+    def _wait_until_applied(self, position: tuple[int, int]) -> None:
+        self._fibers.wait_for(lambda done: self._log.when_applied(*position, done))
 
     def _wait_for_soft_writes(self, up_to: int | None = None) -> None:
         """Waits until all soft writes so far, or those up to log index `up_to`, are applied."""
@@ -448,5 +452,5 @@ class Replica:
                 self.newest_soft = NOTHING_PROPOSED
 
 
-def _not_leading() -> NotLeader:
+def _not_leader_error() -> NotLeader:
     return NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.node import Node
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.reql.feeds.hub import FeedHub
+from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.data.replica import Replica
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites

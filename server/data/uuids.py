@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-_AT_ONCE: Final = 128
+_BATCH_SIZE: Final = 128
 _UUID_BYTES: Final = 16
 _VARIANTS: Final = "89ab"
 
@@ -25,7 +25,7 @@ class RandomUuids:
         """A new UUID in its standard text form."""
         at = self._at
         if at == len(self._digits):
-            self._digits = os.urandom(_AT_ONCE * _UUID_BYTES).hex()
+            self._digits = os.urandom(_BATCH_SIZE * _UUID_BYTES).hex()
             at = 0
         digits = self._digits[at : at + 32]
         self._at = at + 32

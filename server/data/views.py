@@ -12,21 +12,21 @@ from typing import Any, Final, NoReturn
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.proxy.places import Places
-from rewinddb.server.data.ports import FixedRows
-from rewinddb.server.system_tables import Change, Row, SystemTable
+from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.server.data.ports import SnapshotRows
+from rewinddb.server.system_tables import Row, RowChange, SystemTable
 
 MAX_VIEWS: Final = 22  # at most 16 per user
-FOR_ADMIN: Final = 2
-IDLE_S: Final = 600.0
+RESERVED_FOR_ADMIN: Final = 2
+VIEW_IDLE_TIMEOUT_S: Final = 600.0
 
 
-class FixedData:
+class ViewData:
     """A read-only `Data` implementation over a snapshot. `used` is called on each range read, to detect idleness."""
 
     newest_soft: Final = (0, 0)
 
-    def __init__(self, rows: FixedRows, used: Callable[[], None] | None = None) -> None:
+    def __init__(self, rows: SnapshotRows, used: Callable[[], None] | None = None) -> None:
         self._rows = rows
         self._used = used or (lambda: None)
         self.get = rows.get
@@ -101,11 +101,11 @@ class FixedData:
     def sync(self, table_id: int) -> None:
         """Does nothing: a snapshot has nothing to sync."""
 
-    def hold(self) -> FixedData:
+    def hold(self) -> ViewData:
         """Returns this view, which is already immutable."""
         return self
 
-    def view(self) -> FixedData:
+    def view(self) -> ViewData:
         raise ReqlOpFailedError("A view cannot be followed: it does not change.")
 
 
@@ -116,30 +116,30 @@ class _View:
         self.user = user
         self.opened_epoch_s = opened_epoch_s
         self.opened_s = self.used_s = opened_s
-        self.data: FixedData
+        self.data: ViewData
 
 
 class Views:
-    """The views that are open, by id. `take` returns a new point-in-time read.
+    """The views that are open, by id. `acquire` returns a new point-in-time read.
 
     monotonic_s measures idle time; epoch_s is the wall clock, for the dates that the system table shows.
     """
 
     def __init__(
-        self, take: Callable[[], FixedRows], monotonic_s: Callable[[], float], epoch_s: Callable[[], float]
+        self, take: Callable[[], SnapshotRows], monotonic_s: Callable[[], float], epoch_s: Callable[[], float]
     ) -> None:
-        self._take = take
+        self._take_snapshot = take
         self._now_s = monotonic_s
         self._epoch_s = epoch_s
         self._views: dict[Any, _View] = {}
-        self._places = Places(MAX_VIEWS, FOR_ADMIN)
+        self._slots = UserSlots(MAX_VIEWS, RESERVED_FOR_ADMIN)
 
     def open(self, view_id: Any, user: str) -> None:
         """Opens a view of the current state for `user`. Raises ReqlResourceLimitError if there are too many."""
         self.drop_idle()
-        if not self._places.has_one_for(user):
+        if not self._slots.can_acquire(user):
             raise ReqlResourceLimitError(
-                f"There are {len(self._views)} views already, {self._places.held[user]} of them of the user `{user}`; "
+                f"There are {len(self._views)} views already, {self._slots.held[user]} of them of the user `{user}`; "
                 "delete one from `rethinkdb.views`."
             )
         view = _View(self._now_s(), self._epoch_s(), user)
@@ -147,18 +147,18 @@ class Views:
         def used() -> None:
             view.used_s = self._now_s()
 
-        view.data = FixedData(self._take(), used)
+        view.data = ViewData(self._take_snapshot(), used)
         self._views[view_id] = view
-        self._places.take(user)
+        self._slots.acquire(user)
 
     def close(self, view_id: Any) -> None:
         """Closes a view. Queries that still read from it fail."""
         view = self._views.pop(view_id, None)
         if view is not None:
-            self._places.leave(view.user)
+            self._slots.release(view.user)
             view.data.close()
 
-    def data(self, view_id: str) -> FixedData:
+    def data(self, view_id: str) -> ViewData:
         """The data of a view. Raises ReqlOpFailedError if there is none with this id."""
         view = self._views.get(view_id)
         if view is None:
@@ -180,7 +180,7 @@ class Views:
 
     def drop_idle(self) -> None:
         """Closes the views that have been idle for IDLE_S. Call periodically."""
-        oldest_s = self._now_s() - IDLE_S
+        oldest_s = self._now_s() - VIEW_IDLE_TIMEOUT_S
         for view_id in [view_id for view_id, view in self._views.items() if view.used_s < oldest_s]:
             self.close(view_id)
 
@@ -193,7 +193,7 @@ class Views:
 def views_table(views: Views) -> SystemTable:
     """The `views` system table. It is a RewindDB extension, so `table_list` omits it."""
 
-    def write(change: Change) -> Row | None:
+    def write(change: RowChange) -> Row | None:
         if change.new is None:
             views.close(change.key)
         elif change.old is not None or change.new != {"id": change.key}:

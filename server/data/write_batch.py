@@ -13,28 +13,30 @@ from typing import Any, Final
 
 from rewinddb.model.effect import Effect
 from rewinddb.model.origin import WritingQuery
-from rewinddb.proxy.answers import Done
+from rewinddb.reql.responses import DoneCallback
 
 MAX_ROWS: Final = 64  # limited because an entry is applied without yielding
 MAX_BYTES: Final = 256 << 10
 EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
 
-Tell = Callable[[Done], object]
+Subscribe = Callable[[DoneCallback], object]
 """Arranges for `done` to be called once the writes are applied, or with the error."""
 
 
 class WriteBatch:
     """The effects of the next entry, and the callbacks that wait for it."""
 
-    __slots__ = ("_size", "_tell", "_waiting", "effects", "going_on", "writers")
+    __slots__ = ("_size", "_subscribe", "_waiting", "continuing_queries", "effects", "writers")
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
-        self.going_on: list[tuple[WritingQuery, int]] = []  # queries that may write more, with their effect's position
+        self.continuing_queries: list[
+            tuple[WritingQuery, int]
+        ] = []  # queries that may write more, with their effect's position
         self.writers: list[Any] = []  # fibers whose first write this is
         self._size = 0
-        self._waiting: list[Done] = []
-        self._tell: Tell | None = None  # set when the batch is closed
+        self._waiting: list[DoneCallback] = []
+        self._subscribe: Subscribe | None = None  # set when the batch is closed
 
     def add(self, effect: Effect, row: bytes | None) -> bool:
         """Adds a write that leaves its row as `row`. Returns whether the batch is now full."""
@@ -43,15 +45,15 @@ class WriteBatch:
         self._size += EFFECT_BYTES if row is None else EFFECT_BYTES + len(row)
         return self._size >= MAX_BYTES or len(effects) >= MAX_ROWS
 
-    def wait(self, done: Done) -> None:
+    def wait(self, done: DoneCallback) -> None:
         """Calls `done()` once the writes are applied, or with their error."""
-        if self._tell is None:
+        if self._subscribe is None:
             self._waiting.append(done)
         else:
-            self._tell(done)
+            self._subscribe(done)
 
-    def close(self, tell: Tell) -> None:
-        """Closes the batch after it was proposed or rejected, and passes all waiters to `tell`."""
-        self._tell = tell
+    def close(self, subscribe: Subscribe) -> None:
+        """Closes the batch after it was proposed or rejected, and passes all waiters to `subscribe`."""
+        self._subscribe = subscribe
         for done in self._waiting:
-            tell(done)
+            subscribe(done)

@@ -20,25 +20,25 @@ import certifi
 import pycurl
 from twisted.internet.defer import Deferred
 
-from rewinddb.proxy.answers import WaitTimeout
-from rewinddb.proxy.places import Places
-from rewinddb.proxy.reql.env import Env
-from rewinddb.proxy.reql.web import WebFailure, WebRequest, WebResponse
+from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.reql.env import Env
+from rewinddb.reql.http_interface import HttpFailure, HttpRequest, HttpResponse
+from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.external.user_threads import UserThreads
 
 log = logging.getLogger("rewinddb.server")
 
-REQUESTS: Final = 22  # concurrent requests, at most 16 per user; others are queued
-FOR_ADMIN: Final = 2
+MAX_REQUESTS: Final = 22  # concurrent requests, at most 16 per user; others are queued
+RESERVED_FOR_ADMIN: Final = 2
 QUICK_ATTEMPTS: Final = 5  # attempts made without a pause
-REST_S: Final = 0.1
+RETRY_DELAY_S: Final = 0.1
 TRANSIENT: Final = {
     pycurl.E_SEND_ERROR: "error when sending data",
     pycurl.E_RECV_ERROR: "error when receiving data",
     pycurl.E_COULDNT_CONNECT: "could not connect to server",
 }
 TRANSIENT_STATUSES: Final = frozenset({408, 500, 502, 503, 504})
-WORDING: Final = {  # libcurl's own messages, which it exposes only in C
+CURL_MESSAGES: Final = {  # libcurl's own messages, which it exposes only in C
     pycurl.E_UNSUPPORTED_PROTOCOL: "Unsupported protocol",
     pycurl.E_URL_MALFORMAT: "URL using bad/illegal format or missing URL",
     pycurl.E_COULDNT_RESOLVE_HOST: "Couldn't resolve host name",
@@ -61,11 +61,11 @@ def is_public(address: str) -> bool:
     except ValueError:
         return False
     if isinstance(ip, ipaddress.IPv6Address):
-        carried = ip.ipv4_mapped or ip.sixtofour
-        if carried is None and ip in NAT64:
-            carried = ipaddress.IPv4Address(int(ip) & 0xFFFFFFFF)
-        if carried is not None:
-            return carried.is_global and not carried.is_multicast
+        embedded = ip.ipv4_mapped or ip.sixtofour
+        if embedded is None and ip in NAT64:
+            embedded = ipaddress.IPv4Address(int(ip) & 0xFFFFFFFF)
+        if embedded is not None:
+            return embedded.is_global and not embedded.is_multicast
         if ip.teredo is not None or ip.is_site_local:
             return False
     return ip.is_global and not ip.is_multicast
@@ -85,57 +85,57 @@ class HttpClient:
         self._private_addresses = private_addresses
         self._max_bytes = max_bytes
         self._agent = agent
-        self._threads = UserThreads(Places(REQUESTS, FOR_ADMIN), "http", soon)
-        self._under_way: set[Exchange] = set()
+        self._threads = UserThreads(UserSlots(MAX_REQUESTS, RESERVED_FOR_ADMIN), "http", soon)
+        self._in_flight: set[HttpExchange] = set()
 
-    def fetch(self, env: Env, request: WebRequest) -> WebResponse:
-        exchange = Exchange(request, self._private_addresses, self._max_bytes, self._agent)
+    def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
+        exchange = HttpExchange(request, self._private_addresses, self._max_bytes, self._agent)
         try:
-            response: WebResponse = env.fibers.wait(self._submit(exchange, env.user), request.timeout_ms / 1000)
+            response: HttpResponse = env.fibers.wait(self._submit(exchange, env.user), request.timeout_ms / 1000)
         except WaitTimeout:
             raise _timed_out(request) from None
         return response
 
     def close(self) -> None:
         """Aborts all requests."""
-        for exchange in list(self._under_way):
-            exchange.gone.set()
+        for exchange in list(self._in_flight):
+            exchange.aborted.set()
         self._threads.close()
 
-    def _submit(self, exchange: Exchange, user: str) -> Deferred[WebResponse]:
-        answer: Deferred[WebResponse] = Deferred(lambda _: exchange.gone.set())
+    def _submit(self, exchange: HttpExchange, user: str) -> Deferred[HttpResponse]:
+        answer: Deferred[HttpResponse] = Deferred(lambda _: exchange.aborted.set())
 
-        def report(future: Future[WebResponse]) -> None:
-            self._under_way.discard(exchange)
+        def report(future: Future[HttpResponse]) -> None:
+            self._in_flight.discard(exchange)
             if answer.called:
                 return
             error = None if future.cancelled() else future.exception()
             if future.cancelled():
-                answer.errback(WebFailure("interrupted"))
-            elif isinstance(error, WebFailure):
+                answer.errback(HttpFailure("interrupted"))
+            elif isinstance(error, HttpFailure):
                 answer.errback(error)
             elif error is not None:
                 log.error("r.http failed unexpectedly", exc_info=error)
-                answer.errback(WebFailure("unknown error"))
+                answer.errback(HttpFailure("unknown error"))
             else:
                 answer.callback(future.result())
 
-        self._under_way.add(exchange)
+        self._in_flight.add(exchange)
         self._threads.submit(user, exchange.run, report)
         return answer
 
 
-def _timed_out(request: WebRequest) -> WebFailure:
+def _timed_out(request: HttpRequest) -> HttpFailure:
     seconds, rest = divmod(request.timeout_ms, 1000)
-    return WebFailure(f"timed out after {seconds}.{rest:03} seconds", in_time=False)
+    return HttpFailure(f"timed out after {seconds}.{rest:03} seconds", in_time=False)
 
 
-class Exchange:
-    """One request with all its retries, run in one thread. Setting `gone` aborts it."""
+class HttpExchange:
+    """One request with all its retries, run in one thread. Setting `aborted` aborts it."""
 
     def __init__(
         self,
-        request: WebRequest,
+        request: HttpRequest,
         private_addresses: bool,
         max_bytes: int,
         agent: str,
@@ -149,7 +149,7 @@ class Exchange:
             proxy: A proxy URL. Only for trusted requests, since the address check would see only the proxy.
         """
         self._proxy = proxy
-        self.gone = Event()
+        self.aborted = Event()
         self._request = request
         self._private_addresses = private_addresses
         self._max_bytes = max_bytes
@@ -161,15 +161,15 @@ class Exchange:
         self._lines: list[str] = []
         self._body = bytearray()
 
-    def run(self) -> WebResponse:
+    def run(self) -> HttpResponse:
         """Raises WebFailure."""
         if not self._request.attempts:
-            raise WebFailure("could not perform, no attempts allowed")
+            raise HttpFailure("could not perform, no attempts allowed")
         curl = pycurl.Curl()
         try:
             self._prepare(curl)
             status = self._attempt_all(curl)
-            return WebResponse(
+            return HttpResponse(
                 status,
                 _header(self._lines),
                 bytes(self._body),
@@ -179,7 +179,7 @@ class Exchange:
         except pycurl.error as error:
             raise self._failure(*error.args) from None
         except UnicodeEncodeError:
-            raise WebFailure(WORDING[pycurl.E_URL_MALFORMAT]) from None
+            raise HttpFailure(CURL_MESSAGES[pycurl.E_URL_MALFORMAT]) from None
         finally:
             curl.close()
 
@@ -203,22 +203,22 @@ class Exchange:
                 if status not in TRANSIENT_STATUSES or self._is_final(attempt):
                     return status
             if attempt >= QUICK_ATTEMPTS:
-                self.gone.wait(REST_S)
+                self.aborted.wait(RETRY_DELAY_S)
 
     def _is_final(self, attempt: int) -> bool:
-        return attempt >= self._request.attempts or self.gone.is_set() or time.monotonic() >= self._deadline
+        return attempt >= self._request.attempts or self.aborted.is_set() or time.monotonic() >= self._deadline
 
-    def _failure(self, code: int, message: str = "") -> WebFailure:
+    def _failure(self, code: int, message: str = "") -> HttpFailure:
         if code == pycurl.E_OPERATION_TIMEDOUT:
             return _timed_out(self._request)
         if self._is_too_long:
-            return WebFailure(f"the response is longer than {self._max_bytes} bytes (setting `reql.http_max_bytes`)")
+            return HttpFailure(f"the response is longer than {self._max_bytes} bytes (setting `reql.http_max_bytes`)")
         if self._refused is not None:
-            return WebFailure(
+            return HttpFailure(
                 f"connections to {self._refused}, which is not a public address, are not allowed "
                 "(setting `reql.http_private_addresses`)"
             )
-        return WebFailure(TRANSIENT.get(code) or WORDING.get(code) or message)
+        return HttpFailure(TRANSIENT.get(code) or CURL_MESSAGES.get(code) or message)
 
     # ---- settings ----------------------------------------------------------------------------------------------
 
@@ -241,11 +241,11 @@ class Exchange:
             (pycurl.FOLLOWLOCATION, int(request.redirects > 0)),
             (pycurl.MAXREDIRS, request.redirects),
             (pycurl.HTTPHEADER, [line.encode() for line in request.header]),
-            (pycurl.WRITEFUNCTION, self._take_body),
-            (pycurl.HEADERFUNCTION, self._take_header),
+            (pycurl.WRITEFUNCTION, self._on_body),
+            (pycurl.HEADERFUNCTION, self._on_header),
             (pycurl.OPENSOCKETFUNCTION, self._open_socket),
             (pycurl.NOPROGRESS, 0),
-            (pycurl.XFERINFOFUNCTION, lambda *_: 1 if self.gone.is_set() else 0),
+            (pycurl.XFERINFOFUNCTION, lambda *_: 1 if self.aborted.is_set() else 0),
         ):
             curl.setopt(option, value)
         if request.login is not None:
@@ -281,22 +281,22 @@ class Exchange:
 
     # ---- callbacks ---------------------------------------------------------------------------------------------
 
-    def _open_socket(self, purpose: int, place: Any) -> Any:
-        family, kind, protocol, address = place
+    def _open_socket(self, purpose: int, curl_address: Any) -> Any:
+        family, kind, protocol, address = curl_address
         host = address[0] if isinstance(address, tuple) else ""
         if not self._private_addresses and not is_public(host):
             self._refused = host
             return pycurl.SOCKET_BAD
         return socket.socket(family, kind, protocol)
 
-    def _take_body(self, raw: bytes) -> int | None:
+    def _on_body(self, raw: bytes) -> int | None:
         if len(self._body) + len(raw) > self._max_bytes:
             self._is_too_long = True
             return -1
         self._body += raw
         return None
 
-    def _take_header(self, raw: bytes) -> None:
+    def _on_header(self, raw: bytes) -> None:
         line = _text(raw)
         if line.startswith("HTTP/"):
             self._lines.clear()  # discard the headers of a redirect, a rejected login or an interim response

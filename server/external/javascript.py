@@ -23,29 +23,29 @@ from typing import Any, Final
 import orjson
 from twisted.internet.defer import Deferred
 
-from rewinddb.proxy.places import Places
-from rewinddb.proxy.reql.env import Env
+from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.reql.env import Env
 from rewinddb.server.external.user_threads import UserThreads
 
 log = logging.getLogger("rewinddb.server")
 
 WORKER: Final = Path(__file__).with_name("javascript_worker.py")
-WORKERS: Final = 6  # concurrent scripts, at most 4 per user; others are queued
-FOR_ADMIN: Final = 1
-START_S: Final = 30.0
+MAX_WORKERS: Final = 6  # concurrent scripts, at most 4 per user; others are queued
+RESERVED_FOR_ADMIN: Final = 1
+STARTUP_TIMEOUT_S: Final = 30.0
 GRACE_S: Final = 0.5  # time for a worker to report a script's timeout itself
 MAX_MS: Final = 86_400_000
 
-Answer = list[Any]
-CRASHED: Final[Answer] = ["crash"]
-TIMED_OUT: Final[Answer] = ["timeout"]
+WorkerMessage = list[Any]
+CRASHED: Final[WorkerMessage] = ["crash"]
+TIMED_OUT: Final[WorkerMessage] = ["timeout"]
 
 
-class WorkerGone(Exception):
+class WorkerExited(Exception):
     """The worker process exited before answering."""
 
 
-class Worker:
+class JavascriptWorker:
     """One process. Only one thread uses it at a time, but any thread may `kill` it."""
 
     def __init__(self) -> None:
@@ -57,12 +57,12 @@ class Worker:
         assert self._process.stdout is not None
         self._input = self._process.stdin.fileno()
         self._output = self._process.stdout.fileno()
-        self._read(time.monotonic() + START_S)
+        self._read(time.monotonic() + STARTUP_TIMEOUT_S)
 
-    def request(self, request: Answer, answers: int, limit_s: float) -> list[Answer]:
+    def request(self, request: WorkerMessage, answers: int, limit_s: float) -> list[WorkerMessage]:
         """Sends a request and reads up to `answers` replies, each within `limit_s`. The last may be a failure."""
         raw = json.dumps(request).encode()
-        out: list[Answer] = []
+        out: list[WorkerMessage] = []
         try:
             self._write(len(raw).to_bytes(4, "big") + raw)
             while len(out) < answers:
@@ -73,7 +73,7 @@ class Worker:
         except TimeoutError:
             self.kill()
             out.append(TIMED_OUT)
-        except (WorkerGone, OSError):
+        except (WorkerExited, OSError):
             self.kill()
             out.append(CRASHED)
         return out
@@ -91,9 +91,9 @@ class Worker:
         while view:
             view = view[os.write(self._input, view) :]
 
-    def _read(self, deadline: float) -> Answer:
+    def _read(self, deadline: float) -> WorkerMessage:
         size = int.from_bytes(self._read_bytes(4, deadline), "big")
-        answer: Answer = orjson.loads(self._read_bytes(size, deadline))
+        answer: WorkerMessage = orjson.loads(self._read_bytes(size, deadline))
         return answer
 
     def _read_bytes(self, size: int, deadline: float) -> bytes:
@@ -106,33 +106,35 @@ class Worker:
                 raise TimeoutError
             raw = os.read(self._output, min(size - len(out), 1 << 20))
             if not raw:
-                raise WorkerGone
+                raise WorkerExited
             out += raw
         return bytes(out)
 
 
-class Session:
+class JavascriptSession:
     """The scripts of one query, which see each other's global variables as long as their worker lives."""
 
     def __init__(self, engines: JavascriptEngines, number: int) -> None:
         self._engines = engines
         self._number = number
 
-    def evaluate(self, env: Env, source: str, limit_ms: int, array_limit: int) -> Answer:
+    def evaluate(self, env: Env, source: str, limit_ms: int, array_limit: int) -> WorkerMessage:
         """Evaluates a script: ["value", JSON], ["function"], ["array"], ["timeout"], ["crash"] or ["error", why]."""
-        return self._ask(env, [self._number, source, None, limit_ms, array_limit], 1, limit_ms)[0]
+        return self._request(env, [self._number, source, None, limit_ms, array_limit], 1, limit_ms)[0]
 
-    def call(self, env: Env, source: str, calls: list[list[Any]], limit_ms: int, array_limit: int) -> list[Answer]:
+    def call(
+        self, env: Env, source: str, calls: list[list[Any]], limit_ms: int, array_limit: int
+    ) -> list[WorkerMessage]:
         """Calls the function that a script evaluates to. Returns one answer per call, up to the first failure."""
-        return self._ask(env, [self._number, source, calls, limit_ms, array_limit], len(calls), limit_ms)
+        return self._request(env, [self._number, source, calls, limit_ms, array_limit], len(calls), limit_ms)
 
-    def _ask(self, env: Env, request: Answer, answers: int, limit_ms: int) -> list[Answer]:
+    def _request(self, env: Env, request: WorkerMessage, answers: int, limit_ms: int) -> list[WorkerMessage]:
         limit_ms = min(limit_ms, MAX_MS)
         request[3] = limit_ms
         deferred = self._engines.submit(
             lambda worker: worker.request(request, answers, limit_ms / 1000), self._number, env.user
         )
-        found: list[Answer] = env.fibers.wait(deferred)
+        found: list[WorkerMessage] = env.fibers.wait(deferred)
         return found
 
 
@@ -140,42 +142,44 @@ class JavascriptEngines:
     """The worker pool, started on demand. `soon` schedules a function on the reactor thread."""
 
     def __init__(self, soon: Callable[[Callable[[], None]], object]) -> None:
-        self._threads = UserThreads(Places(WORKERS, FOR_ADMIN), "javascript", soon)
+        self._threads = UserThreads(UserSlots(MAX_WORKERS, RESERVED_FOR_ADMIN), "javascript", soon)
         self._lock = Lock()
-        self._idle: list[Worker] = []
-        self._busy: set[Worker] = set()
+        self._idle: list[JavascriptWorker] = []
+        self._busy: set[JavascriptWorker] = set()
         self._numbers = count(1)
         self._closed = False
 
-    def session(self) -> Session:
-        return Session(self, next(self._numbers))
+    def session(self) -> JavascriptSession:
+        return JavascriptSession(self, next(self._numbers))
 
-    def submit(self, work: Callable[[Worker], list[Answer]], session: int, user: str) -> Deferred[list[Answer]]:
+    def submit(
+        self, work: Callable[[JavascriptWorker], list[WorkerMessage]], session: int, user: str
+    ) -> Deferred[list[WorkerMessage]]:
         """Runs `work` with a worker, in a thread. Cancelling the Deferred kills that worker."""
-        at: list[Worker] = []
-        gone = False
+        at: list[JavascriptWorker] = []
+        is_cancelled = False
 
-        def run() -> list[Answer]:
-            if gone:
+        def run() -> list[WorkerMessage]:
+            if is_cancelled:
                 return []
             worker = self._acquire(session)
             at.append(worker)
-            if gone:  # cancelled during startup, when there was no worker to kill
+            if is_cancelled:  # cancelled during startup, when there was no worker to kill
                 worker.kill()
             try:
                 return work(worker)
             finally:
                 self._release(worker, session)
 
-        def cancel(deferred: Deferred[list[Answer]]) -> None:
-            nonlocal gone
-            gone = True
+        def cancel(deferred: Deferred[list[WorkerMessage]]) -> None:
+            nonlocal is_cancelled
+            is_cancelled = True
             if at and at[0] in self._busy:
                 at[0].kill()
 
-        answer: Deferred[list[Answer]] = Deferred(cancel)
+        answer: Deferred[list[WorkerMessage]] = Deferred(cancel)
 
-        def report(future: Future[list[Answer]]) -> None:
+        def report(future: Future[list[WorkerMessage]]) -> None:
             error = None if future.cancelled() else future.exception()
             if error is not None:
                 log.error("a worker for JavaScript could not be used: %s", error)
@@ -195,21 +199,21 @@ class JavascriptEngines:
             worker.kill()
         self._threads.close()
 
-    def _acquire(self, session: int) -> Worker:
+    def _acquire(self, session: int) -> JavascriptWorker:
         with self._lock:
             for worker in sorted(self._idle, key=lambda worker: worker.last_session != session):
                 self._idle.remove(worker)
                 if worker.is_alive:
                     self._busy.add(worker)
                     return worker
-        worker = Worker()
+        worker = JavascriptWorker()
         with self._lock:
             self._busy.add(worker)
             if self._closed:  # closed during its startup, when `close` could not see it
                 worker.kill()
         return worker
 
-    def _release(self, worker: Worker, session: int) -> None:
+    def _release(self, worker: JavascriptWorker, session: int) -> None:
         worker.last_session = session
         with self._lock:
             self._busy.discard(worker)

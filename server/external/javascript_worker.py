@@ -27,8 +27,10 @@ import quickjs
 PROCESS_BYTES = 1 << 30
 SCRIPT_BYTES = 64 << 20
 STACK_BYTES = 4 << 20
-SESSIONS = 12  # engines kept; an evicted session starts over on its next request
-HELD_S = 0.05  # answers are batched for this long, since each flush wakes the server, which may need this core
+MAX_SESSIONS = 12  # engines kept; an evicted session starts over on its next request
+FLUSH_INTERVAL_S = (
+    0.05  # answers are batched for this long, since each flush wakes the server, which may need this core
+)
 FUNCTIONS = 100  # kept per session
 
 PRELUDE = r"""
@@ -128,13 +130,13 @@ PRELUDE = r"""
 """.replace("FUNCTIONS", str(FUNCTIONS))
 
 # Rewrites this engine's most common error messages to match those of RethinkDB's older engine.
-WORDING = (
+MESSAGE_REWRITES = (
     (re.compile(r"ReferenceError: (\S+) is not defined\Z"), r"ReferenceError: '\1' is not defined"),
     (re.compile(r"RangeError: Maximum call stack size exceeded\Z"), "InternalError: stack overflow"),
 )
 
 
-class Engine:
+class JavascriptEngine:
     """The JavaScript context of one session."""
 
     def __init__(self) -> None:
@@ -145,17 +147,17 @@ class Engine:
 
     def run(self, source: str, arguments: list[Any] | None, limit_ms: int, array_limit: int) -> list[Any]:
         """The answer of one evaluation (arguments is None) or call."""
-        answer = self._ask(source, None if arguments is None else json.dumps(arguments), limit_ms, array_limit)
+        answer = self._evaluate(source, None if arguments is None else json.dumps(arguments), limit_ms, array_limit)
         if answer == ["absent"]:
-            answer = self._ask(source, None, limit_ms, array_limit)
+            answer = self._evaluate(source, None, limit_ms, array_limit)
             if answer != ["function"]:
                 if answer[0] == "value":
                     return ["error", NO_FUNCTION % source]
                 return answer
-            answer = self._ask(source, json.dumps(arguments), limit_ms, array_limit)
+            answer = self._evaluate(source, json.dumps(arguments), limit_ms, array_limit)
         return answer
 
-    def _ask(self, source: str, arguments: str | None, limit_ms: int, array_limit: int) -> list[Any]:
+    def _evaluate(self, source: str, arguments: str | None, limit_ms: int, array_limit: int) -> list[Any]:
         self._context.set_time_limit(limit_ms / 1000)
         try:
             answer: list[Any] = json.loads(self._run(array_limit, source, arguments))
@@ -163,8 +165,8 @@ class Engine:
             text = str(error).partition("\n")[0]
             return ["timeout"] if text == "InternalError: interrupted" else ["error", text]
         if answer[0] == "error":
-            for pattern, wording in WORDING:
-                answer[1] = pattern.sub(wording, answer[1])
+            for pattern, replacement in MESSAGE_REWRITES:
+                answer[1] = pattern.sub(replacement, answer[1])
         return answer
 
 
@@ -173,49 +175,49 @@ NO_FUNCTION = "Javascript query `%s` returned a value when it should have return
 
 def serve() -> None:
     """Answers requests until stdin ends."""
-    engines: OrderedDict[int, Engine] = OrderedDict()
+    engines: OrderedDict[int, JavascriptEngine] = OrderedDict()
     while True:
         head = sys.stdin.buffer.read(4)
         if len(head) < 4:
             return
         request = json.loads(sys.stdin.buffer.read(int.from_bytes(head, "big")))
         session, source, calls, limit_ms, array_limit = request
-        engine = engines.pop(session, None) or Engine()
+        engine = engines.pop(session, None) or JavascriptEngine()
         engines[session] = engine
-        while len(engines) > SESSIONS:
+        while len(engines) > MAX_SESSIONS:
             engines.popitem(last=False)
         sent_s = time.monotonic()
         for arguments in [None] if calls is None else calls:
             answer = engine.run(source, arguments, limit_ms, array_limit)
-            say(answer)
+            write_frame(answer)
             if answer[0] not in ("value", "function"):
                 break
-            if time.monotonic() - sent_s >= HELD_S:
+            if time.monotonic() - sent_s >= FLUSH_INTERVAL_S:
                 sys.stdout.buffer.flush()
                 sent_s = time.monotonic()
         sys.stdout.buffer.flush()
 
 
-def say(answer: list[Any]) -> None:
+def write_frame(answer: list[Any]) -> None:
     raw = json.dumps(answer).encode()
     sys.stdout.buffer.write(len(raw).to_bytes(4, "big") + raw)
 
 
-def give_up_rights() -> None:
+def limit_resources() -> None:
     """Sets resource limits: no file writes, no core dumps, no new descriptors, and bounded memory."""
-    for what, most in (
+    for kind, limit in (
         (resource.RLIMIT_AS, PROCESS_BYTES),
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_FSIZE, 0),
         (resource.RLIMIT_NOFILE, 3),
     ):
         # macOS rejects it; the engine's own limit still applies
-        if what != resource.RLIMIT_AS or sys.platform == "linux":
-            resource.setrlimit(what, (most, most))
+        if kind != resource.RLIMIT_AS or sys.platform == "linux":
+            resource.setrlimit(kind, (limit, limit))
 
 
 if __name__ == "__main__":
-    give_up_rights()
-    say([])
+    limit_resources()
+    write_frame([])
     sys.stdout.buffer.flush()
     serve()

@@ -1,4 +1,4 @@
-"""A thread pool with per-user concurrency quotas (proxy/places), for scripts and HTTP requests.
+"""A thread pool with per-user concurrency quotas (proxy/user_slots), for scripts and HTTP requests.
 
 Work that waits for one user's quota does not delay other users.
 """
@@ -11,7 +11,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
 
-from rewinddb.proxy.places import Places
+from rewinddb.proxy.user_slots import UserSlots
 
 T = TypeVar("T")
 
@@ -19,8 +19,8 @@ T = TypeVar("T")
 class UserThreads:
     """Used on the reactor thread, on which `soon` schedules a function."""
 
-    def __init__(self, places: Places, name: str, soon: Callable[[Callable[[], None]], object]) -> None:
-        self._places = places
+    def __init__(self, places: UserSlots, name: str, soon: Callable[[Callable[[], None]], object]) -> None:
+        self._slots = places
         self._soon = soon
         self._threads = ThreadPoolExecutor(places.count, thread_name_prefix=name)
         self._waiting: deque[tuple[str, Callable[[], Any], Callable[[Future[Any]], None]]] = deque()
@@ -46,18 +46,18 @@ class UserThreads:
         full: set[str] = set()
         for entry in list(self._waiting):
             user, work, report = entry
-            if user in full or not self._places.has_one_for(user):
+            if user in full or not self._slots.can_acquire(user):
                 full.add(user)
                 continue
             self._waiting.remove(entry)
-            self._places.take(user)
+            self._slots.acquire(user)
             self._threads.submit(work).add_done_callback(partial(self._ended, user, report))
 
     def _ended(self, user: str, report: Callable[[Future[Any]], None], future: Future[Any]) -> None:
         self._soon(partial(self._end, user, report, future))
 
     def _end(self, user: str, report: Callable[[Future[Any]], None], future: Future[Any]) -> None:
-        self._places.leave(user)
+        self._slots.release(user)
         report(future)
         if not self._is_closed:
             self._start()

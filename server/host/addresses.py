@@ -14,7 +14,7 @@ _WILDCARDS: Final = frozenset({"", "0.0.0.0", "::", "all"})
 _LOOPBACK: Final = "127.0.0.1"
 
 
-def reached_at(address: str) -> tuple[str, ...]:
+def reachable_addresses(address: str) -> tuple[str, ...]:
     """The addresses under which a port bound to `address` can be reached from this machine or its networks."""
     if address == "localhost":
         return ("localhost", _LOOPBACK)
@@ -25,4 +25,9 @@ def reached_at(address: str) -> tuple[str, ...]:
 
 def _interfaces() -> list[str]:
     """The IPv4 address of each network interface that has one."""
-    return [one.address for of_one in psutil.net_if_addrs().values() for one in of_one if one.family == socket.AF_INET]
+    return [
+        address.address
+        for addresses in psutil.net_if_addrs().values()
+        for address in addresses
+        if address.family == socket.AF_INET
+    ]

@@ -19,16 +19,16 @@ from typing import Final
 
 SHORT_S: Final = 0.0001  # for a thread that mostly waits for queries
 LONG_S: Final = 0.01  # for long scans; a longer slice would delay threads that run for a few milliseconds
-USUAL_S: Final = 0.0  # the system default, for a busy thread, which then handles more queries per slice
-BUSY_SHARE: Final = 0.5  # utilization from which a thread counts as busy
+DEFAULT_S: Final = 0.0  # the system default, for a busy thread, which then handles more queries per slice
+BUSY_UTILIZATION: Final = 0.5  # utilization from which a thread counts as busy
 
-_NUMBERS: Final = {"x86_64": (314, 315), "aarch64": (274, 275)}
+_SYSCALL_NUMBERS: Final = {"x86_64": (314, 315), "aarch64": (274, 275)}
 """The system call numbers of sched_setattr and sched_getattr, which glibc wraps only from version 2.41."""
 
 _THIS_THREAD: Final = 0
 
 
-class _Attributes(ctypes.Structure):
+class _SchedAttr(ctypes.Structure):
     """The system's `struct sched_attr`."""
 
     _fields_ = (
@@ -44,9 +44,9 @@ class _Attributes(ctypes.Structure):
 
 
 @cache
-def _calls() -> tuple[Callable[..., int], Callable[..., int]] | None:
+def _syscalls() -> tuple[Callable[..., int], Callable[..., int]] | None:
     """Returns (sched_setattr, sched_getattr), or None if they are unavailable."""
-    numbers = _NUMBERS.get(os.uname().machine) if sys.platform == "linux" else None
+    numbers = _SYSCALL_NUMBERS.get(os.uname().machine) if sys.platform == "linux" else None
     if numbers is None:
         return None
     call = ctypes.CDLL(None).syscall
@@ -55,55 +55,55 @@ def _calls() -> tuple[Callable[..., int], Callable[..., int]] | None:
 
 def set_slice(seconds: float) -> bool:
     """Sets the calling thread's slice, or the default for 0. Returns False if that is unsupported."""
-    calls = _calls()
+    calls = _syscalls()
     if calls is None:
         return False
     put, get = calls
-    attributes = _Attributes()
+    attributes = _SchedAttr()
     if get(_THIS_THREAD, ctypes.byref(attributes), ctypes.sizeof(attributes), 0):
         return False
     attributes.runtime_ns = int(seconds * 1e9)
     return not put(_THIS_THREAD, ctypes.byref(attributes), 0)
 
 
-class Slices:
-    """Chooses the slice of the calling thread from its load. `worked_s` returns the thread's CPU time."""
+class TimeSliceTuner:
+    """Chooses the slice of the calling thread from its load. `cpu_time_s` returns the thread's CPU time."""
 
     def __init__(
         self,
         seconds: Callable[[], float] = time.monotonic,
-        worked_s: Callable[[], float] = time.thread_time,
+        cpu_time_s: Callable[[], float] = time.thread_time,
         use: Callable[[float], object] = set_slice,
     ) -> None:
         self._seconds = seconds
-        self._worked_s = worked_s
+        self._cpu_time_s = cpu_time_s
         self._use = use
-        self._looked = seconds(), worked_s()
+        self._last_sample = seconds(), cpu_time_s()
         self._scans = 0
-        self._own_s = SHORT_S  # the slice while no long scan runs
-        self._used_s = -1.0
+        self._base_s = SHORT_S  # the slice while no long scan runs
+        self._current_s = -1.0
 
-    def look(self) -> None:
+    def update(self) -> None:
         """Updates the slice from recent utilization. Call about every second."""
-        now_s, worked_s = self._seconds(), self._worked_s()
-        looked_s, before_s = self._looked
-        self._looked = now_s, worked_s
-        self._own_s = USUAL_S if worked_s - before_s >= BUSY_SHARE * (now_s - looked_s) else SHORT_S
-        self._choose()
+        now_s, cpu_time_s = self._seconds(), self._cpu_time_s()
+        sampled_s, cpu_before_s = self._last_sample
+        self._last_sample = now_s, cpu_time_s
+        self._base_s = DEFAULT_S if cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s) else SHORT_S
+        self._apply()
 
     @contextmanager
     def scanning(self) -> Iterator[None]:
         """A context that uses a long slice during a scan, so that waking threads preempt it."""
         self._scans += 1
-        self._choose()
+        self._apply()
         try:
             yield
         finally:
             self._scans -= 1
-            self._choose()
+            self._apply()
 
-    def _choose(self) -> None:
-        wanted_s = LONG_S if self._scans else self._own_s
-        if wanted_s != self._used_s:
-            self._used_s = wanted_s
-            self._use(wanted_s)
+    def _apply(self) -> None:
+        slice_s = LONG_S if self._scans else self._base_s
+        if slice_s != self._current_s:
+            self._current_s = slice_s
+            self._use(slice_s)

@@ -13,7 +13,7 @@ def schedstat_of(pid: int) -> Path:
     return Path(f"/proc/{pid}/schedstat")
 
 
-def waited_s(schedstat: Path = SCHEDSTAT) -> float:
+def cpu_wait_s(schedstat: Path = SCHEDSTAT) -> float:
     """A thread's total CPU wait in seconds; by default the calling thread's."""
     try:
         _, waited_ns, _ = schedstat.read_bytes().split()

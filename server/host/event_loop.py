@@ -14,7 +14,7 @@ from rewinddb.server.host import log_output
 GC_THRESHOLDS: Final = (50_000, 5, 200)
 """A generation 1 collection scans 250,000 objects, a 10 ms pause. Higher thresholds give longer pauses."""
 RECURSION_LIMIT: Final = 16_000  # frames; a query term takes up to seven
-SWITCH_S: Final = 0.001
+GIL_SWITCH_INTERVAL_S: Final = 0.001
 """The GIL switch interval. Each system call of the reactor restarts the other threads' wait, so at Python's default of
 5 ms a busy reactor starved the log writer for 190 ms at a time.
 """
@@ -32,5 +32,5 @@ def install_reactor() -> asyncio.AbstractEventLoop:
 
     timers: Any = reactor
     timers.seconds = time.monotonic  # by default Twisted's timers use the system clock, which can jump
-    log_output.follow_twisted()
+    log_output.capture_twisted_log()
     return loop

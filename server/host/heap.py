@@ -11,20 +11,20 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from rewinddb.server.host.cpu_wait import waited_s
+from rewinddb.server.host.cpu_wait import cpu_wait_s
 
-CALM_SHARE: Final = 0.2  # below this CPU utilization the process counts as idle
+IDLE_UTILIZATION: Final = 0.2  # below this CPU utilization the process counts as idle
 CHANGED_BYTES: Final = 8 << 20  # a change in memory use that triggers a release once idle
-MUCH_BYTES: Final = 128 << 20  # growth that triggers a release even under load
-BUSY_REST_S: Final = 60.0  # minimum interval under load, when released pages are soon needed again
-REST_SHARE: Final = 20  # after a release, pause for N times its duration
-LEAST_WORK_S: Final = 0.2  # CPU time between releases while memory use is unchanged
-MOST_WORK_S: Final = 60.0
+BUSY_GROWTH_BYTES: Final = 128 << 20  # growth that triggers a release even under load
+BUSY_INTERVAL_S: Final = 60.0  # minimum interval under load, when released pages are soon needed again
+PAUSE_FACTOR: Final = 20  # after a release, pause for N times its duration
+MIN_CPU_BETWEEN_S: Final = 0.2  # CPU time between releases while memory use is unchanged
+MAX_CPU_BETWEEN_S: Final = 60.0
 
 M_ARENA_MAX: Final = -8  # of glibc's malloc.h
 
 
-def share_one_heap() -> bool:
+def limit_malloc_arenas() -> bool:
     """Limits malloc to one arena. Returns whether that is supported: only glibc has several.
 
     Threads with their own arenas do not reuse memory freed by others. With RocksDB's flushes and compactions that
@@ -34,7 +34,7 @@ def share_one_heap() -> bool:
     return mallopt is not None and bool(mallopt(M_ARENA_MAX, 1))
 
 
-class FreeMemory:
+class HeapTrimmer:
     """Returns free memory to the system after a period of load.
 
     The heap retains fragmented free space, and Python's garbage collector is triggered by object counts, not bytes.
@@ -49,43 +49,43 @@ class FreeMemory:
         self,
         used_bytes: Callable[[], int],
         seconds: Callable[[], float] = time.monotonic,
-        worked_s: Callable[[], float] = lambda: time.thread_time() + waited_s(),
+        cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
         release: Callable[[], object] | None = None,
     ) -> None:
         self._used_bytes = used_bytes
         self._seconds = seconds
-        self._worked_s = worked_s
+        self._cpu_time_s = cpu_time_s
         self._release = release or release_free_memory
-        self._looked = self._released = seconds(), worked_s()
-        self._left_bytes = used_bytes()  # memory use after the last release
-        self._rests_until_s = 0.0
-        self._least_work_s = LEAST_WORK_S  # doubles after each release that freed little
+        self._last_sample = self._released = seconds(), cpu_time_s()
+        self._bytes_after_release = used_bytes()  # memory use after the last release
+        self._paused_until_s = 0.0
+        self._min_cpu_s = MIN_CPU_BETWEEN_S  # doubles after each release that freed little
 
     def tick(self) -> None:
         """Releases memory if it is due. Call every second."""
-        now_s, worked_s = self._seconds(), self._worked_s()
-        looked_s, before_s = self._looked
-        released_s, work_then_s = self._released
-        self._looked = now_s, worked_s
+        now_s, cpu_time_s = self._seconds(), self._cpu_time_s()
+        sampled_s, cpu_before_s = self._last_sample
+        released_s, cpu_at_release_s = self._released
+        self._last_sample = now_s, cpu_time_s
         used = self._used_bytes()
-        if abs(used - self._left_bytes) >= CHANGED_BYTES:
-            self._least_work_s = 0.0
-        if worked_s - before_s >= CALM_SHARE * (now_s - looked_s):
-            if used - self._left_bytes >= MUCH_BYTES and now_s - released_s >= BUSY_REST_S:
-                self._give_back(used)
-        elif worked_s - work_then_s >= self._least_work_s and now_s >= self._rests_until_s:
+        if abs(used - self._bytes_after_release) >= CHANGED_BYTES:
+            self._min_cpu_s = 0.0
+        if cpu_time_s - cpu_before_s >= IDLE_UTILIZATION * (now_s - sampled_s):
+            if used - self._bytes_after_release >= BUSY_GROWTH_BYTES and now_s - released_s >= BUSY_INTERVAL_S:
+                self._trim(used)
+        elif cpu_time_s - cpu_at_release_s >= self._min_cpu_s and now_s >= self._paused_until_s:
             gc.collect()
-            self._give_back(used)
+            self._trim(used)
 
-    def _give_back(self, used: int) -> None:
+    def _trim(self, used: int) -> None:
         self._release()
-        self._left_bytes = self._used_bytes()
-        if used - self._left_bytes >= CHANGED_BYTES:
-            self._least_work_s = LEAST_WORK_S
+        self._bytes_after_release = self._used_bytes()
+        if used - self._bytes_after_release >= CHANGED_BYTES:
+            self._min_cpu_s = MIN_CPU_BETWEEN_S
         else:
-            self._least_work_s = min(max(LEAST_WORK_S, 2 * self._least_work_s), MOST_WORK_S)
-        self._released = ended_s, _ = self._seconds(), self._worked_s()
-        self._rests_until_s = ended_s + REST_SHARE * (ended_s - self._looked[0])
+            self._min_cpu_s = min(max(MIN_CPU_BETWEEN_S, 2 * self._min_cpu_s), MAX_CPU_BETWEEN_S)
+        self._released = ended_s, _ = self._seconds(), self._cpu_time_s()
+        self._paused_until_s = ended_s + PAUSE_FACTOR * (ended_s - self._last_sample[0])
 
 
 def release_free_memory() -> None:

@@ -15,11 +15,11 @@ from types import TracebackType
 from typing import Any, Final
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.shown_text import indented, one_line
+from rewinddb.model.escaping import escape_indented, escape_line
 from rewinddb.model.text_files import read_text
 
 _log: Final = logging.getLogger("rewinddb.server")
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
 def _time(record: logging.LogRecord) -> str:
@@ -27,12 +27,12 @@ def _time(record: logging.LogRecord) -> str:
 
 
 def _fields(record: logging.LogRecord) -> dict[str, Any]:
-    return {name: value for name, value in vars(record).items() if name not in _STANDARD}
+    return {name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS}
 
 
 def message_of(record: logging.LogRecord) -> str:
     """Formats a record as `message key=value`, escaped to a single line."""
-    return one_line(record.getMessage() + "".join(f" {name}={value}" for name, value in _fields(record).items()))
+    return escape_line(record.getMessage() + "".join(f" {name}={value}" for name, value in _fields(record).items()))
 
 
 class TextFormatter(logging.Formatter):
@@ -40,7 +40,7 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         line = f"{_time(record)} {record.levelname.lower()} {record.name}: {message_of(record)}"
-        return indented(f"{line}\n{self.formatException(record.exc_info)}") if record.exc_info else line
+        return escape_indented(f"{line}\n{self.formatException(record.exc_info)}") if record.exc_info else line
 
 
 class JsonFormatter(logging.Formatter):
@@ -78,7 +78,7 @@ def read_logging_config(path: str) -> dict[str, Any]:
     return {"disable_existing_loggers": False, **config}
 
 
-def set_up(level: str, form: str, file: str, config_file: str) -> None:
+def set_up(level: str, log_format: str, file: str, config_file: str) -> None:
     """Configures logging for this process. Raises BadSetting if a file cannot be used."""
     if config_file:
         from logging.config import dictConfig  # slow to import
@@ -93,11 +93,11 @@ def set_up(level: str, form: str, file: str, config_file: str) -> None:
         handler = logging.FileHandler(file, encoding="utf-8") if file else logging.StreamHandler(sys.stderr)
     except OSError as error:
         raise BadSetting(f"logging.file: found {file!r}; allowed: a file that can be written ({error})") from error
-    handler.setFormatter(JsonFormatter() if form == "json" else TextFormatter())
-    for name, at_least in (("rewinddb", level.upper()), ("twisted", "WARNING"), ("asyncio", "WARNING")):
+    handler.setFormatter(JsonFormatter() if log_format == "json" else TextFormatter())
+    for name, min_level in (("rewinddb", level.upper()), ("twisted", "WARNING"), ("asyncio", "WARNING")):
         logger = logging.getLogger(name)
         logger.handlers[:] = [handler]
-        logger.setLevel(at_least)
+        logger.setLevel(min_level)
         logger.propagate = False
 
 
@@ -121,18 +121,18 @@ def reopen() -> None:
     _log.info("log files are open again")
 
 
-def follow_python() -> None:
+def capture_python_errors() -> None:
     """Routes uncaught thread exceptions and unraisable exceptions to the log."""
 
     def log(error: BaseException | None, trace: TracebackType | None, where: object) -> None:
         if error is not None:
             _log.error("an error that nobody waited for, in %s", where, exc_info=(type(error), error, trace))
 
-    threading.excepthook = lambda told: log(told.exc_value, told.exc_traceback, told.thread)
-    sys.unraisablehook = lambda told: log(told.exc_value, told.exc_traceback, told.object)
+    threading.excepthook = lambda args: log(args.exc_value, args.exc_traceback, args.thread)
+    sys.unraisablehook = lambda args: log(args.exc_value, args.exc_traceback, args.object)
 
 
-def follow_twisted() -> None:
+def capture_twisted_log() -> None:
     """Routes Twisted's log events, such as unhandled errors in Deferreds, to the log."""
     from twisted.logger import STDLibLogObserver, globalLogBeginner
 

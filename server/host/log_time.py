@@ -14,24 +14,24 @@ from typing import Any, Final, Protocol
 import msgspec
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.vaults.timeline import format_time
+from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
-from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, step_effects, steps_in
+from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.model.log_clock import CLOSE, MS, SECOND, LogClock, Unsure
+from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
 from rewinddb.os_calls import boot_id, boot_ns
 
 log = logging.getLogger("rewinddb.server")
 
 CLOCKS: Final = "clocks"  # status subject: (log clock, system clock) in ms since 1970
-LOOK_BACK: Final = 100  # entries to search, since Raft's own entries have no timestamp
-KEPT_MS: Final = 100  # an offset change of this size is persisted
-KEEP_S: Final = 600
-MOST_BEGAN: Final = 50  # boots remembered
+MAX_SEARCHED_ENTRIES: Final = 100  # entries to search, since Raft's own entries have no timestamp
+PERSIST_CHANGE_MS: Final = 100  # an offset change of this size is persisted
+PERSIST_INTERVAL_S: Final = 600
+MAX_CLOCK_SETTINGS: Final = 50  # boots remembered
 
 
 class Statuses(Protocol):
@@ -41,7 +41,7 @@ class Statuses(Protocol):
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]: ...
 
 
-class _Began(msgspec.Struct):
+class _ClockSetting(msgspec.Struct):
     """A clock setting used from entry `first_index` on, starting at `time_ms`.
 
     `before_ms` is the timestamp of the preceding entry, or 0 if the setting came from a step.
@@ -52,19 +52,19 @@ class _Began(msgspec.Struct):
     before_ms: int
 
 
-class _Kept(msgspec.Struct):
+class _PersistedClock(msgspec.Struct):
     """The persisted state. `offset` is valid only within `boot`; `began` lists the settings since the last step."""
 
     boot: str
     offset: int
-    began: list[_Began]
-    unsure: list[Unsure]
+    began: list[_ClockSetting]
+    unsure: list[UnconfirmedJump]
 
 
-def written_ms(store: LogStore, log_index: int) -> int:
+def newest_timestamp_ms(store: LogStore, log_index: int) -> int:
     """The timestamp of the newest entry up to `log_index` that has one, or 0."""
     last = min(log_index, store.last_index())
-    for index in range(last, max(last - LOOK_BACK, store.first_index() - 1), -1):
+    for index in range(last, max(last - MAX_SEARCHED_ENTRIES, store.first_index() - 1), -1):
         for entry in store.entries(index, index + 1, 1):
             if entry.kind == EntryKind.NORMAL and entry.data:
                 return time_of(entry.data)
@@ -83,17 +83,17 @@ class LogTime:
         boot: Callable[[], str] = boot_id,
     ) -> None:
         self._file, self._store, self._uptime, self._system = file, store, uptime, system
-        kept, self._boot = _read(file), boot()
-        offset = kept.offset if kept is not None and kept.boot == self._boot != "" else None
-        newest, following = written_ms(store, store.last_index()), store.last_index() + 1
-        self.clock = LogClock(uptime(), system(), newest, offset, [] if kept is None else kept.unsure)
-        self._began = [] if kept is None else kept.began[-MOST_BEGAN:]
+        persisted, self._boot = _read(file), boot()
+        offset = persisted.offset if persisted is not None and persisted.boot == self._boot != "" else None
+        newest, next_index = newest_timestamp_ms(store, store.last_index()), store.last_index() + 1
+        self.clock = LogClock(uptime(), system(), newest, offset, [] if persisted is None else persisted.unsure)
+        self._settings = [] if persisted is None else persisted.began[-MAX_CLOCK_SETTINGS:]
         if offset is None:
-            self._began.append(_Began(following, self.now_ms(), newest))
-        self._kept: tuple[int, int] | None = None  # the last persisted offset, and when it was written
-        self._doubted_index = following  # `ClockStep.doubted_index`
-        self._untold: list[ClockStep] = []  # steps not yet recorded in the log
-        self._is_telling = self._is_reported = False
+            self._settings.append(_ClockSetting(next_index, self.now_ms(), newest))
+        self._persisted: tuple[int, int] | None = None  # the last persisted offset, and when it was written
+        self._doubted_index = next_index  # `ClockStep.doubted_index`
+        self._unrecorded_steps: list[ClockStep] = []  # steps not yet recorded in the log
+        self._is_proposing = self._is_reported = False
 
     def connect(
         self,
@@ -113,7 +113,7 @@ class LogTime:
         """
         self._node, self._documents, self._propose, self._statuses = node, documents, propose, statuses
         self._publish, self._on_step = publish, on_step
-        self._keep()
+        self._persist()
         publish(self.clock.offset)
         statuses.publish(CLOCKS, lambda: (self.now_ms(), self._system() // MS))
 
@@ -125,21 +125,21 @@ class LogTime:
     def now_s(self) -> float:
         return max(self._uptime() + self.clock.offset, self.now_ms() * MS) / 1e9
 
-    def aged_ms(self) -> int:
-        """The timestamp for retention decisions; see `LogClock.aged_ms`."""
-        return self.clock.aged_ms(self._uptime())
+    def retention_ms(self) -> int:
+        """The timestamp for retention decisions; see `LogClock.retention_ms`."""
+        return self.clock.retention_ms(self._uptime())
 
     def check(self, time_ms: int) -> None:
         """Raises BadSetting if `time_ms` is ambiguous because of an unconfirmed backward jump of the system clock."""
-        doubt, now = self.clock.doubt, self._uptime()
-        if doubt is None or doubt.apart >= 0:
+        doubt, now = self.clock.disagreement, self._uptime()
+        if doubt is None or doubt.skew >= 0:
             return
         since_ms = (doubt.since + self.clock.offset) // MS
-        if since_ms - SECOND // MS <= time_ms - doubt.apart // MS <= self.clock.now_ms(now):
+        if since_ms - SECOND // MS <= time_ms - doubt.skew // MS <= self.clock.now_ms(now):
             raise BadSetting(
-                f"The system clock was set back by {-doubt.apart // SECOND} seconds at {format_time(since_ms)}, and "
+                f"The system clock was set back by {-doubt.skew // SECOND} seconds at {format_time(since_ms)}, and "
                 f"nobody has confirmed it yet: {format_time(time_ms)} may be before or after that.",
-                f"Give index:N, or {format_time(time_ms - doubt.apart // MS)} for what came after it.",
+                f"Give index:N, or {format_time(time_ms - doubt.skew // MS)} for what came after it.",
             )
 
     # -- maintaining the clock
@@ -147,103 +147,105 @@ class LogTime:
     def leadership_changed(self) -> None:
         """Call when this server gains or loses leadership."""
         if self._node.is_leader:
-            self.clock.lead(self._uptime(), written_ms(self._store, self._store.last_index()))
+            self.clock.on_elected(self._uptime(), newest_timestamp_ms(self._store, self._store.last_index()))
 
     def tick(self) -> None:
         """Follows the leader's clock or checks the system clocks. Call every second."""
         told = self._statuses.all_of(CLOCKS)
         leader = told.get(self._node.leader_id or 0)
         if not self._node.is_leader and leader is not None:
-            heard_s, (log_ms, _) = leader
-            if self.clock.follow(self._uptime(), log_ms * MS + round(heard_s * 1e9), self._system()):
-                self._began = [_Began(self._node.last_index + 1, log_ms, 0)]
+            age_s, (log_ms, _) = leader
+            if self.clock.sync_to_leader(self._uptime(), log_ms * MS + round(age_s * 1e9), self._system()):
+                self._settings = [_ClockSetting(self._node.last_index + 1, log_ms, 0)]
         else:
-            self._look([system_ms * MS + round(heard_s * 1e9) for heard_s, (_, system_ms) in told.values()])
+            self._check_system_clocks([system_ms * MS + round(age_s * 1e9) for age_s, (_, system_ms) in told.values()])
         self._report()
         self._publish(self.clock.offset)
-        self._keep()
-        self._tell()
+        self._persist()
+        self._record_next_step()
 
-    def _look(self, others: Sequence[int]) -> None:
-        following = self._node.last_index + 1
-        step = self.clock.look(self._uptime(), self._system(), others)
+    def _check_system_clocks(self, others: Sequence[int]) -> None:
+        next_index = self._node.last_index + 1
+        step = self.clock.check(self._uptime(), self._system(), others)
         if step is not None:
             by_ms = step.after_ms - step.before_ms
             log.warning("the log's time was set by %.1f s: it follows the system clock", by_ms / 1000)
             if self._node.is_leader:
-                self._note_step(following - 1, by_ms)
-            self._began = [_Began(following, step.after_ms, 0)]
-        if self.clock.doubt is None:
-            self._doubted_index = following
+                self._queue_step(next_index - 1, by_ms)
+            self._settings = [_ClockSetting(next_index, step.after_ms, 0)]
+        if self.clock.disagreement is None:
+            self._doubted_index = next_index
 
-    def _note_step(self, last_index: int, by_ms: int) -> None:
+    def _queue_step(self, last_index: int, by_ms: int) -> None:
         """Queues a step for recording in the log, if any entry was written since the previous step."""
-        began = self._began.copy()  # a setting predates a reboot if entries would otherwise be out of order
-        while len(began) > 1 and began[-1].time_ms + by_ms < began[-1].before_ms - CLOSE // MS:
+        began = self._settings.copy()  # a setting predates a reboot if entries would otherwise be out of order
+        while len(began) > 1 and began[-1].time_ms + by_ms < began[-1].before_ms - TOLERANCE // MS:
             began.pop()
         first = began[-1].first_index
         if not began[-1].before_ms:  # another leader stepped it, perhaps a few entries before this server noticed
-            told = [step.last_index + 1 for step in steps_in(self._documents(CLOCK_STEPS).values())]
+            told = [step.last_index + 1 for step in parse_steps(self._documents(CLOCK_STEPS).values())]
             first = max((index for index in told if index <= first), default=first)
         if first <= last_index:
             doubted = min(max(first, self._doubted_index), last_index)
-            self._untold.append(ClockStep(first, doubted, last_index, by_ms))
+            self._unrecorded_steps.append(ClockStep(first, doubted, last_index, by_ms))
 
-    def _tell(self) -> None:
+    def _record_next_step(self) -> None:
         """Proposes the oldest unrecorded step to the log."""
-        if not self._untold or self._is_telling or not self._node.can_serve:
+        if not self._unrecorded_steps or self._is_proposing or not self._node.can_serve:
             return
-        step = self._untold[0]
+        step = self._unrecorded_steps[0]
         effects = [*step_effects(self._documents(CLOCK_STEPS), step), *self._on_step(step.by_ms)]
 
         def told(result: object) -> None:
-            self._is_telling = False
+            self._is_proposing = False
             if result is None:
-                del self._untold[0]
+                del self._unrecorded_steps[0]
             else:
                 log.warning("the log does not tell yet that its time was set: %s", getattr(result, "value", result))
 
-        self._is_telling = True
+        self._is_proposing = True
         try:
             self._propose(effects).addBoth(told)
         except RewindError as error:
             told(error)
 
     def _report(self) -> None:
-        apart_s = self.clock.own_apart / 1e9
-        is_apart = abs(self.clock.own_apart) > CLOSE
+        apart_s = self.clock.local_skew / 1e9
+        is_apart = abs(self.clock.local_skew) > TOLERANCE
         if is_apart and not self._is_reported:
             log.warning("the system clock leapt by %.1f s: the server does not follow it at once", apart_s)
         self._is_reported = is_apart
 
     def issues(self) -> Iterator[Issue]:
         """This server's clock issues, for `current_issues`."""
-        apart_s = self.clock.own_apart / 1e9
-        if abs(self.clock.own_apart) > CLOSE:
+        apart_s = self.clock.local_skew / 1e9
+        if abs(self.clock.local_skew) > TOLERANCE:
             text = (
                 f"Its system clock is {abs(apart_s):.0f} seconds {'ahead of' if apart_s > 0 else 'behind'} the log's "
                 "time, by which moments, schedules and retention go. Check the clock (`timedatectl`)."
             )
             yield Issue("clock_leap", "", False, text, {"ahead": round(apart_s, 1)})
 
-    def _keep(self) -> None:
+    def _persist(self) -> None:
         """Persists the state when the offset has changed, and at least every KEEP_S."""
         clock, now = self.clock, self._uptime()
-        if self._kept is not None:
-            offset, kept = self._kept
-            if abs(offset - clock.offset) < KEPT_MS * MS and now - kept < KEEP_S * SECOND:
+        if self._persisted is not None:
+            offset, persisted = self._persisted
+            if abs(offset - clock.offset) < PERSIST_CHANGE_MS * MS and now - persisted < PERSIST_INTERVAL_S * SECOND:
                 return
-        self._kept = (clock.offset, now)
+        self._persisted = (clock.offset, now)
         new = self._file.with_suffix(".new")
         try:
-            new.write_bytes(msgspec.json.encode(_Kept(self._boot, clock.offset, self._began, clock.unsure)))
+            new.write_bytes(
+                msgspec.json.encode(_PersistedClock(self._boot, clock.offset, self._settings, clock.unconfirmed))
+            )
             new.replace(self._file)
         except OSError as error:
             log.warning("the log's time cannot be kept for the next start: %s", error)
 
 
-def _read(file: Path) -> _Kept | None:
+def _read(file: Path) -> _PersistedClock | None:
     try:
-        return msgspec.json.decode(file.read_bytes(), type=_Kept)
+        return msgspec.json.decode(file.read_bytes(), type=_PersistedClock)
     except (OSError, msgspec.DecodeError):
         return None  # missing, or truncated by a crash: fall back to the log and the system clock

@@ -49,9 +49,9 @@ class LoopTimers:
 
     def callLater(self, delay: float, call: Callable[..., Any], /, *args: Any) -> LoopCall:
         """Schedules `call` after `delay` seconds; with 0, after the next poll of the sockets."""
-        coming = LoopCall(call, args)
-        coming.begin(self._later(delay, coming.run) if delay > 0 else self._soon(coming.run))
-        return coming
+        delayed = LoopCall(call, args)
+        delayed.begin(self._later(delay, delayed.run) if delay > 0 else self._soon(delayed.run))
+        return delayed
 
     def callFromThread(self, call: Callable[..., Any], /, *args: Any) -> None:
         """Schedules `call` on the loop's thread, from any thread."""

@@ -16,25 +16,25 @@ from typing import Final
 
 import psutil
 
-from rewinddb.control_groups import groups_with
+from rewinddb.control_groups import cgroup_directories
 
 log = logging.getLogger("rewinddb.server")
 
 GIB: Final = 1 << 30
-MIN_BYTES: Final = 100 << 20
-LEFT_BYTES: Final = 1 * GIB
+MIN_CACHE_BYTES: Final = 100 << 20
+RESERVED_BYTES: Final = 1 * GIB
 SIZE, RESIDENT, DATA = 0, 1, 5  # fields of Linux's /proc/self/statm, in pages
 V2: Final = ("memory.max", "memory.current", "inactive_file")
 V1: Final = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file")
 
 
-def cache_size(wanted: int | str) -> int:
-    """The cache size in bytes: `wanted`, or a size that fits this machine for "auto". Warns if it is too large."""
+def cache_size(setting: int | str) -> int:
+    """The cache size in bytes: `setting`, or a size that fits this machine for "auto". Warns if it is too large."""
     available = available_bytes()
-    size = wanted if isinstance(wanted, int) else max(MIN_BYTES, (available - LEFT_BYTES) // 2)
+    size = setting if isinstance(setting, int) else max(MIN_CACHE_BYTES, (available - RESERVED_BYTES) // 2)
     if size > available:
         log.warning("The cache may grow to %d MB; only %d MB of memory are available", size >> 20, available >> 20)
-    elif size + LEFT_BYTES > available:
+    elif size + RESERVED_BYTES > available:
         log.warning(
             "A cache of %d MB leaves little memory for the server and its queries (available: %d MB)",
             size >> 20,
@@ -49,27 +49,27 @@ def available_bytes(root: Path = Path("/")) -> int:
     `root` is the root of the file system.
     """
     available: int = psutil.virtual_memory().available
-    return min([available, *_left_by_groups(root), *_left_by_process()])
+    return min([available, *_cgroups_headroom(root), *_rlimit_headroom()])
 
 
 class ProcessMemory:
     """This process's memory use and limit.
 
-    `wanted` is a limit on resident bytes, or "auto". If a process resource limit is the tightest, usage is measured as
+    `setting` is a limit on resident bytes, or "auto". If a process resource limit is the tightest, usage is measured as
     that limit counts it: all data, resident or not (`ulimit -d`), or address space (`ulimit -v`).
     """
 
-    def __init__(self, wanted: int | str, root: Path = Path("/")) -> None:
-        self._statm = _opened(root / "proc/self/statm")
+    def __init__(self, setting: int | str, root: Path = Path("/")) -> None:
+        self._statm = _try_open(root / "proc/self/statm")
         self._field = RESIDENT
-        if isinstance(wanted, int):
-            self.most_bytes = wanted
+        if isinstance(setting, int):
+            self.max_bytes = setting
             return
-        self.most_bytes = _share(self.used_bytes() + available_bytes(root))
+        self.max_bytes = _usable_bytes(self.used_bytes() + available_bytes(root))
         for kind, field in ((resource.RLIMIT_DATA, DATA), (resource.RLIMIT_AS, SIZE)):
             limit = resource.getrlimit(kind)[0]
-            if limit != resource.RLIM_INFINITY and _share(limit) < self.most_bytes:
-                self.most_bytes, self._field = _share(limit), field
+            if limit != resource.RLIM_INFINITY and _usable_bytes(limit) < self.max_bytes:
+                self.max_bytes, self._field = _usable_bytes(limit), field
 
     def used_bytes(self) -> int:
         """The current memory use. 0 on systems without Linux's /proc, where memory is not monitored."""
@@ -78,19 +78,19 @@ class ProcessMemory:
         return int(os.pread(self._statm, 200, 0).split()[self._field]) * resource.getpagesize()
 
 
-def _share(bytes: int) -> int:
+def _usable_bytes(bytes: int) -> int:
     """The part of `bytes` that queries may use. The rest covers growth between checks and the storage engine."""
     return bytes // 8 * 7
 
 
-def _opened(path: Path) -> int | None:
+def _try_open(path: Path) -> int | None:
     try:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return None
 
 
-def _left_by_process() -> list[int]:
+def _rlimit_headroom() -> list[int]:
     """The headroom under each resource limit of this process."""
     found = []
     statm = Path("/proc/self/statm")
@@ -101,22 +101,24 @@ def _left_by_process() -> list[int]:
     return found
 
 
-def _left_by_groups(root: Path) -> list[int]:
+def _cgroups_headroom(root: Path) -> list[int]:
     """The headroom in each memory-limited cgroup of this process."""
-    left = [_left(folder, *(V1 if is_v1 else V2)) for folder, is_v1 in groups_with("memory", root)]
+    left = [
+        _cgroup_headroom(directory, *(V1 if is_v1 else V2)) for directory, is_v1 in cgroup_directories("memory", root)
+    ]
     return [bytes for bytes in left if bytes is not None]
 
 
-def _left(folder: Path, limit: str, used: str, reclaimable: str) -> int | None:
+def _cgroup_headroom(directory: Path, limit: str, used: str, reclaimable: str) -> int | None:
     """A cgroup's headroom, counting inactive page cache as free. None if it has no limit."""
     try:
-        most = (folder / limit).read_text().strip()
-        if not most.isdigit():  # "max"
+        limit_text = (directory / limit).read_text().strip()
+        if not limit_text.isdigit():  # "max"
             return None
-        taken = int((folder / used).read_text())
-        words = (folder / "memory.stat").read_text().split()
+        taken = int((directory / used).read_text())
+        words = (directory / "memory.stat").read_text().split()
     except OSError:
         return None
     if reclaimable in words:
         taken -= int(words[words.index(reclaimable) + 1])
-    return max(0, int(most) - taken)
+    return max(0, int(limit_text) - taken)

@@ -12,7 +12,7 @@ from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import RewindError
 
 
-def cannot_listen(whom: str, section: str, address: str, port: int, error: OSError, advice: str = "") -> RewindError:
+def cannot_listen(clients: str, section: str, address: str, port: int, error: OSError, advice: str = "") -> RewindError:
     """Builds the error for a port that cannot be bound.
 
     Args:
@@ -24,29 +24,29 @@ def cannot_listen(whom: str, section: str, address: str, port: int, error: OSErr
     is_name = isinstance(error, socket.gaierror)
     reason = os.strerror(error.errno).lower() if error.errno and not is_name else (error.strerror or str(error)).lower()
     return RewindError(
-        f"Cannot listen for {whom} on {address} port {port}: {reason}.",
+        f"Cannot listen for {clients} on {address} port {port}: {reason}.",
         f"Choose another {section}.port or {section}.address,{advice} or stop what uses this one.",
     )
 
 
-def check_free(settings: Settings) -> None:
+def check_ports_free(settings: Settings) -> None:
     """Raises RewindError if one of the server's ports cannot be bound."""
     driver, cluster, http = settings.driver, settings.cluster, settings.http
-    _check_free("drivers", "driver", driver.address, driver.port)
+    _check_port_free("drivers", "driver", driver.address, driver.port)
     if cluster.enabled:
-        _check_free("other servers", "cluster", cluster.address, cluster.port)
+        _check_port_free("other servers", "cluster", cluster.address, cluster.port)
     if http.enabled:
-        _check_free("HTTP", "http", http.address, http.port)
+        _check_port_free("HTTP", "http", http.address, http.port)
 
 
-def _check_free(whom: str, section: str, address: str, port: int) -> None:
+def _check_port_free(clients: str, section: str, address: str, port: int) -> None:
     if not port:
         return
     try:
         found = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        family, kind, protocol, _, place = found[0]
+        family, kind, protocol, _, socket_address = found[0]
         with socket.socket(family, kind, protocol) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the listener does
-            probe.bind(place)
+            probe.bind(socket_address)
     except OSError as error:
-        raise cannot_listen(whom, section, address, port, error) from error
+        raise cannot_listen(clients, section, address, port, error) from error

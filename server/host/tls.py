@@ -36,19 +36,19 @@ class FileCertificate(CertificateOptions):
         self.files = (certificate_file, key_file, ca_file)
         self._is_mutual = is_mutual
         self.problem = ""
-        reading = certificate_file
+        current_file = certificate_file
         try:
             chain: Any = load_pem_x509_certificates(Path(certificate_file).read_bytes())
-            reading = key_file
+            current_file = key_file
             key: Any = load_pem_private_key(Path(key_file).read_bytes(), None)
             trust = None
             if ca_file:
-                reading = ca_file
+                current_file = ca_file
                 authorities = load_pem_x509_certificates(Path(ca_file).read_bytes())  # gives better errors than Twisted
                 if is_mutual:
-                    self.problem = _misfit(chain, authorities)
+                    self.problem = _verification_error(chain, authorities)
                 make_trust: Any = trustRootFromCertificates
-                trust = make_trust([Certificate.loadPEM(block) for block in _blocks(Path(ca_file).read_bytes())])
+                trust = make_trust([Certificate.loadPEM(block) for block in _pem_blocks(Path(ca_file).read_bytes())])
             super().__init__(
                 privateKey=key,
                 certificate=chain[0],
@@ -57,14 +57,14 @@ class FileCertificate(CertificateOptions):
                 raiseMinimumTo=TLSVersion.TLSv1_2,
             )
             self.expires_s = min(one.not_valid_after_utc.timestamp() for one in chain)
-            reading = f"{certificate_file} with {key_file}"
+            current_file = f"{certificate_file} with {key_file}"
             self.getContext()  # fail now, not when the first peer connects
         except (OSError, ValueError, TypeError) as error:
-            raise BadSetting(f"tls: {reading} cannot be used: {error}") from error
+            raise BadSetting(f"tls: {current_file} cannot be used: {error}") from error
         except SSL.Error as error:
             # OpenSSL's error queue may begin with leftovers of an earlier failure on this thread.
             reason = error.args[0][-1][-1] if error.args and error.args[0] else repr(error)
-            raise BadSetting(f"tls: {reading} cannot be used: {reason}") from error
+            raise BadSetting(f"tls: {current_file} cannot be used: {reason}") from error
 
     def reload(self) -> None:
         """Reloads the files for new connections. Raises BadSetting, and then keeps the old certificate."""
@@ -78,7 +78,7 @@ class FileCertificate(CertificateOptions):
         vars(self).update(vars(fresh))
 
 
-def _misfit(chain: list[Any], authorities: list[Any]) -> str:
+def _verification_error(chain: list[Any], authorities: list[Any]) -> str:
     """Why `chain` fails verification against `authorities`, or an empty string."""
     store = crypto.X509Store()
     for authority in authorities:
@@ -91,10 +91,12 @@ def _misfit(chain: list[Any], authorities: list[Any]) -> str:
     return ""
 
 
-_SHOWN: Final[WeakSet[FileCertificate]] = WeakSet()
+_LOADED: Final[WeakSet[FileCertificate]] = WeakSet()
 
 
-def certificate(certificate_file: str, key_file: str, ca_file: str, is_mutual: bool = False) -> FileCertificate | None:
+def load_certificate(
+    certificate_file: str, key_file: str, ca_file: str, is_mutual: bool = False
+) -> FileCertificate | None:
     """Loads a port's certificate, or returns None if none is configured. See `FileCertificate`.
 
     Raises BadSetting.
@@ -109,13 +111,13 @@ def certificate(certificate_file: str, key_file: str, ca_file: str, is_mutual: b
     options = FileCertificate(certificate_file, key_file, ca_file, is_mutual)
     if options.problem:
         log.error("the certificate %s does not fit: %s", certificate_file, options.problem)
-    _SHOWN.add(options)
+    _LOADED.add(options)
     return options
 
 
 def reload_certificates() -> None:
     """Reloads the certificates of all ports. On failure, logs the error and keeps the old certificate."""
-    for options in list(_SHOWN):
+    for options in list(_LOADED):
         try:
             options.reload()
         except BadSetting as error:
@@ -127,7 +129,7 @@ def reload_certificates() -> None:
 def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
     """Yields issues for unusable or expiring certificates. `now_s` is a Unix timestamp."""
     now_s = time.time() if now_s is None else now_s
-    for options in sorted({options.files: options for options in _SHOWN}.values(), key=lambda options: options.files):
+    for options in sorted({options.files: options for options in _LOADED}.values(), key=lambda options: options.files):
         name = options.files[0]
         if options.problem:
             text = f"A certificate does not fit: {options.problem}. Replace the file, then send SIGHUP."
@@ -140,7 +142,7 @@ def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
             yield Issue("certificate_expires", name, left_s <= 0, text, {"file": name, "expires": day})
 
 
-def _blocks(pem: bytes) -> list[bytes]:
+def _pem_blocks(pem: bytes) -> list[bytes]:
     """Splits a PEM file into its certificates."""
     end = b"-----END CERTIFICATE-----"
     return [block + end + b"\n" for block in pem.split(end) if b"-----BEGIN CERTIFICATE-----" in block]

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 
 THREADS: Final = 2
 

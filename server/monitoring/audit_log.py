@@ -14,9 +14,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from rewinddb.backup.vaults.timeline import format_time
+from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import CatalogChange, described
+from rewinddb.model.catalog_changes import CatalogChange, describe_change
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.origin import Origin, is_catalog_mark, origin_of
@@ -70,18 +70,18 @@ class AuditLog:
         self._logger.propagate = False
         self._logger.setLevel(logging.INFO)
         self._logger.handlers[:] = [self._handler]
-        self._told_index = last_index(Path(path), cluster_id)
+        self._written_index = last_audited_index(Path(path), cluster_id)
         self._entry: tuple[int, int, Origin, list[CatalogChange]] | None = None
 
     def before_change(self, log_index: int, time_ms: int, effect: Effect) -> None:
         """Call with each catalog effect before it is applied."""
         if is_catalog_mark(effect):
             self._write()
-            if log_index > self._told_index:  # otherwise it is being replayed after a crash
+            if log_index > self._written_index:  # otherwise it is being replayed after a crash
                 self._entry = log_index, time_ms, origin_of(effect), []
                 self._soon(self._write)
         if self._entry is not None and self._entry[0] == log_index:
-            change = described(self._catalog(), effect)
+            change = describe_change(self._catalog(), effect)
             if change is not None:
                 self._entry[3].append(change)
 
@@ -107,10 +107,10 @@ class AuditLog:
             "changes": [{"change": one.change, "what": one.what, "name": one.name} for one in changes],
         }
         self._logger.info("%s", json.dumps(line))
-        self._told_index = log_index
+        self._written_index = log_index
 
 
-def last_index(path: Path, cluster_id: str) -> int:
+def last_audited_index(path: Path, cluster_id: str) -> int:
     """The last log index recorded in the file, or 0 if its last record is from another cluster.
 
     Also terminates a line left incomplete by a crash, so that the next record starts on its own line.

@@ -10,14 +10,14 @@ from typing import Final, Protocol
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.proxy.reql.env import Env
 from rewinddb.proxy.user_connections import OpenConnection
-from rewinddb.server.system_tables import Change, Row, SystemTable, SystemTables
+from rewinddb.reql.env import Env
+from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 
 CONNECTIONS: Final = "connections"
 
 
-class Connected(Protocol):
+class ConnectionSource(Protocol):
     """The required interface of `proxy.user_connections.UserConnections` and of readers."""
 
     def connections(self) -> list[OpenConnection]: ...
@@ -25,7 +25,10 @@ class Connected(Protocol):
 
 
 def connections_table(
-    system: SystemTables, processes: Sequence[Connected], wall_s: Callable[[], float], seconds: Callable[[], float]
+    system: SystemTables,
+    processes: Sequence[ConnectionSource],
+    wall_s: Callable[[], float],
+    seconds: Callable[[], float],
 ) -> SystemTable:
     """Builds the table for this server's `processes`.
 
@@ -34,7 +37,7 @@ def connections_table(
     offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
     def rows(env: Env, form: str) -> Iterator[Row]:
-        server = system.own(env.data.catalog).named(form)
+        server = system.own(env.data.catalog).identifier(form)
         for process in processes:
             for connection in process.connections():
                 if env.permissions is None or connection.user == env.user:
@@ -49,7 +52,7 @@ def connections_table(
                         "queries_open": connection.running,
                     }
 
-    def write(change: Change) -> Row | None:
+    def write(change: RowChange) -> Row | None:
         if change.new is not None:
             raise ReqlOpFailedError(f"The `rethinkdb.{CONNECTIONS}` system table only allows deletions.")
         if change.old is not None:  # None unless the user may see the row

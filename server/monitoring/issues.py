@@ -10,10 +10,10 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
-from rewinddb.server.system_tables.site import database_of
-from rewinddb.server.system_tables.statuses import has_leader, table_status_of
+from rewinddb.server.system_tables.server_info import database_identifier
+from rewinddb.server.system_tables.table_status import has_leader, table_availability
 
 LEADERLESS: Final = "cluster_unavailable"
 
@@ -22,7 +22,7 @@ FindIssues = Callable[[Catalog, str], Iterable[Issue]]
 """(catalog, identifier_format) -> the current issues."""
 
 
-class Issues:
+class IssueRegistry:
     """The `current_issues` table. Components register functions that find their issues."""
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class Issues:
         for find in self._finders:
             yield from find(catalog, form)
 
-    def declared(self) -> SystemTable:
+    def definition(self) -> SystemTable:
         return SystemTable("current_issues", self._rows, is_listed=True)
 
     def _rows(self, env: Env, form: str) -> Iterator[Row]:
@@ -65,7 +65,7 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
                 f"{', '.join(server.name for server in servers)}.\n\nThe error message reported is: {message}\n\n"
                 "Please fix the problem that is preventing the server from writing to their log file. This issue will "
                 "go away the next time the server successfully writes to the log file.",
-                {"message": message, "servers": [server.named(form) for server in servers]},
+                {"message": message, "servers": [server.identifier(form) for server in servers]},
             )
 
     return find
@@ -78,11 +78,11 @@ def cluster_issues(system: SystemTables) -> FindIssues:
         servers = system.all_servers(catalog)
         if has_leader(servers):
             return
-        missing = [server for server in servers if not server.is_reached]
+        missing = [server for server in servers if not server.is_reachable]
         text = "No server leads the cluster: nothing can be written, and reads may be outdated."
         if missing:
             text += f" A majority of its voters is needed. Not reached: {', '.join(server.name for server in missing)}."
-        yield Issue(LEADERLESS, "", True, text, {"not_reached": [server.named(form) for server in missing]})
+        yield Issue(LEADERLESS, "", True, text, {"not_reached": [server.identifier(form) for server in missing]})
 
     return find
 
@@ -93,7 +93,7 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
         is_led = has_leader(servers)
-        if is_led and all(server.is_reached for server in servers):
+        if is_led and all(server.is_reachable for server in servers):
             return
         can = (
             "all operations, but some replicas are not ready"
@@ -103,19 +103,19 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
         late = "".join(
             f"\n {server.name} ({'primary' if server.is_leader else 'secondary'} replica)"
             for server in servers
-            if not (is_led and server.is_reached)
+            if not (is_led and server.is_reachable)
         )
         for table in catalog.tables.values():
-            name = f"{database_of(catalog, table, 'name')}.{table.name}"
+            name = f"{database_identifier(catalog, table, 'name')}.{table.name}"
             yield Issue(
                 "table_availability",
                 table.uuid,
                 not is_led,
                 f"Table `{name}` is available for {can}.\nThe servers that are not ready are:{late}",
                 {
-                    "db": database_of(catalog, table, form),
+                    "db": database_identifier(catalog, table, form),
                     "table": table.uuid if form == "uuid" else table.name,
-                    **table_status_of(servers, table, form),
+                    **table_availability(servers, table, form),
                 },
             )
 

@@ -11,30 +11,30 @@ from typing import Final, Protocol
 from uuid import UUID, uuid5
 
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
-from rewinddb.model.pretty_query import term_text
+from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.frames import parse_query
-from rewinddb.proxy.reql.env import Env
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.server.system_tables import Change, Row, SystemTable, SystemTables
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
-from rewinddb.server.system_tables.site import database_of
+from rewinddb.server.system_tables.server_info import database_identifier
 
-INDEXES: Final = UUID("74d855a5-0c40-4930-a451-d1ce508ef2d2")
-COMPACTIONS: Final = UUID("b8766ece-d15c-4f96-bee5-c0edacf10c9c")
-WIDTH: Final = 89
+INDEX_JOB_NAMESPACE: Final = UUID("74d855a5-0c40-4930-a451-d1ce508ef2d2")
+COMPACTION_JOB_NAMESPACE: Final = UUID("b8766ece-d15c-4f96-bee5-c0edacf10c9c")
+QUERY_TEXT_WIDTH: Final = 89
 MAX_QUERY_BYTES: Final = 64 << 10  # longer queries are not printed, which would take too long
-NAMES: Final = {int(id): id.name for id in Term}.__getitem__
+TERM_NAME: Final = {int(id): id.name for id in Term}.__getitem__
 
 
-class Queries(Protocol):
+class QuerySource(Protocol):
     """The required interface of `proxy.clients.Clients` and `proxy.forward.Forwarder`."""
 
     def running(self) -> list[RunningQuery]: ...
     def kill(self, query_id: str) -> bool: ...
 
 
-class Jobs:
+class JobsTable:
     """The `jobs` table of one server.
 
     Args:
@@ -46,7 +46,7 @@ class Jobs:
     def __init__(
         self,
         system: SystemTables,
-        queries: Sequence[Queries],
+        queries: Sequence[QuerySource],
         sizes: Callable[[], dict[str, int]],
         seconds: Callable[[], float],
     ) -> None:
@@ -57,31 +57,31 @@ class Jobs:
         self._started_s = seconds()
         self._building_since: dict[int, float] = {}
 
-    def declared(self) -> SystemTable:
+    def definition(self) -> SystemTable:
         return SystemTable("jobs", self._rows, write=self._write, is_listed=True)
 
-    def index_began(self, index_id: int) -> None:
+    def index_build_started(self, index_id: int) -> None:
         """Records the start time of a secondary index build."""
         self._building_since[index_id] = self._seconds()
 
     def _rows(self, env: Env, form: str) -> Iterator[Row]:
-        servers = [self._system.own(env.data.catalog).named(form)]
+        servers = [self._system.own(env.data.catalog).identifier(form)]
         for queries in self._queries:
             for query in queries.running():
                 if _may_see(env, query):
                     yield {**_query_row(query), "servers": servers}
         if env.permissions is None:
-            yield from self._constructions(env, form, servers)
+            yield from self._index_builds(env, form, servers)
             if self._sizes().get("running_compactions"):
                 yield {
                     "duration_sec": None,
-                    "id": ["disk_compaction", str(uuid5(COMPACTIONS, self._system.site.server_id))],
+                    "id": ["disk_compaction", str(uuid5(COMPACTION_JOB_NAMESPACE, self._system.site.server_id))],
                     "info": {},
                     "servers": servers,
                     "type": "disk_compaction",
                 }
 
-    def _constructions(self, env: Env, form: str, servers: list[str]) -> Iterator[Row]:
+    def _index_builds(self, env: Env, form: str, servers: list[str]) -> Iterator[Row]:
         now_s = self._seconds()
         building = set()
         for table in env.data.catalog.tables.values():
@@ -91,9 +91,9 @@ class Jobs:
                 building.add(index.index_id)
                 yield {
                     "duration_sec": now_s - self._building_since.get(index.index_id, self._started_s),
-                    "id": ["index_construction", str(uuid5(INDEXES, table.uuid + index.name))],
+                    "id": ["index_construction", str(uuid5(INDEX_JOB_NAMESPACE, table.uuid + index.name))],
                     "info": {
-                        "db": database_of(env.data.catalog, table, form),
+                        "db": database_identifier(env.data.catalog, table, form),
                         "index": index.name,
                         "progress": env.data.index_progress(index.index_id),
                         "table": table.uuid if form == "uuid" else table.name,
@@ -104,7 +104,7 @@ class Jobs:
         for index_id in self._building_since.keys() - building:
             del self._building_since[index_id]
 
-    def _write(self, change: Change) -> Row | None:
+    def _write(self, change: RowChange) -> Row | None:
         if change.new is not None:
             raise ReqlOpFailedError("The `rethinkdb.jobs` system table only allows deletions, not inserts or updates.")
         key = change.key
@@ -140,6 +140,6 @@ def query_text(body: bytes) -> str:
     if len(body) > MAX_QUERY_BYTES:
         return f"(a query of {len(body)} bytes)"
     try:
-        return term_text(parse_query(body)[1], NAMES, WIDTH)
+        return term_text(parse_query(body)[1], TERM_NAME, QUERY_TEXT_WIDTH)
     except (ReqlError, LookupError, TypeError, RecursionError):
         return body.decode("utf-8", "replace")  # not a valid query; it is about to fail

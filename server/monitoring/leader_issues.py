@@ -10,12 +10,12 @@ from dataclasses import astuple
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.server.membership.cluster import Cluster
-from rewinddb.server.membership.shared_status import SharedStatus
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.monitoring.issues import FindIssues
 
 
-def issues_of_leader(
+def share_leader_issues(
     subject: str, found: Callable[[], Iterable[Issue]], cluster: Cluster, shared_status: SharedStatus
 ) -> FindIssues:
     """Finds the leader's issues. `found` returns this member's own, used on the leader or if none were received."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from rewinddb.server.monitoring import NAMES as VITAL_TABLES
-from rewinddb.server.system_tables import Site, SystemTables
+from rewinddb.server.system_tables import ServerInfo, SystemTables
 
 
 def listed_system_tables() -> list[str]:
     """The tables of database `rethinkdb` that `table_list` shows."""
-    return [*SystemTables(Site("", "", "", "", 0, (), 0.0, 0.0)).names(), *VITAL_TABLES]
+    return [*SystemTables(ServerInfo("", "", "", "", 0, (), 0.0, 0.0)).names(), *VITAL_TABLES]

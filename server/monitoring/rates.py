@@ -10,7 +10,7 @@ from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Final
 
-from rewinddb.proxy.reql.traffic import Traffic
+from rewinddb.reql.traffic import TableCounters
 
 _IO: Final = Path("/proc/self/io")  # Linux: this process's disk I/O counters
 
@@ -24,7 +24,7 @@ def disk_totals() -> tuple[int, int]:
         return 0, 0
 
 
-class TableRates(Traffic):
+class TableRates(TableCounters):
     """One table's totals since startup, and its rates over the last second."""
 
     __slots__ = (
@@ -55,7 +55,7 @@ class TrafficTotals:
         self._queries = 0
         self.queries_per_s = 0.0
 
-    def traffic(self, table_id: int) -> Traffic:
+    def traffic(self, table_id: int) -> TableCounters:
         """The counters that a table's queries update."""
         rates = self._tables.get(table_id)
         if rates is None:
@@ -81,10 +81,10 @@ class TrafficTotals:
         for table_id in [table_id for table_id in self._tables if table_id not in tables]:
             del self._tables[table_id]
         disk = self._totals()
-        self._share(elapsed_s, disk[0] - self._disk[0], disk[1] - self._disk[1])
+        self._attribute_disk_io(elapsed_s, disk[0] - self._disk[0], disk[1] - self._disk[1])
         self._disk = disk
 
-    def _share(self, elapsed_s: float, disk_read: int, disk_written: int) -> None:
+    def _attribute_disk_io(self, elapsed_s: float, disk_read: int, disk_written: int) -> None:
         tables = self._tables.values()
         read = sum(table.read - table.last_read for table in tables)
         written = sum(table.written - table.last_written for table in tables)

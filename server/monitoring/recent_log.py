@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 from rewinddb.server.host.log_output import message_of
-from rewinddb.server.monitoring.member_questions import AskOthers, nobody
+from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.table import refuse_writes
 
@@ -24,10 +24,10 @@ MAX_LINES: Final = 1000  # as many as RethinkDB shows of each server
 MAX_LINE_CHARACTERS: Final = 4096
 LOGGERS: Final = ("rewinddb", "twisted", "asyncio")
 LEVELS: Final = {"WARNING": "warn", "CRITICAL": "error"}
-SET_BACK_NS: Final = 1_000_000_000  # a larger backward step means that the clock was set back
+CLOCK_STEP_NS: Final = 1_000_000_000  # a larger backward step means that the clock was set back
 
 
-class Line(NamedTuple):
+class LogLine(NamedTuple):
     """One log line. `time_ns` counts from 1970; `uptime_s` is the server's uptime."""
 
     time_ns: int
@@ -47,7 +47,7 @@ class RecentLog(logging.Handler):
     ) -> None:
         """`now_ns` is the system clock, `started_s` its time at server startup, and `seconds` a monotonic clock."""
         super().__init__()
-        self.lines: deque[Line] = deque(maxlen=MAX_LINES)
+        self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
         self.write_error: str | None = None  # the last write error, until a write succeeds
         self._failed: logging.LogRecord | None = None
         self._now_ns = now_ns
@@ -61,7 +61,7 @@ class RecentLog(logging.Handler):
             logger = logging.getLogger(name)
             for handler in logger.handlers:
                 if not isinstance(handler, RecentLog):
-                    handler.handleError = self._note_failure  # type: ignore[method-assign]
+                    handler.handleError = self._record_failure  # type: ignore[method-assign]
             logger.addHandler(self)
 
     def detach(self) -> None:
@@ -84,28 +84,28 @@ class RecentLog(logging.Handler):
 
     def _keep(self, level: str, message: str) -> None:
         now_ns = self._now_ns()
-        if 0 <= self._last_ns - now_ns < SET_BACK_NS:  # timestamps must be unique
+        if 0 <= self._last_ns - now_ns < CLOCK_STEP_NS:  # timestamps must be unique
             now_ns = self._last_ns + 1
         self._last_ns = now_ns
-        self.lines.append(Line(now_ns, self._seconds() - self._started_s, level, message[:MAX_LINE_CHARACTERS]))
+        self.lines.append(LogLine(now_ns, self._seconds() - self._started_s, level, message[:MAX_LINE_CHARACTERS]))
 
-    def _note_failure(self, record: logging.LogRecord) -> None:
+    def _record_failure(self, record: logging.LogRecord) -> None:
         import sys
 
         self._failed = record
         self.write_error = str(sys.exc_info()[1])
 
 
-def logs_table(system: SystemTables, recent: RecentLog, ask: AskOthers = nobody) -> SystemTable:
+def logs_table(system: SystemTables, recent: RecentLog, ask: CallMembers = no_members) -> SystemTable:
     def rows(env: Env, form: str) -> Iterator[Row]:
         own = system.site.server_id
-        servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reached}
+        servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
         told = {**ask(env, LOGS, "", servers.keys() - {own}), own: list(recent.lines)}
         for server_id, lines in told.items():
-            server = servers[server_id].named(form)
-            for line in map(Line._make, lines):
+            server = servers[server_id].identifier(form)
+            for line in map(LogLine._make, lines):
                 yield {
-                    "id": [time_text(line.time_ns), server_id],
+                    "id": [format_timestamp(line.time_ns), server_id],
                     "level": line.level,
                     "message": line.message,
                     "server": server,
@@ -113,10 +113,10 @@ def logs_table(system: SystemTables, recent: RecentLog, ask: AskOthers = nobody)
                     "uptime": line.uptime_s,
                 }
 
-    return SystemTable(LOGS, rows, write=refuse_writes(LOGS, "system table"), is_listed=True, only_grows=True)
+    return SystemTable(LOGS, rows, write=refuse_writes(LOGS, "system table"), is_listed=True, is_append_only=True)
 
 
-def time_text(time_ns: int) -> str:
+def format_timestamp(time_ns: int) -> str:
     """`2026-03-01T12:00:00.123456789`, in UTC."""
     seconds, rest = divmod(time_ns, 1_000_000_000)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest:09}"

@@ -14,26 +14,26 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.proxy.clients import Clients
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.loop_lag import LoopLag
-from rewinddb.server.monitoring.member_questions import AskOthers, nobody
+from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
 from rewinddb.server.monitoring.rates import TableRates, TrafficTotals
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
-from rewinddb.server.system_tables.site import Server, database_of
+from rewinddb.server.system_tables.server_info import ClusterServer, database_identifier
 
 STATS: Final = "stats"
-UNKNOWN: Final = "Timed out. Unable to retrieve stats."  # shown for a server that does not reply
+TIMEOUT_MESSAGE: Final = "Timed out. Unable to retrieve stats."  # shown for a server that does not reply
 EVERYTHING: Final = "everything"
 SERVER: Final = "server"
 REACTOR: Final = "reactor"
 
-Told = Mapping[str, Mapping[str, Row]]
+StatsByServer = Mapping[str, Mapping[str, Row]]
 """Statistics by server ID and subject."""
 
 
-class Stats:
+class StatsTable:
     """The `stats` table of one server.
 
     Args:
@@ -50,7 +50,7 @@ class Stats:
         sizes: Callable[[], dict[str, int]],
         shares: Callable[[], Mapping[int, float]],
         stalls: LoopLag,
-        ask: AskOthers = nobody,
+        ask: CallMembers = no_members,
     ) -> None:
         self._system = system
         self._data = data
@@ -61,7 +61,7 @@ class Stats:
         self._stalls = stalls
         self._ask = ask
 
-    def declared(self) -> SystemTable:
+    def definition(self) -> SystemTable:
         return SystemTable(STATS, self._rows, self._row, is_listed=True)
 
     # -- local statistics
@@ -96,21 +96,24 @@ class Stats:
     def _reactor(self) -> Row:
         """The event loop stall statistics."""
         stalls = self._stalls
-        return {"longest_stall_ms": d.number(round(stalls.longest_ms(), 1)), "stalls_over_50_ms": stalls.too_long}
+        return {
+            "longest_stall_ms": d.number(round(stalls.longest_ms(), 1)),
+            "stalls_over_50_ms": stalls.long_stall_count,
+        }
 
-    def _table(self, table: Table, storage: _Storage) -> Row:
+    def _table(self, table: Table, storage: _StorageSizes) -> Row:
         rates = self._traffic.rates(table.table_id)
         return {
             "query_engine": {**_docs_per_sec([rates]), **_docs_total([rates])},
             "storage_engine": storage.of(table.table_id, rates),
         }
 
-    def _storage(self) -> _Storage:
-        return _Storage(self._sizes(), self._shares())
+    def _storage(self) -> _StorageSizes:
+        return _StorageSizes(self._sizes(), self._shares())
 
     # -- rows
 
-    def _told(self, env: Env, about: str, servers: Iterable[Server]) -> Told:
+    def _collect(self, env: Env, about: str, servers: Iterable[ClusterServer]) -> StatsByServer:
         """Collects the statistics of those `servers` that reply."""
         ids = {server.server_id for server in servers}
         own = self._system.site.server_id
@@ -119,8 +122,8 @@ class Stats:
 
     def _rows(self, env: Env, form: str) -> Iterator[Row]:
         catalog = env.data.catalog
-        servers = [server for server in self._system.all_servers(catalog) if server.is_reached]
-        told = self._told(env, EVERYTHING, servers)
+        servers = [server for server in self._system.all_servers(catalog) if server.is_reachable]
+        told = self._collect(env, EVERYTHING, servers)
         yield _cluster_row(told)
         for server in servers:
             yield _server_row(told, server, form)
@@ -136,64 +139,64 @@ class Stats:
         if any(not is_uuid(part) for part in ids):
             return None
         catalog = env.data.catalog
-        servers = {server.server_id: server for server in self._system.all_servers(catalog) if server.is_reached}
+        servers = {server.server_id: server for server in self._system.all_servers(catalog) if server.is_reachable}
         if kind == "cluster" and not ids:
-            return _cluster_row(self._told(env, SERVER, servers.values()))
+            return _cluster_row(self._collect(env, SERVER, servers.values()))
         if kind == SERVER and len(ids) == 1 and ids[0] in servers:
             server = servers[ids[0]]
-            return _server_row(self._told(env, SERVER, [server]), server, form)
+            return _server_row(self._collect(env, SERVER, [server]), server, form)
         if kind == REACTOR and len(ids) == 1 and ids[0] in servers:
             server = servers[ids[0]]
-            return _reactor_row(self._told(env, REACTOR, [server]), server, form)
+            return _reactor_row(self._collect(env, REACTOR, [server]), server, form)
         table = catalog.tables_by_uuid.get(ids[0]) if ids else None
         if table is None:
             return None
         if kind == "table" and len(ids) == 1:
-            return _table_row(self._told(env, table.uuid, servers.values()), catalog, table, form)
+            return _table_row(self._collect(env, table.uuid, servers.values()), catalog, table, form)
         if kind == "table_server" and len(ids) == 2 and ids[1] in servers:
             server = servers[ids[1]]
-            return _table_on_server_row(self._told(env, table.uuid, [server]), catalog, table, server, form)
+            return _table_on_server_row(self._collect(env, table.uuid, [server]), catalog, table, server, form)
         return None
 
 
-def _cluster_row(told: Told) -> Row:
+def _cluster_row(told: StatsByServer) -> Row:
     engines = [figures[SERVER] for figures in told.values() if SERVER in figures]
-    return {"id": ["cluster"], "query_engine": _sums(engines, _OF_CLUSTER)}
+    return {"id": ["cluster"], "query_engine": _sums(engines, _CLUSTER_FIELDS)}
 
 
-def _server_row(told: Told, server: Server, form: str) -> Row:
-    row = {"id": [SERVER, server.server_id], "server": server.named(form)}
+def _server_row(told: StatsByServer, server: ClusterServer, form: str) -> Row:
+    row = {"id": [SERVER, server.server_id], "server": server.identifier(form)}
     engine = told.get(server.server_id, {}).get(SERVER)
-    return {**row, "error": UNKNOWN} if engine is None else {**row, "query_engine": engine}
+    return {**row, "error": TIMEOUT_MESSAGE} if engine is None else {**row, "query_engine": engine}
 
 
-def _reactor_row(told: Told, server: Server, form: str) -> Row:
-    row = {"id": [REACTOR, server.server_id], "server": server.named(form)}
-    return {**row, **told.get(server.server_id, {}).get(REACTOR, {"error": UNKNOWN})}
+def _reactor_row(told: StatsByServer, server: ClusterServer, form: str) -> Row:
+    row = {"id": [REACTOR, server.server_id], "server": server.identifier(form)}
+    return {**row, **told.get(server.server_id, {}).get(REACTOR, {"error": TIMEOUT_MESSAGE})}
 
 
-def _table_row(told: Told, catalog: Catalog, table: Table, form: str) -> Row:
+def _table_row(told: StatsByServer, catalog: Catalog, table: Table, form: str) -> Row:
     engines = [figures[table.uuid]["query_engine"] for figures in told.values() if table.uuid in figures]
     return {
-        "db": database_of(catalog, table, form),
+        "db": database_identifier(catalog, table, form),
         "id": ["table", table.uuid],
-        "query_engine": _sums(engines, _OF_TABLE),
+        "query_engine": _sums(engines, _TABLE_FIELDS),
         "table": table.uuid if form == "uuid" else table.name,
     }
 
 
-def _table_on_server_row(told: Told, catalog: Catalog, table: Table, server: Server, form: str) -> Row:
+def _table_on_server_row(told: StatsByServer, catalog: Catalog, table: Table, server: ClusterServer, form: str) -> Row:
     return {
-        "db": database_of(catalog, table, form),
+        "db": database_identifier(catalog, table, form),
         "id": ["table_server", table.uuid, server.server_id],
-        "server": server.named(form),
+        "server": server.identifier(form),
         "table": table.uuid if form == "uuid" else table.name,
-        **told.get(server.server_id, {}).get(table.uuid, {"error": UNKNOWN}),
+        **told.get(server.server_id, {}).get(table.uuid, {"error": TIMEOUT_MESSAGE}),
     }
 
 
-_OF_TABLE: Final = ("read_docs_per_sec", "written_docs_per_sec")
-_OF_CLUSTER: Final = ("client_connections", "clients_active", "queries_per_sec", *_OF_TABLE)
+_TABLE_FIELDS: Final = ("read_docs_per_sec", "written_docs_per_sec")
+_CLUSTER_FIELDS: Final = ("client_connections", "clients_active", "queries_per_sec", *_TABLE_FIELDS)
 
 
 def _sums(engines: list[Row], names: Iterable[str]) -> Row:
@@ -214,7 +217,7 @@ def _docs_total(tables: list[TableRates]) -> Row:
     }
 
 
-class _Storage:
+class _StorageSizes:
     """The storage engine's sizes, of which each table shows a share."""
 
     def __init__(self, sizes: dict[str, int], shares: Mapping[int, float]) -> None:

@@ -15,34 +15,34 @@ from typing import Any, Final
 
 import msgspec
 
-_HEAD: Final = struct.Struct("<IB")
-_JOINED_BYTES: Final = 64 << 10  # longer bodies are written separately from the header, to avoid a copy
-FULL_BYTES: Final = 256 << 20  # `send` fails while more than this is buffered
+_HEADER: Final = struct.Struct("<IB")
+_MAX_COPIED_BYTES: Final = 64 << 10  # longer bodies are written separately from the header, to avoid a copy
+MAX_BUFFERED_BYTES: Final = 256 << 20  # `send` fails while more than this is buffered
 
 
-class Kind(IntEnum):
+class MessageKind(IntEnum):
     """The message types. Bodies are MessagePack."""
 
     # from the server
     SETUP = 0  # `messages.Setup`; always the first message
     TERMS = 1  # `messages.Terms`
-    FOLLOW = 2  # log index: deliver it to the changefeeds, since a write response is waiting
+    DELIVER = 2  # log index: deliver it to the changefeeds, since a write response is waiting
     WATCHED = 3  # acknowledges one WATCH
-    STATE = 4  # directory of a newer checkpoint to switch to
+    CHECKPOINT = 4  # directory of a newer checkpoint to switch to
     FAIL_FEEDS = 5  # whether the server is stopping: it can no longer provide changes
-    ASK = 6  # [number, subject, about]
+    REQUEST = 6  # [number, subject, about]
     DRAIN = 7  # seconds: stop accepting queries, and send DRAINED when all connections are closed
     REOPEN = 8  # reopen log files and reload certificates
     INDEX_READY = 9  # another index is ready in checkpoints taken from now on
     USERS = 10  # {user: number of connections in other processes}
-    ACCEPT_NO_MORE = 11  # number: stop accepting on the listening sockets shared up to this number
+    STOP_ACCEPTING = 11  # number: stop accepting on the listening sockets shared up to this number
     # from a reader
     READY = 20  # the reader accepts connections
     STATUS = 21  # `messages.ReaderStatus`
     WATCH = 22  # [table IDs]: all tables on which it has changefeeds
-    TOLD = 23  # log index: its changefeeds have received all changes up to there
-    WANTS_STATE = 24  # reason: requests a newer checkpoint
-    ANSWER = 26  # [number, value]
+    DELIVERED = 23  # log index: its changefeeds have received all changes up to there
+    REQUEST_CHECKPOINT = 24  # reason: requests a newer checkpoint
+    RESPONSE = 26  # [number, value]
     DRAINED = 27
     LOGGED = 28  # [level, message]: a record that it has logged
     # both directions
@@ -50,53 +50,53 @@ class Kind(IntEnum):
     PART = 41  # a message of `partner`
 
 
-Hear = Callable[[Kind, Any], None]
+MessageHandler = Callable[[MessageKind, Any], None]
 
 
-class Channel(asyncio.Protocol):
-    """One end of the channel. `hear` receives each message: raw bytes for QUERY, otherwise the decoded body."""
+class ReaderChannel(asyncio.Protocol):
+    """One end of the channel. `handle_message` receives each message: raw bytes for QUERY, otherwise the decoded body."""
 
-    def __init__(self, hear: Hear, lost: Callable[[], None]) -> None:
-        self._hear = hear
-        self._lost = lost
+    def __init__(self, handle_message: MessageHandler, on_close: Callable[[], None]) -> None:
+        self._handle_message = handle_message
+        self._on_close = on_close
         self._transport: Any = None
         self._received = bytearray()
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
-        transport.set_write_buffer_limits(FULL_BYTES)
+        transport.set_write_buffer_limits(MAX_BUFFERED_BYTES)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._lost()
+        self._on_close()
 
     def data_received(self, data: bytes) -> None:
         received = self._received
         if received:
             received += data
-            if len(received) < _HEAD.size or len(received) < _HEAD.unpack_from(received)[0] + 4:
+            if len(received) < _HEADER.size or len(received) < _HEADER.unpack_from(received)[0] + 4:
                 return
             data = bytes(received)
             received.clear()
         at, size = 0, len(data)
-        while size - at >= _HEAD.size:
-            length, kind = _HEAD.unpack_from(data, at)
+        while size - at >= _HEADER.size:
+            length, kind = _HEADER.unpack_from(data, at)
             end = at + 4 + length
             if end > size:
                 break
-            body = data[at + _HEAD.size : end]
+            body = data[at + _HEADER.size : end]
             at = end
-            self._hear(Kind(kind), body if kind == Kind.QUERY else msgspec.msgpack.decode(body))
+            self._handle_message(MessageKind(kind), body if kind == MessageKind.QUERY else msgspec.msgpack.decode(body))
         received += data[at:]
 
-    def send(self, kind: Kind, body: Any) -> bool:
+    def send(self, kind: MessageKind, body: Any) -> bool:
         """Sends a message. Returns False if the other process has exited or the buffer is full."""
         transport = self._transport
-        if transport is None or transport.is_closing() or transport.get_write_buffer_size() > FULL_BYTES:
+        if transport is None or transport.is_closing() or transport.get_write_buffer_size() > MAX_BUFFERED_BYTES:
             return False
-        payload = body if kind == Kind.QUERY else msgspec.msgpack.encode(body)
-        head = _HEAD.pack(len(payload) + 1, kind)
-        if len(payload) < _JOINED_BYTES:
+        payload = body if kind == MessageKind.QUERY else msgspec.msgpack.encode(body)
+        head = _HEADER.pack(len(payload) + 1, kind)
+        if len(payload) < _MAX_COPIED_BYTES:
             transport.write(head + payload)
         else:
             transport.writelines((head, payload))
@@ -112,8 +112,8 @@ class QueryChannel:
 
     max_bytes = (1 << 32) - 16
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: ReaderChannel) -> None:
         self._channel = channel
 
     def send(self, member: int, payload: bytes) -> bool:
-        return self._channel.send(Kind.QUERY, payload)
+        return self._channel.send(MessageKind.QUERY, payload)

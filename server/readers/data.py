@@ -14,21 +14,21 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.server.data.ports import FixedRows, LiveRows
+from rewinddb.server.data.ports import LiveRows, SnapshotRows
 from rewinddb.server.readers.log_follower import LogFollower
-from rewinddb.server.readers.page import APPLIED, LEASE, SOFT, TERMS_TOLD
+from rewinddb.server.readers.shared_page import APPLIED, LEASE, SOFT, TERMS_VERSION
 from rewinddb.wal.log_tail import EntriesGone
 
 log = logging.getLogger("rewinddb.readers")
 
-PATIENCE_S: Final = 0.25  # a read that would wait longer is forwarded to the server
-LOOK_S: Final = 0.001
+MAX_CATCH_UP_S: Final = 0.25  # a read that would wait longer is forwarded to the server
+POLL_INTERVAL_S: Final = 0.001
 INLINE_BYTES: Final = 16 << 10  # log bytes applied inline for a point read, blocking other queries
 
 
-def for_server(why: str = "a reader does not answer this") -> NotLeader:
+def forward_to_server(reason: str = "a reader does not answer this") -> NotLeader:
     """The exception that forwards a query to the server."""
-    return NotLeader(why)
+    return NotLeader(reason)
 
 
 class ReaderData:
@@ -42,12 +42,17 @@ class ReaderData:
     newest_soft: Final = (0, 0)  # unused: soft writes are tracked on the shared page
 
     def __init__(
-        self, rows: LiveRows, numbers: memoryview, follower: LogFollower, fibers: FiberPool, lost: Callable[[], None]
+        self,
+        rows: LiveRows,
+        slots: memoryview,
+        follower: LogFollower,
+        fibers: FiberPool,
+        on_log_gap: Callable[[], None],
     ) -> None:
-        self._numbers = numbers
+        self._slots = slots
         self._follower = follower
         self._fibers = fibers
-        self._lost = lost
+        self._on_log_gap = on_log_gap
         self._rows = rows
         self.catalog: Catalog = rows.catalog
         self.get = rows.get
@@ -57,7 +62,7 @@ class ReaderData:
         self.scan_index_rows = rows.scan_index_rows
         self.count = rows.count
         self.index_progress = rows.index_progress
-        self.view: Callable[[], FixedRows] = rows.view
+        self.view: Callable[[], SnapshotRows] = rows.view
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
 
     @property
@@ -66,10 +71,10 @@ class ReaderData:
 
     def can_read(self, log_index: int = 0) -> bool:
         """Whether reads are allowed now: every write acknowledged before this call is applied here."""
-        numbers = self._numbers
-        if boot_ns() >= numbers[LEASE] or self.is_behind:
+        slots = self._slots
+        if boot_ns() >= slots[LEASE] or self.is_behind:
             return False
-        soft, applied = numbers[SOFT], numbers[APPLIED]
+        soft, applied = slots[SOFT], slots[APPLIED]
         return soft <= applied and (applied <= self._follower.applied_index or self.follow(applied, INLINE_BYTES))
 
     def prepare_read(self, read_mode: str) -> None:
@@ -79,36 +84,36 @@ class ReaderData:
         writes that it has acknowledged.
         """
         if read_mode == "majority":
-            raise for_server()
+            raise forward_to_server()
         is_outdated = read_mode == "outdated"
-        numbers, fibers = self._numbers, self._fibers
-        if self.can_read() or (is_outdated and boot_ns() >= numbers[LEASE] and self._has_servers_state()):
+        slots, fibers = self._slots, self._fibers
+        if self.can_read() or (is_outdated and boot_ns() >= slots[LEASE] and self._is_caught_up()):
             return
         if fibers.current is None:
-            raise for_server()
-        applied = numbers[APPLIED]
-        until_s = fibers.seconds() + PATIENCE_S
+            raise forward_to_server()
+        applied = slots[APPLIED]
+        until_s = fibers.seconds() + MAX_CATCH_UP_S
         while not self.is_behind:
-            if boot_ns() < numbers[LEASE]:
-                wanted = max(numbers[SOFT], applied)
+            if boot_ns() < slots[LEASE]:
+                target_index = max(slots[SOFT], applied)
             elif is_outdated:
-                wanted = applied
+                target_index = applied
             else:
                 break
-            if self.follow(min(wanted, numbers[APPLIED])) and self._follower.applied_index >= wanted:
+            if self.follow(min(target_index, slots[APPLIED])) and self._follower.applied_index >= target_index:
                 return
             if fibers.seconds() >= until_s:
                 break
-            fibers.rest(LOOK_S)
-        raise for_server("this reader is behind")
+            fibers.sleep(POLL_INTERVAL_S)
+        raise forward_to_server("this reader is behind")
 
-    def _has_servers_state(self) -> bool:
-        applied = self._numbers[APPLIED]
+    def _is_caught_up(self) -> bool:
+        applied = self._slots[APPLIED]
         return not self.is_behind and (applied <= self._follower.applied_index or self.follow(applied))
 
     def catch_up(self) -> None:
         """Applies everything that the server has applied, without a time limit, for work that cannot be forwarded."""
-        applied, before = self._numbers[APPLIED], -1
+        applied, before = self._slots[APPLIED], -1
         while before < self._follower.applied_index < applied:
             before = self._follower.applied_index
             self.follow(applied)
@@ -123,7 +128,7 @@ class ReaderData:
 
         Applies nothing beyond the server's applied index, nor while a TERMS message is in transit to this reader.
         """
-        if up_to > self._numbers[APPLIED] or self._numbers[TERMS_TOLD] != self._follower.terms_told:
+        if up_to > self._slots[APPLIED] or self._slots[TERMS_VERSION] != self._follower.terms_version:
             return False
         try:
             return self._follower.follow(up_to, max_bytes)
@@ -131,13 +136,13 @@ class ReaderData:
             if not self.is_behind:
                 log.warning("this reader needs a newer state: %s", error.message)
                 self.is_behind = True
-                self._lost()
+                self._on_log_gap()
             return False
 
     def index_ready(self, index_id: int) -> bool:
         """Returns True, or forwards the query: an index that is not ready here may be ready on the server."""
         if not self._rows.index_ready(index_id):
-            raise for_server("the index is not ready here")
+            raise forward_to_server("the index is not ready here")
         return True
 
     # -- operations forwarded to the server
@@ -146,43 +151,43 @@ class ReaderData:
         return False
 
     def log_first_index(self) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def read_log(self, low: int, high: int, max_bytes: int) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def replaced(self, table_id: int, log_index: int) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def get_pending(self, table_id: int, key: bytes) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def commit(self, effects: list[Effect], durability: str, query: Any = None, new: int = 0) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     promise = commit
 
     def confirm(self) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def change_catalog(self, change: Any, query: Any = None) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def hold(self) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
     def sync(self, table_id: int) -> NoReturn:
-        raise for_server()
+        raise forward_to_server()
 
 
-class Elsewhere:
+class ServerOnlyComponent:
     """A placeholder for a server component that readers lack. Using it forwards the query to the server."""
 
-    def __init__(self, **known: Any) -> None:
-        vars(self).update(known)
+    def __init__(self, **attributes: Any) -> None:
+        vars(self).update(attributes)
 
     def __getattr__(self, name: str) -> Any:
-        raise for_server()
+        raise forward_to_server()

@@ -14,40 +14,40 @@ from typing import Any
 
 from rewinddb import open_files
 from rewinddb.conf.settings import Settings
+from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.proxy.answers import Evaluator
-from rewinddb.proxy.auth import Credentials, UserDirectory
-from rewinddb.proxy.clients import Clients, Limits, OtherClients
-from rewinddb.proxy.connection import Send
+from rewinddb.proxy.auth import CredentialCache, UserDirectory
+from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
+from rewinddb.proxy.connection import SendConnection
 from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
-from rewinddb.proxy.query_guard import EVERY_S, Memory, QueryGuard
+from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
-from rewinddb.proxy.reql.feeds.hub import FeedHub
-from rewinddb.proxy.reql.large_trees import free_nodes
-from rewinddb.proxy.reql.permissions import USERS, may_change_rights
+from rewinddb.reql.feeds.hub import FeedHub
+from rewinddb.reql.large_trees import free_nodes
+from rewinddb.reql.permissions import USERS, affects_permissions
+from rewinddb.reql.responses import Evaluator
 from rewinddb.server.data.world import QueryDefaults
-from rewinddb.server.following.logins import SourceLogins
-from rewinddb.server.host.cpu_alarm import call_while_busy
-from rewinddb.server.host.cpu_slice import Slices
-from rewinddb.server.host.cpu_wait import waited_s
-from rewinddb.server.host.heap import FreeMemory
+from rewinddb.server.host.cpu_slice import TimeSliceTuner
+from rewinddb.server.host.cpu_timer import start_cpu_timer
+from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.heap import HeapTrimmer
 from rewinddb.server.host.memory import ProcessMemory
-from rewinddb.server.readers.partner import name_of
-from rewinddb.server.system_tables import Site
-from rewinddb.server.system_tables.site import SERVERS, configured
+from rewinddb.server.readers.scan_peer import describe_work_item
+from rewinddb.server.system_tables import ServerInfo
+from rewinddb.server.system_tables.server_info import SERVERS, configured_server
 
-SPOKEN_VERSION = "2.4.4"  # the RethinkDB version reported to drivers and tools
-UNAUTHENTICATED = 500  # maximum number of connections that have not yet logged in
+RETHINKDB_VERSION = "2.4.4"  # the RethinkDB version reported to drivers and tools
+MAX_UNAUTHENTICATED = 500  # maximum number of connections that have not yet logged in
 
 NODES_PER_SLICE = 2000
 
 
-def limits_of(settings: Settings) -> Limits:
+def limits_of(settings: Settings) -> ClientLimits:
     limits = settings.limits
-    return Limits(
+    return ClientLimits(
         max_connections=limits.connections,
-        max_unauthenticated=min(limits.connections, UNAUTHENTICATED, open_files.limit() // 8),
+        max_unauthenticated=min(limits.connections, MAX_UNAUTHENTICATED, open_files.limit() // 8),
         handshake_timeout_s=limits.handshake_timeout_ms / 1000,
         max_running=limits.queries_in_flight,
         max_query_bytes=limits.query_bytes + 1,  # this limit is exclusive
@@ -67,7 +67,7 @@ class DriverService:
     """The driver connections of one process and their housekeeping.
 
     Args:
-        site: Returns this server's `Site`.
+        site: Returns this server's `ServerInfo`.
         catalog: The catalog as applied in this process.
         newest: Returns the same catalog, brought up to date for a login.
         others: The connections of the other processes.
@@ -77,42 +77,44 @@ class DriverService:
     def __init__(
         self,
         settings: Settings,
-        site: Callable[[], Site],
+        site: Callable[[], ServerInfo],
         login_secret: str,
         evaluator: Evaluator,
         feeds: FeedHub,
         fibers: FiberPool,
         timers: Timers,
         catalog: Catalog,
-        newest: Callable[[], Catalog],
-        others: OtherClients,
+        latest_catalog: Callable[[], Catalog],
+        others: PeerProcessClients,
         memory: ProcessMemory,
-        feeds_go: Callable[[], Send | None] | None = None,
+        feed_target: Callable[[], SendConnection | None] | None = None,
     ) -> None:
         self._site = site
         self._feeds = feeds
         self._catalog = catalog
         self.clients = Clients(
             evaluator,
-            UserDirectory(Credentials(lambda: newest().documents(USERS)).of, bytes.fromhex(login_secret)),
+            UserDirectory(
+                CredentialCache(lambda: latest_catalog().documents(USERS)).lookup, bytes.fromhex(login_secret)
+            ),
             fibers,
             timers,
             site().server_id,
             site().name,
             limits_of(settings),
-            SPOKEN_VERSION,
-            waited_s=waited_s,
+            RETHINKDB_VERSION,
+            waited_s=cpu_wait_s,
             query_log=query_log_of(settings),
             limits_of=lambda user: catalog.documents(USERS).get(user, {}),
-            other_servers=SourceLogins(newest),
+            other_servers=SourceLogins(latest_catalog),
             others=others,
-            feeds_go=feeds_go,
+            feed_target=feed_target,
         )
-        self.slices = Slices()
+        self.slices = TimeSliceTuner()
         self.tasks = (
-            self.clients.users.end_long_queries,
-            self.slices.look,
-            FreeMemory(memory.used_bytes).tick,
+            self.clients.users.cancel_overdue_queries,
+            self.slices.update,
+            HeapTrimmer(memory.used_bytes).tick,
             self._free_large_queries,
         )
         """Periodic tasks, to be called about every second."""
@@ -123,32 +125,32 @@ class DriverService:
             self.clients.timers.callLater(0.001, self._free_large_queries)
 
     def guard_queries(
-        self, memory: Memory, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]
+        self, memory: MemoryUsage, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]
     ) -> None:
         """Starts the watchdog that aborts queries using too much memory and lets other queries run."""
-        name = partial(name_of, self.clients)
+        name = partial(describe_work_item, self.clients)
         guard = QueryGuard(self.clients.fibers, memory, name, on_long_step=on_long_step, has_written=has_written)
-        call_while_busy(EVERY_S, guard.look)
+        start_cpu_timer(CHECK_INTERVAL_S, guard.check)
 
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""
         kind = effect[0]
-        if may_change_rights(effect):
+        if affects_permissions(effect):
             self._feeds.recheck()
         if kind == Kind.DROP_TABLE:
-            self._feeds.on_table_gone(effect[1])
+            self._feeds.on_table_dropped(effect[1])
         elif kind == Kind.DELETE_SYSTEM and effect[1] == USERS:
-            self.clients.users.end_of(effect[2])
+            self.clients.users.close_user_connections(effect[2])
         elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == SERVERS:
-            self.take_name()
+            self.update_server_name()
 
     def state_replaced(self) -> None:
         """Handles a replacement of the whole applied state, such as by a snapshot."""
-        self.take_name()
+        self.update_server_name()
         self.clients.users.keep_only(self._catalog.documents(USERS))
         self._feeds.recheck()
 
-    def take_name(self) -> None:
+    def update_server_name(self) -> None:
         """Updates the server name reported to drivers."""
         site = self._site()
-        self.clients.set_server(site.server_id, configured(site, self._catalog).name)
+        self.clients.set_server(site.server_id, configured_server(site, self._catalog).name)

@@ -9,18 +9,18 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
-from rewinddb.proxy.answers import Answer, Promised, QueryContext
 from rewinddb.proxy.read_mode import accepts_outdated
-from rewinddb.proxy.reql.compiler import Compiler
-from rewinddb.proxy.reql.env import Env, World
-from rewinddb.proxy.reql.evaluator import Shape
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.nodes import Node
-from rewinddb.server.readers.data import ReaderData, for_server
-from rewinddb.server.readers.messages import Kept, PartOfScan
-from rewinddb.server.readers.queries import begins_with_write, is_for_server
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env, World
+from rewinddb.reql.evaluator import CompiledQuery
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
+from rewinddb.server.readers.data import ReaderData, forward_to_server
+from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
+from rewinddb.server.readers.parallel_scan import ScanWorker
+from rewinddb.server.readers.query_routing import needs_server, root_needs_server
 from rewinddb.server.readers.scans import ScanningEvaluator
-from rewinddb.server.readers.split import Partner
 
 POINT_GET: Final = b"[1,[%d," % Term.GET
 
@@ -41,23 +41,23 @@ class ReaderEvaluator(ScanningEvaluator):
         self,
         world: World,
         data: ReaderData,
-        settle: Callable[[], None],
-        gives_scans: bool,
-        partners: Callable[[], Sequence[Partner]],
-        short_queries: Callable[[], int] = lambda: 0,
+        wait_for_watch_ack: Callable[[], None],
+        forwards_scans: bool,
+        peers: Callable[[], Sequence[ScanWorker]],
+        point_read_count: Callable[[], int] = lambda: 0,
         scanning: Callable[[], AbstractContextManager[object]] = nullcontext,
     ) -> None:
-        super().__init__(world, partners, short_queries, scanning)
-        self.gives_scans = gives_scans
+        super().__init__(world, peers, point_read_count, scanning)
+        self.forwards_scans = forwards_scans
         self._data = data
-        self._settle = settle
-        self.unanswered: dict[int, int] = {}  # by connection: noreply queries in progress on the server
+        self._wait_for_watch_ack = wait_for_watch_ack
+        self.noreply_in_flight: dict[int, int] = {}  # by connection: noreply queries in progress on the server
 
-    def hand_over(self, body: bytes) -> None:
-        if self.gives_scans:
-            raise for_server("another reader is kept for long scans")
+    def forward_long_scan(self, body: bytes) -> None:
+        if self.forwards_scans:
+            raise forward_to_server("another reader is kept for long scans")
 
-    def run_part(self, part: PartOfScan, fibers: Any) -> Kept:
+    def run_part(self, part: ScanPartRequest, fibers: Any) -> ScanPartResult:
         with self.scanning():
             return super().run_part(part, fibers)
 
@@ -65,25 +65,25 @@ class ReaderEvaluator(ScanningEvaluator):
         if not self._data.can_read():
             self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
 
-    def try_inline(self, body: bytes, context: QueryContext) -> bytes | Promised | None:
+    def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """See `proxy.answers.Evaluator`."""
-        if self.unanswered or not body.startswith(POINT_GET):
+        if self.noreply_in_flight or not body.startswith(POINT_GET):
             return None
         return super().try_inline(body, context)
 
-    def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
-        if context.connection_id in self.unanswered or begins_with_write(body):
-            raise for_server()
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
+        if context.connection_id in self.noreply_in_flight or root_needs_server(body):
+            raise forward_to_server()
         self.prepare_part(body)
         answer = super().start(body, context)
-        self._settle()
+        self._wait_for_watch_ack()
         return answer
 
-    def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> Shape:
-        if is_for_server(raw, raw_optargs):
-            return Shape(Node(_hand_over, Term.ERROR, (), raw), Compiler())
+    def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> CompiledQuery:
+        if needs_server(raw, raw_optargs):
+            return CompiledQuery(Node(_raise_forward_to_server, Term.ERROR, (), raw), Compiler())
         return super()._compile(raw, raw_optargs, maybe_yield)
 
 
-def _hand_over(env: Env) -> NoReturn:
-    raise for_server()
+def _raise_forward_to_server(env: Env) -> NoReturn:
+    raise forward_to_server()

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import NoSpace, Overloaded
-from rewinddb.server.readers.messages import Terms
+from rewinddb.server.readers.messages import RaftTerms
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 from rewinddb.wal.log_tail import Known, LogTail
@@ -24,18 +24,18 @@ STEP_BYTES: Final = 256 << 10  # applied between yields
 
 
 class LogFollower:
-    """Feeds the log to a reader's `machine`. The last of `terms` is assumed to continue until `take_terms`."""
+    """Feeds the log to a reader's `machine`. The last of `terms` is assumed to continue until `update_terms`."""
 
-    def __init__(self, machine: Machine, log: Path, terms: Terms) -> None:
+    def __init__(self, machine: Machine, log: Path, terms: RaftTerms) -> None:
         self._machine = machine
         self._tail = LogTail(log, read_bytes=READ_BYTES)
-        self.take_terms(terms)
+        self.update_terms(terms)
         self.applied_index = machine.applied_index
-        self._kept: list[tuple[int, bytes]] | None = None
+        self._replay_buffer: list[tuple[int, bytes]] | None = None
 
-    def take_terms(self, terms: Terms) -> None:
+    def update_terms(self, terms: RaftTerms) -> None:
         """Updates the Raft terms of the log, as reported by the server."""
-        self.terms_told = terms[0]
+        self.terms_version = terms[0]
         self._terms: Sequence[tuple[int, int]] = [(first, raft_term) for first, raft_term in terms[1]]
 
     def follow(self, up_to: int, max_bytes: int = STEP_BYTES) -> bool:
@@ -52,14 +52,14 @@ class LogFollower:
     def _follow(self, up_to: int, max_bytes: int = STEP_BYTES) -> bool:
         machine = self._machine
         try:
-            if machine.is_amid_entries:
+            if machine.has_partial_entry:
                 machine.apply(())
             records = self._tail.read(machine.applied_index + 1, Known(0, up_to, self._terms), max_bytes)
             entries = [
                 (record.log_index, record.payload if record.kind == FIRST_ENTRY_KIND else b"") for record in records
             ]
-            if self._kept is not None:
-                self._kept += entries
+            if self._replay_buffer is not None:
+                self._replay_buffer += entries
             if entries:
                 machine.apply(entries)
         except Overloaded:  # the machine keeps the entries and writes them on the next call
@@ -69,28 +69,28 @@ class LogFollower:
 
     def begin_switch(self) -> None:
         """Starts keeping applied entries, because a newer checkpoint has been requested."""
-        self._kept = []
+        self._replay_buffer = []
 
     def switch(self, engine: Engine, is_gap: bool) -> Engine:
         """Switches to a newer checkpoint. Returns the previous engine, which the caller must close.
 
         `is_gap` means that the log between the two states is gone and the feeds have been failed. Raises NoSpace.
         """
-        machine, kept = self._machine, self._kept or []
+        machine, replay = self._machine, self._replay_buffer or []
         while not is_gap and self.applied_index < engine.applied_index:
             self._follow(engine.applied_index)
-        self._kept = None
+        self._replay_buffer = None
         old = machine.switch(engine)
-        told = machine.on_changes, machine.on_catalog
+        listeners = machine.on_changes, machine.on_catalog
         machine.on_changes = machine.on_catalog = None
         try:
-            while kept and machine.applied_index < kept[-1][0]:
+            while replay and machine.applied_index < replay[-1][0]:
                 try:
-                    machine.apply(kept)
+                    machine.apply(replay)
                 except Overloaded:
                     continue
         finally:
-            machine.on_changes, machine.on_catalog = told
+            machine.on_changes, machine.on_catalog = listeners
         self.applied_index = machine.applied_index
         return old
 

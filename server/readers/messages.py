@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model.key_cuts import Range
-from rewinddb.server.system_tables.site import Site
+from rewinddb.model.key_splits import Range
+from rewinddb.server.system_tables.server_info import ServerInfo
 
 READER: Final = 0  # the member IDs of the two in `proxy/forward.py`
 SERVER: Final = 1
@@ -21,11 +21,11 @@ CONNECTIONS: Final = "connections"
 CLOSE: Final = "close"
 
 
-Terms = tuple[int, list[tuple[int, int]]]
+RaftTerms = tuple[int, list[tuple[int, int]]]
 """(number of term updates sent to readers, [(first entry, raft_term), ...])"""
 
 
-class Setup(msgspec.Struct, frozen=True):
+class ReaderSetup(msgspec.Struct, frozen=True):
     """The startup configuration of a reader.
 
     Attributes:
@@ -40,17 +40,17 @@ class Setup(msgspec.Struct, frozen=True):
     """
 
     settings: dict[str, Any]
-    site: Site
+    site: ServerInfo
     lineage: str
     login_secret: str
     rows: str
     log: str
-    terms: Terms
+    terms: RaftTerms
     cache_bytes: int
     memory_bytes: int
     processes: int
-    place: int
-    gives_scans: bool
+    slot: int
+    forwards_scans: bool
 
 
 class ReaderStatus(msgspec.Struct, frozen=True):
@@ -66,7 +66,7 @@ class ReaderStatus(msgspec.Struct, frozen=True):
     """
 
     applied_index: int = 0
-    taken: int = 0
+    connections_received: int = 0
     connections: int = 0
     active: int = 0
     queries_total: int = 0
@@ -74,11 +74,11 @@ class ReaderStatus(msgspec.Struct, frozen=True):
     read: dict[int, int] = {}
     opened: int = 0
     durations: tuple[tuple[int, ...], int, float] = ((), 0, 0.0)
-    is_calm: bool = True
+    is_scan_free: bool = True
     users: dict[str, int] = {}
 
 
-class PartOfScan(msgspec.Struct, frozen=True, array_like=True):
+class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):
     """A part of a query's scan: the rows in a range of keys. See `proxy.reql.parts.Part`."""
 
     body: bytes
@@ -89,7 +89,7 @@ class PartOfScan(msgspec.Struct, frozen=True, array_like=True):
     keys: Range
 
 
-class Kept(msgspec.Struct, frozen=True, array_like=True):
+class ScanPartResult(msgspec.Struct, frozen=True, array_like=True):
     """The result of a part. `state` is MessagePack, or None if the part failed. `rest` is the unscanned range."""
 
     state: bytes | None

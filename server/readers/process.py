@@ -24,12 +24,12 @@ from typing import TYPE_CHECKING, Any, Final
 from rewinddb.conf.loader import build
 from rewinddb.conf.settings import Settings
 from rewinddb.server.host import log_output
-from rewinddb.server.host.event_loop import GC_THRESHOLDS, RECURSION_LIMIT, SWITCH_S, install_reactor
-from rewinddb.server.host.heap import share_one_heap
-from rewinddb.server.readers.channel import Channel, Kind
-from rewinddb.server.readers.messages import Setup
-from rewinddb.server.readers.page import Page
-from rewinddb.server.readers.passing import Passing
+from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
+from rewinddb.server.host.heap import limit_malloc_arenas
+from rewinddb.server.readers.channel import MessageKind, ReaderChannel
+from rewinddb.server.readers.messages import ReaderSetup
+from rewinddb.server.readers.shared_page import SharedPage
+from rewinddb.server.readers.socket_passing import SocketPassing
 
 if TYPE_CHECKING:
     from rewinddb.server.readers.reader import Reader
@@ -37,34 +37,34 @@ if TYPE_CHECKING:
 log = logging.getLogger("rewinddb.readers")
 
 PR_SET_PDEATHSIG: Final = 1
-ABANDONED: Final = 3  # exit code: the server is gone
+EXIT_SERVER_GONE: Final = 3  # exit code: the server is gone
 
 
-def end_with(parent: int) -> None:
+def exit_with_parent(parent: int) -> None:
     """Arranges for this process to be killed when its parent exits (Linux only), and exits if it already has."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
-        os._exit(ABANDONED)
+        os._exit(EXIT_SERVER_GONE)
 
 
 class ReaderProcess:
     """Waits for the SETUP message, creates the `Reader`, and dispatches later messages to it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, reactor: Any, passing: Passing, page: Page) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, reactor: Any, passing: SocketPassing, page: SharedPage) -> None:
         self._loop = loop
         self._reactor = reactor
         self._passing = passing
         self._page = page
         self._reader: Reader | None = None
-        self.channel = Channel(self._hear, partial(os._exit, ABANDONED))
+        self.channel = ReaderChannel(self._handle_message, partial(os._exit, EXIT_SERVER_GONE))
 
-    def _hear(self, kind: Kind, body: Any) -> None:
+    def _handle_message(self, kind: MessageKind, body: Any) -> None:
         try:
-            if kind == Kind.SETUP:
+            if kind == MessageKind.SETUP:
                 self._begin(body)
             elif self._reader is not None:
-                self._reader.hear(kind, body)
+                self._reader.handle_message(kind, body)
         except Exception:
             log.exception("this reader cannot go on")  # the server starts another one
             logging.shutdown()
@@ -73,29 +73,29 @@ class ReaderProcess:
     def _begin(self, body: Any) -> None:
         import msgspec
 
+        from rewinddb.server.readers.log_forwarding import LogForwarder
         from rewinddb.server.readers.reader import Reader
-        from rewinddb.server.readers.told_lines import ToldLines
 
-        setup = msgspec.convert(body, Setup, strict=False)
+        setup = msgspec.convert(body, ReaderSetup, strict=False)
         settings = build(Settings, setup.settings)
-        told = settings.logging
-        log_output.set_up(told.level, told.format, told.file, told.config_file)
-        log_output.follow_python()
-        ToldLines(self._loop, self.channel).attach()
+        options = settings.logging
+        log_output.set_up(options.level, options.format, options.file, options.config_file)
+        log_output.capture_python_errors()
+        LogForwarder(self._loop, self.channel).attach()
         self._reader = Reader(setup, settings, self.channel, self._passing, self._page, self._reactor, self._loop)
         gc.freeze()
         gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
-        self._loop.add_reader(self._passing.fileno(), self._take)
+        self._loop.add_reader(self._passing.fileno(), self._receive_connection)
         self._reader.begin()
 
-    def _take(self) -> None:
+    def _receive_connection(self) -> None:
         """Receives a client connection from the server."""
         assert self._reader is not None
         try:
             received = self._passing.receive()
         except EOFError:
-            os._exit(ABANDONED)
+            os._exit(EXIT_SERVER_GONE)
         if received is not None:
             self._reader.take(*received)
 
@@ -103,21 +103,21 @@ class ReaderProcess:
 def main() -> None:
     """Runs a reader until the server kills it or the channel closes."""
     parent, channel, connections, page = map(int, sys.argv[1:])
-    end_with(parent)
+    exit_with_parent(parent)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)  # the server handles these and notifies its readers
     gc.disable()
     sys.setrecursionlimit(RECURSION_LIMIT)
-    sys.setswitchinterval(SWITCH_S)
-    share_one_heap()
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
+    limit_malloc_arenas()
     loop = install_reactor()
     from twisted.internet import reactor
 
-    passing = Passing(socket.socket(fileno=connections))
-    process = ReaderProcess(loop, reactor, passing, Page(page))
-    speaking = loop.create_unix_connection(lambda: process.channel, sock=socket.socket(fileno=channel))
+    passing = SocketPassing(socket.socket(fileno=connections))
+    process = ReaderProcess(loop, reactor, passing, SharedPage(page))
+    connecting = loop.create_unix_connection(lambda: process.channel, sock=socket.socket(fileno=channel))
     running: Any = reactor
-    running.callWhenRunning(lambda: asyncio.ensure_future(speaking, loop=loop))
+    running.callWhenRunning(lambda: asyncio.ensure_future(connecting, loop=loop))
     running.run(installSignalHandlers=False)
 
 

@@ -11,17 +11,27 @@ from typing import Any, Protocol
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.ports import StateMachine, Transport
-from rewinddb.proxy.reql.feeds.hub import FeedHub
+from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.data.replica import Replica
-from rewinddb.server.readers.channel import Kind
-from rewinddb.server.readers.held_answers import HeldAnswers, WatchedTables
-from rewinddb.server.readers.messages import Terms
-from rewinddb.server.readers.page import APPLIED, LEASE, MOST, SOFT, TERM, TERMS_TOLD, TIME, Page, new_page
-from rewinddb.server.readers.running import RunningReader
-from rewinddb.server.readers.running_readers import RunningReaders
+from rewinddb.server.readers.channel import MessageKind
+from rewinddb.server.readers.delayed_responses import DelayedResponses, WatchedTables
+from rewinddb.server.readers.messages import RaftTerms
+from rewinddb.server.readers.reader_handle import ReaderHandle
+from rewinddb.server.readers.reader_set import ReaderSet
+from rewinddb.server.readers.shared_page import (
+    APPLIED,
+    LEASE,
+    MAX_SLOT_VALUE,
+    SOFT,
+    TERM,
+    TERMS_VERSION,
+    TIME,
+    SharedPage,
+    new_page,
+)
 
 
-class Server(Protocol):
+class PublishedServer(Protocol):
     """The required parts of `process.assemble.Assembly`, which are created after the publisher."""
 
     @property
@@ -32,91 +42,93 @@ class Server(Protocol):
     def replica(self) -> Replica: ...
 
 
-class Publisher:
+class StatePublisher:
     """Writes the shared page. `tables` and `feeds` are those of the server's own changefeeds."""
 
-    def __init__(self, server: Server, tables: WatchedTables, feeds: FeedHub) -> None:
+    def __init__(self, server: PublishedServer, tables: WatchedTables, feeds: FeedHub) -> None:
         self._server = server
-        self.page = Page(new_page())
-        self._numbers = self.page.numbers
-        self.running = RunningReaders()
-        self.held = HeldAnswers(tables, feeds.on_changes, feeds.when_delivered, _tell_feeds, self._note_shared)
+        self.page = SharedPage(new_page())
+        self._slots = self.page.slots
+        self.running = ReaderSet()
+        self.held = DelayedResponses(
+            tables, feeds.on_changes, feeds.when_delivered, _request_delivery, self._mark_shared
+        )
 
-    def published(self, machine: StateMachine) -> StateMachine:
+    def wrap_machine(self, machine: StateMachine) -> StateMachine:
         """Wraps the node's state machine so that its progress is published to readers first."""
-        return Published(machine, self.applied)
+        return PublishingMachine(machine, self.applied)
 
-    def leased(self, transport: Transport) -> Transport:
+    def wrap_transport(self, transport: Transport) -> Transport:
         """Wraps the node's transport so that the lease is published before any Raft message is sent."""
-        return Leased(transport, self.tell_lease)
+        return PublishingTransport(transport, self.publish_lease)
 
     def applied(self, log_index: int) -> None:
         """Publishes the applied index."""
-        numbers = self._numbers
-        if log_index == numbers[APPLIED]:
+        slots = self._slots
+        if log_index == slots[APPLIED]:
             return
         raft_term = self._server.store.term(log_index)
-        if raft_term != numbers[TERM]:
-            numbers[TERMS_TOLD] += 1
-            self.running.tell(Kind.TERMS, (numbers[TERMS_TOLD], self._terms(log_index)))
-            numbers[TERM] = raft_term
-        numbers[APPLIED] = log_index
+        if raft_term != slots[TERM]:
+            slots[TERMS_VERSION] += 1
+            self.running.broadcast(MessageKind.TERMS, (slots[TERMS_VERSION], self._terms(log_index)))
+            slots[TERM] = raft_term
+        slots[APPLIED] = log_index
 
     def settled(self) -> None:
         """Publishes the lease if there is none yet, since the node may be able to serve after applying entries."""
-        if not self._numbers[LEASE]:
-            self.tell_lease()
+        if not self._slots[LEASE]:
+            self.publish_lease()
 
-    def terms(self) -> Terms:
+    def terms(self) -> RaftTerms:
         """The Raft terms of the log, for a new reader."""
-        return self._numbers[TERMS_TOLD], self._terms(self._numbers[APPLIED])
+        return self._slots[TERMS_VERSION], self._terms(self._slots[APPLIED])
 
     def _terms(self, log_index: int) -> list[tuple[int, int]]:
         """The terms of the applied entries. Readers assume that the last continues until they get an update."""
         store = self._server.store
         return store.term_runs(store.first_index(), log_index)
 
-    def tell_time(self, offset: int) -> None:
+    def publish_time(self, offset: int) -> None:
         """Publishes the offset from uptime to the log clock."""
-        self._numbers[TIME] = offset
+        self._slots[TIME] = offset
 
-    def tell_lease(self) -> None:
+    def publish_lease(self) -> None:
         """Publishes the time until which readers may answer on their own."""
         node = self._server.node
-        self._numbers[LEASE] = max(0, min(node.core.lease_until, MOST)) if node.can_serve else 0
+        self._slots[LEASE] = max(0, min(node.core.lease_until, MAX_SLOT_VALUE)) if node.can_serve else 0
 
-    def _note_shared(self, log_index: int) -> None:
+    def _mark_shared(self, log_index: int) -> None:
         """Flags an entry with writes of several queries, before readers deliver it to their feeds."""
         if self._server.replica.is_shared(log_index):
-            self.page.note_shared(log_index)
+            self.page.mark_shared(log_index)
 
     def index_ready(self, index_id: int) -> None:
         """Notifies readers, which build no indexes themselves, that an index is ready."""
-        self.running.tell(Kind.INDEX_READY, None)
+        self.running.broadcast(MessageKind.INDEX_READY, None)
 
     def soft_written(self, log_index: int) -> None:
         """Publishes a soft write that is about to be acknowledged."""
-        self._numbers[SOFT] = log_index
+        self._slots[SOFT] = log_index
 
     def leadership_changed(self, is_stopping: bool) -> None:
         """Publishes the lease, and fails the readers' feeds if this server is no longer the leader."""
-        self.tell_lease()
+        self.publish_lease()
         if not self._server.node.is_leader:
-            self._numbers[SOFT] = 0
-            self.running.tell(Kind.FAIL_FEEDS, is_stopping)
+            self._slots[SOFT] = 0
+            self.running.broadcast(MessageKind.FAIL_FEEDS, is_stopping)
 
 
-def _tell_feeds(reader: RunningReader, log_index: int) -> None:
+def _request_delivery(reader: ReaderHandle, log_index: int) -> None:
     """Requests delivery of an entry to a reader's feeds; a write response is waiting for it."""
-    reader.channel.send(Kind.FOLLOW, log_index)
+    reader.channel.send(MessageKind.DELIVER, log_index)
 
 
-class Published:
+class PublishingMachine:
     """A state machine wrapper that publishes the applied index, even if `apply` stops partway."""
 
     def __init__(self, machine: StateMachine, tell: Callable[[int], None]) -> None:
         self._machine = machine
-        self._tell = tell
+        self._publish = tell
         self.flush = machine.flush
 
     @property
@@ -127,16 +139,16 @@ class Published:
         try:
             self._machine.apply(entries)
         finally:
-            self._tell(self._machine.applied_index)
+            self._publish(self._machine.applied_index)
 
 
-class Leased:
+class PublishingTransport:
     """A transport wrapper that publishes the lease before sending, since a message may give it up."""
 
     def __init__(self, transport: Transport, tell: Callable[[], None]) -> None:
         self._transport = transport
-        self._tell = tell
+        self._publish = tell
 
     def send(self, messages: Sequence[Any]) -> None:
-        self._tell()
+        self._publish()
         self._transport.send(messages)

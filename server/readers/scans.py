@@ -13,27 +13,27 @@ from typing import Any
 import msgspec
 
 from rewinddb.model.errors import NotLeader, ReqlError
-from rewinddb.proxy.answers import Answer, Promised, QueryContext
 from rewinddb.proxy.forward import LinkLost
-from rewinddb.proxy.forward_terms import terms_of
 from rewinddb.proxy.frames import parse_query
-from rewinddb.proxy.reql.env import World
-from rewinddb.proxy.reql.evaluator import ReqlEvaluator
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.parts import NotInParts, Part, PartDone
-from rewinddb.proxy.reql.profile import asks_for_profile
-from rewinddb.proxy.reql.registry import NEVER, TERMS
-from rewinddb.server.readers.messages import READER, Kept, PartOfScan
-from rewinddb.server.readers.queries import is_for_server
-from rewinddb.server.readers.running import RunningReader
-from rewinddb.server.readers.split import PART_S, Partner, Split
+from rewinddb.proxy.query_analysis import iter_terms
+from rewinddb.reql.env import World
+from rewinddb.reql.evaluator import ReqlEvaluator
+from rewinddb.reql.ids import Term
+from rewinddb.reql.parallel_scan import NotParallelizable, PartDone, PartScan
+from rewinddb.reql.profile import is_profile_requested
+from rewinddb.reql.registry import NEVER, TERMS
+from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
+from rewinddb.server.readers.messages import READER, ScanPartRequest, ScanPartResult
+from rewinddb.server.readers.parallel_scan import PART_S, ScanSplitter, ScanWorker
+from rewinddb.server.readers.query_routing import needs_server
+from rewinddb.server.readers.reader_handle import ReaderHandle
 
 
 def is_divisible(raw: Any, optargs: dict[str, Any]) -> bool:
     """Whether a query may run in several processes at once: it is read-only and deterministic."""
-    if is_for_server(raw, optargs) or asks_for_profile(optargs):
+    if needs_server(raw, optargs) or is_profile_requested(optargs):
         return False
-    specs = (TERMS.get(term[0]) for term in terms_of([0, [raw], optargs]))
+    specs = (TERMS.get(term[0]) for term in iter_terms([0, [raw], optargs]))
     return not any(
         spec is not None and spec.determinism == NEVER and spec.id not in (Term.DB, Term.TABLE) for spec in specs
     )
@@ -48,37 +48,37 @@ class ScanningEvaluator(ReqlEvaluator):
         on_long_scan: Called with the connection ID of a query that had a long scan.
     """
 
-    worked_s = staticmethod(time.thread_time)
+    cpu_time_s = staticmethod(time.thread_time)
     seconds = staticmethod(time.monotonic)
-    gives_scans = False
+    forwards_scans = False
 
     def __init__(
         self,
         world: World,
-        partners: Callable[[], Sequence[Partner]],
-        short_queries: Callable[[], int] = lambda: 0,
+        peers: Callable[[], Sequence[ScanWorker]],
+        point_read_count: Callable[[], int] = lambda: 0,
         scanning: Callable[[], AbstractContextManager[object]] = nullcontext,
         on_long_scan: Callable[[int], object] = lambda connection_id: None,
     ) -> None:
         super().__init__(world)
-        self.partners = partners
-        self.short_queries = short_queries
+        self.peers = peers
+        self.point_read_count = point_read_count
         self.scanning = scanning
         self.on_long_scan = on_long_scan
 
-    def has_time(self) -> bool:
+    def has_capacity(self) -> bool:
         """See `split.Process`."""
         return True
 
-    def hand_over(self, body: bytes) -> None:
+    def forward_long_scan(self, body: bytes) -> None:
         """See `split.Process`."""
 
     def is_divisible(self, body: bytes) -> bool:
         """See `split.Process`."""
         return is_divisible(*_terms(body))
 
-    def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
-        split = Split(body, context.user, self)
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
+        split = ScanSplitter(body, context.user, self)
         try:
             return self.run(body, context, split)
         finally:
@@ -89,26 +89,26 @@ class ScanningEvaluator(ReqlEvaluator):
     def prepare_part(self, body: bytes) -> None:
         """Waits until the local state is recent enough to run a part of the query."""
 
-    def run_part(self, part: PartOfScan, fibers: Any) -> Kept:
+    def run_part(self, part: ScanPartRequest, fibers: Any) -> ScanPartResult:
         """Runs a part of a scan for up to PART_S of CPU time, or until a point read arrives."""
         self.prepare_part(part.body)
-        worked_s, short_queries = self.worked_s, self.short_queries
-        until_s, before = worked_s() + PART_S, short_queries()
+        cpu_time_s, point_read_count = self.cpu_time_s, self.point_read_count
+        until_s, before = cpu_time_s() + PART_S, point_read_count()
         has_begun = False
 
         def ends() -> bool:
             nonlocal has_begun
             was_begun, has_begun = has_begun, True
-            return was_begun and (worked_s() >= until_s or short_queries() != before)
+            return was_begun and (cpu_time_s() >= until_s or point_read_count() != before)
 
-        scan = Part(part.scan_id, part.keys, part.before, part.now_s, ends)
+        scan = PartScan(part.scan_id, part.keys, part.before, part.now_s, ends)
         try:
             self.run(part.body, QueryContext(part.user, ("", 0), 0, fibers), scan)
         except PartDone as done:
-            return Kept(msgspec.msgpack.encode(done.kept), done.rest)
-        except (NotInParts, ReqlError):
+            return ScanPartResult(msgspec.msgpack.encode(done.kept), done.rest)
+        except (NotParallelizable, ReqlError):
             pass  # the requester reruns the range and raises the error, if it gets that far
-        return Kept(None, None)
+        return ScanPartResult(None, None)
 
 
 def _terms(body: bytes) -> tuple[Any, dict[str, Any]]:
@@ -132,24 +132,24 @@ class ServerEvaluator(ScanningEvaluator):
     def __init__(
         self,
         world: World,
-        scanner: Callable[[], RunningReader | None],
-        partners: Callable[[], Sequence[Partner]],
-        has_spare_time: Callable[[], bool],
-        short_queries: Callable[[], int] = lambda: 0,
+        scanner: Callable[[], ReaderHandle | None],
+        peers: Callable[[], Sequence[ScanWorker]],
+        has_spare_capacity: Callable[[], bool],
+        point_read_count: Callable[[], int] = lambda: 0,
         on_long_scan: Callable[[int], object] = lambda connection_id: None,
     ) -> None:
-        super().__init__(world, partners, short_queries, on_long_scan=on_long_scan)
+        super().__init__(world, peers, point_read_count, on_long_scan=on_long_scan)
         self._scanner = scanner
-        self._has_spare_time = has_spare_time
+        self._has_spare_capacity = has_spare_capacity
 
-    def has_time(self) -> bool:
-        return self._scanner() is None or self._has_spare_time()
+    def has_capacity(self) -> bool:
+        return self._scanner() is None or self._has_spare_capacity()
 
-    def hand_over(self, body: bytes) -> None:
-        if self._scanner() is not None and not is_for_server(*_terms(body)):
+    def forward_long_scan(self, body: bytes) -> None:
+        if self._scanner() is not None and not needs_server(*_terms(body)):
             raise LongScan("the reader for scans runs it")
 
-    def start(self, body: bytes, context: QueryContext) -> Answer | Promised:
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         try:
             return super().start(body, context)
         except LongScan:

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from rewinddb.proxy.answers import Evaluator
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.proxy.reql.env import World
-from rewinddb.server.readers.channel import Channel, Kind
+from rewinddb.reql.env import World
+from rewinddb.reql.responses import Evaluator
+from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import SERVER
-from rewinddb.server.readers.page import APPLIED, Page
-from rewinddb.server.readers.partner import Partner, SpareTime
-from rewinddb.server.readers.running import MAKE
+from rewinddb.server.readers.reader_handle import ForwarderFactory
+from rewinddb.server.readers.scan_peer import ScanPeer, SpareCapacity
 from rewinddb.server.readers.scans import ServerEvaluator
-from rewinddb.server.readers.service import Readers
+from rewinddb.server.readers.shared_page import APPLIED, SharedPage
+from rewinddb.server.readers.supervisor import ReaderSupervisor
 
 
 class SharedScans:
@@ -27,15 +27,17 @@ class SharedScans:
     `evaluator` runs the server's own queries. `readers` returns the supervisor, which is created later.
     """
 
-    def __init__(self, world: World, fibers: FiberPool, page: Page, readers: Callable[[], Readers]) -> None:
+    def __init__(
+        self, world: World, fibers: FiberPool, page: SharedPage, readers: Callable[[], ReaderSupervisor]
+    ) -> None:
         self._fibers = fibers
         self._readers = readers
-        self._spare_time = SpareTime(fibers, lambda: readers().clients.queries_total + page.numbers[APPLIED])
+        self._spare_capacity = SpareCapacity(fibers, lambda: readers().clients.queries_total + page.slots[APPLIED])
         self.evaluator = ServerEvaluator(
             world,
             lambda: readers().scanner(),
-            lambda: readers().partners(),
-            self._spare_time.is_there,
+            lambda: readers().peers(),
+            self._spare_capacity.is_available,
             lambda: readers().clients.latencies.inline,
             self._on_long_scan,
         )
@@ -45,12 +47,14 @@ class SharedScans:
         if readers.count == 1:
             readers.placement.on_long_scan(connection_id)
 
-    def partner(self, channel: Channel) -> Partner:
+    def peer(self, channel: ReaderChannel) -> ScanPeer:
         """Creates the endpoint for sharing scans with one reader."""
-        return Partner(partial(channel.send, Kind.PART), self.evaluator.run_part, self._spare_time, self._fibers)
+        return ScanPeer(
+            partial(channel.send, MessageKind.PART), self.evaluator.run_part, self._spare_capacity, self._fibers
+        )
 
 
-def forwarders(evaluator: Evaluator, fibers: FiberPool) -> MAKE:
+def forwarder_factory(evaluator: Evaluator, fibers: FiberPool) -> ForwarderFactory:
     """Returns a factory of the objects that run queries forwarded by a reader."""
     return lambda channel: Forwarder(evaluator, channel, SERVER, _nobody, _never, fibers)
 

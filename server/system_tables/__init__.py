@@ -8,8 +8,8 @@
 Names, IDs, row shapes and messages are RethinkDB's. RewindDB's additional tables are unlisted but accessible by name.
 """
 
-from rewinddb.server.system_tables.site import Row, Site
-from rewinddb.server.system_tables.table import Change, SystemTable
-from rewinddb.server.system_tables.table_list import SystemTables
+from rewinddb.server.system_tables.collection import SystemTables
+from rewinddb.server.system_tables.server_info import Row, ServerInfo
+from rewinddb.server.system_tables.table import RowChange, SystemTable
 
-__all__ = ["Change", "Row", "Site", "SystemTable", "SystemTables"]
+__all__ = ["Row", "RowChange", "ServerInfo", "SystemTable", "SystemTables"]

@@ -10,14 +10,14 @@ from typing import Any, Final, TypeVar
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.proxy.reql.layouts import NAME, NAME_RULE
+from rewinddb.reql.layouts import NAME, NAME_RULE
 
 T = TypeVar("T")
 
 UUID_TEXT: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\Z")
 
 
-class Fields:
+class FieldReader:
     """Reads an object field by field; `end` rejects any field that was not read."""
 
     def __init__(self, row: Any) -> None:
@@ -42,7 +42,7 @@ class Fields:
 
 
 @contextmanager
-def within(place: str) -> Iterator[None]:
+def error_prefix(place: str) -> Iterator[None]:
     """Prefixes the message of a ReqlOpFailedError with `place`."""
     try:
         yield

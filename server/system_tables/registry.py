@@ -1,4 +1,4 @@
-"""The state shared by all system tables: this server's `Site` and its view of the cluster.
+"""The state shared by all system tables: this server's `ServerInfo` and its view of the cluster.
 
 Every server holds a replica of every table, with the same role that it has in the cluster.
 """
@@ -8,24 +8,30 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.server.system_tables.site import SeeServers, Server, Site, alone, configured
+from rewinddb.server.system_tables.server_info import (
+    ClusterServer,
+    ListServers,
+    ServerInfo,
+    configured_server,
+    single_server,
+)
 
 
 @dataclass(slots=True)
-class Registry:
-    """One per server. `site` is replaced once the ports are known; `see` lists all servers."""
+class ServerRegistry:
+    """One per server. `site` is replaced once the ports are known; `list_servers` lists all servers."""
 
-    site: Site
-    see: SeeServers = alone
+    site: ServerInfo
+    list_servers: ListServers = single_server
 
-    def servers(self, catalog: Catalog) -> list[Server]:
+    def servers(self, catalog: Catalog) -> list[ClusterServer]:
         """All servers of the cluster, by id."""
-        return self.see(self.site, catalog)
+        return self.list_servers(self.site, catalog)
 
-    def reached(self, catalog: Catalog) -> list[Server]:
+    def reachable(self, catalog: Catalog) -> list[ClusterServer]:
         """The reachable servers."""
-        return [server for server in self.servers(catalog) if server.is_reached]
+        return [server for server in self.servers(catalog) if server.is_reachable]
 
-    def own(self, catalog: Catalog) -> Server:
+    def own(self, catalog: Catalog) -> ClusterServer:
         """This server."""
-        return configured(self.site, catalog)
+        return configured_server(self.site, catalog)

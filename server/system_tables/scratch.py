@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.proxy.reql.env import Env
-from rewinddb.proxy.reql.writing import stored_text
-from rewinddb.server.system_tables.site import Row
-from rewinddb.server.system_tables.table import Change, SystemTable
+from rewinddb.reql.env import Env
+from rewinddb.reql.row_writer import stored_text
+from rewinddb.server.system_tables.server_info import Row
+from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 MAX_ROWS = 10_000
 
@@ -21,7 +21,7 @@ def scratch_table() -> SystemTable:
     def rows(env: Env, form: str) -> Iterable[Row]:
         return held.values()
 
-    def write(change: Change) -> Row | None:
+    def write(change: RowChange) -> Row | None:
         key = primary_key_bytes(change.key)
         if change.new is None:
             held.pop(key, None)

@@ -10,11 +10,11 @@ from rewinddb.model import datum as d
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.proxy.reql.env import Env
+from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.registry import Registry
-from rewinddb.server.system_tables.site import SERVERS, Row, Server, Site
-from rewinddb.server.system_tables.table import Change, SystemTable
+from rewinddb.server.system_tables.registry import ServerRegistry
+from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, Row, ServerInfo
+from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 log = logging.getLogger("rewinddb.server")
 
@@ -25,7 +25,7 @@ MAX_CACHE_MB: Final = (1 << 63) / (1 << 20)
 WRONG_FORMAT: Final = "The row you're trying to put into `rethinkdb.server_config` has the wrong format. "
 
 
-def server_config_row(server: Server) -> Row:
+def server_config_row(server: ClusterServer) -> Row:
     return {
         "cache_size_mb": server.cache_size_mb,
         "id": server.server_id,
@@ -34,18 +34,18 @@ def server_config_row(server: Server) -> Row:
     }
 
 
-def server_config_table(registry: Registry) -> SystemTable:
+def server_config_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, form: str) -> Iterator[Row]:
-        return map(server_config_row, registry.reached(env.data.catalog))
+        return map(server_config_row, registry.reachable(env.data.catalog))
 
-    def write(change: Change) -> Row | None:
+    def write(change: RowChange) -> Row | None:
         if change.old is None and change.new is None:
             return None
         if change.old is None:
             raise ReqlOpFailedError("It's illegal to insert new rows into the `rethinkdb.server_config` system table.")
         if change.new is None:
             raise ReqlOpFailedError("It's illegal to delete rows from the `rethinkdb.server_config` system table.")
-        with fields.within(WRONG_FORMAT):
+        with fields.error_prefix(WRONG_FORMAT):
             server_id, document = _read_server(change.new)
         _check_collision(registry.servers(change.catalog), server_id, change.old["name"], document["name"])
         if {"id": server_id, **document} != change.old:
@@ -67,15 +67,15 @@ def _logged(old_name: str, new: Row) -> Callable[[], Row]:
 
 def _read_server(new: Row) -> tuple[str, Row]:
     """Validates a row. Returns (server ID, the document to store)."""
-    row = fields.Fields(new)
+    row = fields.FieldReader(new)
     given = row.require("name")
-    with fields.within("In `name`: "):
+    with fields.error_prefix("In `name`: "):
         name = fields.name(given, "server name")
     given = row.require("id")
-    with fields.within("In `id`: "):
+    with fields.error_prefix("In `id`: "):
         server_id = fields.uuid(given, "server ID")
     given = row.require("tags")
-    with fields.within("In `tags`: "):
+    with fields.error_prefix("In `tags`: "):
         tags = set(fields.array_of(given, lambda tag: fields.name(tag, "server tag")))
     cache_mb = _read_cache_size(row.require("cache_size_mb"))
     row.end()
@@ -94,32 +94,32 @@ def _read_cache_size(given: Any) -> Any:
     return given
 
 
-def _check_collision(servers: list[Server], server_id: str, old: str, new: str) -> None:
+def _check_collision(servers: list[ClusterServer], server_id: str, old: str, new: str) -> None:
     if any(server.server_id != server_id and server.name == new for server in servers):
         raise ReqlOpFailedError(f"Cannot rename server `{old}` to `{new}` because server `{new}` already exists.")
 
 
-def server_status_table(registry: Registry) -> SystemTable:
+def server_status_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, form: str) -> Iterator[Row]:
         servers = registry.servers(env.data.catalog)
-        return (_server_status_row(server, servers, form) for server in servers if server.is_reached)
+        return (_server_status_row(server, servers, form) for server in servers if server.is_reachable)
 
     return SystemTable("server_status", rows, is_listed=True)
 
 
-def _canonical_addresses(site: Site) -> list[Row]:
+def _canonical_addresses(site: ServerInfo) -> list[Row]:
     advertised = ((host, port or site.cluster_port) for host, port in site.advertised)
     found = dict.fromkeys([*advertised, *((host, site.cluster_port) for host in site.addresses)])
     return [{"host": host, "port": port} for host, port in found or [(site.hostname, site.cluster_port)]]
 
 
-def _server_status_row(server: Server, servers: list[Server], form: str) -> Row:
+def _server_status_row(server: ClusterServer, servers: list[ClusterServer], form: str) -> Row:
     site = server.site
     network = {
         "canonical_addresses": _canonical_addresses(site),
         "cluster_port": site.cluster_port,
         "connected_to": {
-            other.named(form): other.server_id in server.reaches for other in servers if other is not server
+            other.identifier(form): other.server_id in server.connected_to for other in servers if other is not server
         },
         "hostname": site.hostname,
         "http_admin_port": site.http_port or "<no http admin>",
@@ -145,12 +145,12 @@ def cluster_config_table() -> SystemTable:
     return SystemTable("cluster_config", rows, write=_write_cluster_config, is_listed=True, changes_catalog=True)
 
 
-def _write_cluster_config(change: Change) -> Row | None:
+def _write_cluster_config(change: RowChange) -> Row | None:
     if change.new is None:
         raise ReqlOpFailedError("It's illegal to delete rows from the `rethinkdb.cluster_config` table.")
     if change.old is None:
         raise ReqlOpFailedError("It's illegal to insert new rows into the `rethinkdb.cluster_config` table.")
-    row = fields.Fields(change.new)
+    row = fields.FieldReader(change.new)
     row.require("id")
     seconds = row.require("heartbeat_timeout_secs")
     if not d.is_number(seconds):

@@ -19,16 +19,16 @@ from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.proxy.reql.env import Env
-from rewinddb.proxy.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID
-from rewinddb.proxy.reql.stored_tables import ComputedRows
-from rewinddb.server.system_tables.site import Row
+from rewinddb.reql.env import Env
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.reql.stored_tables import SystemTableRows
+from rewinddb.server.system_tables.server_info import Row
 
-TABLE_UUIDS: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
+TABLE_UUID_NAMESPACE: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
 
 
 @dataclass(slots=True)
-class Change:
+class RowChange:
     """A write to one row of a system table.
 
     Attributes:
@@ -46,7 +46,7 @@ class Change:
     key: Any
     old: Row | None
     new: Row | None
-    key_is_made: bool
+    is_key_generated: bool
     form: str
     catalog: Catalog
     unused: Callable[[], int]
@@ -58,13 +58,13 @@ class Change:
         return self.catalog.documents(collection).get(self.key) if self.key.__class__ is str else None
 
 
-RowsOf = Callable[[Any, str], Iterable[Row]]
+ListRows = Callable[[Any, str], Iterable[Row]]
 """(env, identifier_format) -> all rows, in any order."""
 
-RowOf = Callable[[Any, Any, str], Row | None]
+GetRow = Callable[[Any, Any, str], Row | None]
 """(env, key, identifier_format) -> one row, for tables where that is cheaper than building all rows."""
 
-Write = Callable[[Change], Row | None]
+WriteRow = Callable[[RowChange], Row | None]
 """Performs a change, or raises ReqlRuntimeError. Returns the resulting row to show, or None if there is none."""
 
 
@@ -82,16 +82,16 @@ class SystemTable:
     """
 
     name: str
-    rows: RowsOf
-    row: RowOf | None = None
-    write: Write | None = None
+    rows: ListRows
+    row: GetRow | None = None
+    write: WriteRow | None = None
     key: str = "id"
     is_listed: bool = False
     changes_catalog: bool = False
     admin_only: bool = False
     is_open: bool = False
-    only_grows: bool = False
-    is_noted: bool = False
+    is_append_only: bool = False
+    is_audited: bool = False
 
     @property
     def uuid(self) -> str:
@@ -101,39 +101,39 @@ class SystemTable:
 @lru_cache(maxsize=256)
 def system_table_uuid(name: str) -> str:
     """The UUID of a system table, the same on every server (artificial_table/backend.cc)."""
-    return str(uuid5(TABLE_UUIDS, name))
+    return str(uuid5(TABLE_UUID_NAMESPACE, name))
 
 
-def refuse_writes(name: str, what: str = "table") -> Write:
+def refuse_writes(name: str, what: str = "table") -> WriteRow:
     """The `write` function of a read-only table."""
 
-    def refuse(change: Change) -> Row | None:
+    def refuse(change: RowChange) -> Row | None:
         raise ReqlOpFailedError(f"It's illegal to write to the `{SYSTEM_DB}.{name}` {what}.")
 
     return refuse
 
 
-class SystemSource:
+class SystemTableSource:
     """Implements `TableSource` for a system table. Permissions are rechecked on every read."""
 
     table: Final = None  # not stored
 
-    def __init__(self, declared: SystemTable, identifier_format: str) -> None:
-        self.declared = declared
-        self.name = declared.name
-        self.uuid = declared.uuid
-        self.primary_key = declared.key
-        self.only_grows = declared.only_grows
-        self.is_of_catalog = declared.changes_catalog
+    def __init__(self, definition: SystemTable, identifier_format: str) -> None:
+        self.definition = definition
+        self.name = definition.name
+        self.uuid = definition.uuid
+        self.primary_key = definition.key
+        self.is_append_only = definition.is_append_only
+        self.reflects_catalog = definition.changes_catalog
         self._form = identifier_format
 
     # -- reads
 
     def require(self, env: Env, permission: str) -> None:
         """Raises ReqlPermissionError unless the query's user may read or write this table."""
-        if env.permissions is not None and not self.declared.is_open:
+        if env.permissions is not None and not self.definition.is_open:
             env.permissions.require(permission, SYSTEM_DB_UUID, self.uuid)
-            if self.declared.admin_only:
+            if self.definition.admin_only:
                 raise env.permissions.refusal(ADMIN)
 
     def rows(self, env: Env) -> list[Row]:
@@ -144,15 +144,15 @@ class SystemSource:
     def row(self, env: Env, key: Any) -> Row | None:
         """The row under a key, without a check of permissions."""
         env.prepare_read()
-        find = self.declared.row
+        find = self.definition.row
         if find is not None:
             return find(env, key, self._form)
         name = self.primary_key
-        return next((row for row in self.declared.rows(env, self._form) if order.equal(row[name], key)), None)
+        return next((row for row in self.definition.rows(env, self._form) if order.equal(row[name], key)), None)
 
     def _all(self, env: Env) -> list[Row]:
         env.prepare_read()
-        return sorted(self.declared.rows(env, self._form), key=lambda row: order.sort_key(row[self.primary_key]))
+        return sorted(self.definition.rows(env, self._form), key=lambda row: order.sort_key(row[self.primary_key]))
 
     def get(self, env: Env, key: Any) -> bytes | None:
         self.require(env, "read")
@@ -173,32 +173,32 @@ class SystemSource:
         """The number of rows, which `info` shows to every user, as in RethinkDB."""
         return [len(self._all(env))]
 
-    def stream(self, env: Env, table: Any, part: Any) -> ComputedRows:
+    def stream(self, env: Env, table: Any, part: Any) -> SystemTableRows:
         """The rows between the bounds of a TableSlice, in its order."""
         self._check_index(part.index)
 
         def read(env: Env) -> list[Row]:
-            rows = [row for row in self.rows(env) if _within(row[self.primary_key], part)]
+            rows = [row for row in self.rows(env) if _in_range(row[self.primary_key], part)]
             return rows[::-1] if part.sorting < 0 else rows
 
-        stream = ComputedRows(self, read, read(env))
+        stream = SystemTableRows(self, read, read(env))
         stream.ordered = part.sorting != 0
         return stream
 
-    def get_all(self, env: Env, table: Any, keys: list[Any], index_name: str | None) -> ComputedRows:
+    def get_all(self, env: Env, table: Any, keys: list[Any], index_name: str | None) -> SystemTableRows:
         self._check_index(index_name)
 
         def read(env: Env) -> list[Row]:
             rows = self.rows(env)
             return [row for key in keys for row in rows if order.equal(row[self.primary_key], key)]
 
-        return ComputedRows(self, read, read(env))
+        return SystemTableRows(self, read, read(env))
 
     def _check_index(self, name: str | None) -> None:
         if name is not None and name != self.primary_key:
             raise ReqlOpFailedError(f"Index `{name}` was not found on table `{SYSTEM_DB}.{self.name}`")
 
 
-def _within(key: Any, part: Any) -> bool:
+def _in_range(key: Any, part: Any) -> bool:
     low, high = order.compare(key, part.low), order.compare(key, part.high)
     return (low > 0 or (low == 0 and not part.low_open)) and (high < 0 or (high == 0 and not part.high_open))

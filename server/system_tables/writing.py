@@ -16,48 +16,48 @@ from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlRuntimeError, RewindError
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.proxy.reql.env import Env
-from rewinddb.proxy.reql.writing import ALWAYS_CHANGES, Stats, check_row
-from rewinddb.server.system_tables.site import Row
-from rewinddb.server.system_tables.table import Change, SystemSource, refuse_writes
+from rewinddb.reql.env import Env
+from rewinddb.reql.row_writer import ALWAYS_CHANGES, WriteStats, check_row
+from rewinddb.server.system_tables.server_info import Row
+from rewinddb.server.system_tables.table import RowChange, SystemTableSource, refuse_writes
 
 log = logging.getLogger("rewinddb.server")
 
-Decide = Callable[[Any], Any]
+ComputeRow = Callable[[Any], Any]
 _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
 
 
-class SystemWriter:
+class SystemTableWriter:
     """Performs insert, update, replace and delete; implements `proxy.reql.writing.RowWriter`."""
 
     is_full: Final = False
 
-    def __init__(self, env: Env, stats: Stats, source: SystemSource, form: str) -> None:
+    def __init__(self, env: Env, stats: WriteStats, source: SystemTableSource, form: str) -> None:
         self._env = env
         self._stats = stats
         self._source = source
         self._form = form
-        self._write = source.declared.write or refuse_writes(source.name)
+        self._write = source.definition.write or refuse_writes(source.name)
 
     def require_permission(self) -> None:
         """Raises unless the query's user may write to the table."""
         self._source.require(self._env, "read")
         self._source.require(self._env, "write")
 
-    def write(self, key: bytes, decide: Decide, offered: Any = None, key_is_made: bool = False) -> None:
+    def write(self, key: bytes, decide: ComputeRow, offered: Any = None, is_key_generated: bool = False) -> None:
         """Computes and writes one row. Errors are counted in the result, except permission errors."""
         self.require_permission()
         stats = self._stats
         stats.was_used = True
-        tried = _Attempt(self, key_from_bytes(key), key, decide, key_is_made)
+        tried = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
         try:
-            if self._source.declared.changes_catalog:
+            if self._source.definition.changes_catalog:
                 self._env.data.change_catalog(tried.make, self._env.query)
             else:
                 tried.make(self._env.data.catalog, None)
             if tried.change is not None and tried.change.after is not None:
-                self._tell_feeds()
-                tried.stands = tried.change.after()
+                self._notify_feeds()
+                tried.result = tried.change.after()
         except ReqlPermissionError:
             raise
         except ReqlRuntimeError as error:
@@ -65,16 +65,16 @@ class SystemWriter:
             if stats.return_changes == ALWAYS_CHANGES:
                 stats.add_change({"old_val": tried.old, "new_val": tried.old, "error": error.message})
             return
-        self._tell_feeds()
-        old, new, stands = tried.old, tried.new, tried.stands
-        outcome = _outcome(old, None if stands is None else new)
+        self._notify_feeds()
+        old, new, result = tried.old, tried.new, tried.result
+        outcome = _outcome(old, None if result is None else new)
         stats.counts[outcome] += 1
-        if self._source.declared.is_noted and outcome in _CHANGES:
-            self._note(_CHANGES[outcome], key_from_bytes(key))
+        if self._source.definition.is_audited and outcome in _CHANGES:
+            self._audit(_CHANGES[outcome], key_from_bytes(key))
         if stats.return_changes == ALWAYS_CHANGES or (stats.return_changes and not order.equal(old, new)):
-            stats.add_change({"old_val": old, "new_val": stands})
+            stats.add_change({"old_val": old, "new_val": result})
 
-    def _note(self, change: str, name: Any) -> None:
+    def _audit(self, change: str, name: Any) -> None:
         """Records the change in the log. A failure is only logged, since the change is already done."""
         data: Any = self._env.data  # always the server's own, since readers and views do not write
         try:
@@ -85,26 +85,28 @@ class SystemWriter:
     def flush(self, is_last: bool = False) -> None:
         """Does nothing: changes are not buffered."""
 
-    def _tell_feeds(self) -> None:
+    def _notify_feeds(self) -> None:
         feeds = self._env.world.feeds
         if feeds is not None:
             feeds.poll()
             feeds.written(self._source.uuid)
 
 
-class _Attempt:
+class _RowWrite:
     """Turns one row change into effects. Must run with no concurrent catalog change."""
 
-    def __init__(self, writer: SystemWriter, datum: Any, key: bytes, decide: Decide, key_is_made: bool) -> None:
+    def __init__(
+        self, writer: SystemTableWriter, datum: Any, key: bytes, decide: ComputeRow, is_key_generated: bool
+    ) -> None:
         self._writer = writer
         self._datum = datum
         self._key = key
         self._decide = decide
-        self._key_is_made = key_is_made
+        self._key_is_made = is_key_generated
         self.old: Row | None = None
         self.new: Row | None = None
-        self.stands: Row | None = None
-        self.change: Change | None = None
+        self.result: Row | None = None
+        self.change: RowChange | None = None
 
     def make(self, catalog: Catalog, unused: Any) -> tuple[list[Effect], None]:
         writer = self._writer
@@ -113,16 +115,16 @@ class _Attempt:
         self.new = new = self._decide(old)
         if new is not None:
             check_row(source.primary_key, self._key, old, new)
-        self.change = change = Change(env, self._datum, old, new, self._key_is_made, writer._form, catalog, unused)
-        self.stands = writer._write(change)
+        self.change = change = RowChange(env, self._datum, old, new, self._key_is_made, writer._form, catalog, unused)
+        self.result = writer._write(change)
         return change.effects, None
 
 
-class WritableSource(SystemSource):
+class WritableSystemTableSource(SystemTableSource):
     """A system table source that also supports writes."""
 
-    def writer(self, env: Env, stats: Stats) -> SystemWriter:
-        return SystemWriter(env, stats, self, self._form)
+    def writer(self, env: Env, stats: WriteStats) -> SystemTableWriter:
+        return SystemTableWriter(env, stats, self, self._form)
 
 
 def _outcome(old: Any, new: Any) -> str:

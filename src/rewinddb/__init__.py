@@ -27,7 +27,7 @@ _DRIVER = "rethinkdb"
 _METHODS = "rewinddb.driver_methods"
 
 
-class _AfterDriver:
+class _DriverImportHook:
     """An import hook that adds the methods once the driver has been imported."""
 
     def find_spec(
@@ -50,13 +50,27 @@ class _AfterDriver:
         return spec
 
 
+class _MovedModules:
+    """An import hook for the module paths of released versions, consulted after the normal import has failed."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if not name.startswith("rewinddb."):
+            return None
+        from rewinddb.moved_modules import alias_spec
+
+        return alias_spec(name)
+
+
 def __getattr__(name: str) -> Any:
     if name in ("extend", "r"):
         return getattr(import_module(_METHODS), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
+sys.meta_path.append(_MovedModules())
 if _DRIVER in sys.modules:
     import_module(_METHODS)
 else:
-    sys.meta_path.insert(0, _AfterDriver())
+    sys.meta_path.insert(0, _DriverImportHook())

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-V2: Final = "sys/fs/cgroup"  # in cgroup v1, each controller has a subdirectory
+CGROUP_ROOT: Final = "sys/fs/cgroup"  # in cgroup v1, each controller has a subdirectory
 
 
-def groups_with(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path, bool]]:
+def cgroup_directories(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path, bool]]:
     """Yields (directory, is cgroup v1) for each group that may limit `controller` ("cpu" or "memory").
 
     Yields nothing on other operating systems. `root` is the root of the file system.
@@ -26,29 +26,29 @@ def groups_with(controller: str, root: Path = Path("/")) -> Iterator[tuple[Path,
         _, controllers, group = line.split(":", 2)
         if controllers and controller not in controllers.split(","):
             continue
-        top = root / V2 / controller if controllers else root / V2
-        folder = top / group.lstrip("/")
+        top = root / CGROUP_ROOT / controller if controllers else root / CGROUP_ROOT
+        directory = top / group.lstrip("/")
         while True:  # a container sees its own group as the top
-            yield folder, bool(controllers)
-            if folder == top or top not in folder.parents:
+            yield directory, bool(controllers)
+            if directory == top or top not in directory.parents:
                 break
-            folder = folder.parent
+            directory = directory.parent
 
 
 def core_count(root: Path = Path("/")) -> int:
     """The number of cores available to this process, given its CPU affinity and cgroup quotas."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    quotas = [_quota(folder, is_v1) for folder, is_v1 in groups_with("cpu", root)]
+    quotas = [_quota(directory, is_v1) for directory, is_v1 in cgroup_directories("cpu", root)]
     return max(1, min([cores, *(quota for quota in quotas if quota is not None)]))
 
 
-def _quota(folder: Path, is_v1: bool) -> int | None:
+def _quota(directory: Path, is_v1: bool) -> int | None:
     """A cgroup's CPU quota in whole cores, or None if it is unlimited."""
     try:
         if is_v1:
-            allowed, period = ((folder / name).read_text() for name in ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
+            allowed, period = ((directory / name).read_text() for name in ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
         else:
-            allowed, period = (folder / "cpu.max").read_text().split()
+            allowed, period = (directory / "cpu.max").read_text().split()
     except OSError:
         return None
     return int(allowed) // int(period) if allowed.strip().isdigit() else None  # "max" or -1: no limit

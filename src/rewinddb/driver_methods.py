@@ -31,43 +31,43 @@ _SYSTEM = "rethinkdb"
 
 def _insert(table: str, row: Any) -> Any:
     """A query that inserts `row` into a system table and returns the resulting row, or raises the first error."""
-    return _inserted(r.db(_SYSTEM).table(table).insert(row, return_changes="always"))
+    return _inserted_row(r.db(_SYSTEM).table(table).insert(row, return_changes="always"))
 
 
-def _inserted(inserted: Any) -> Any:
+def _inserted_row(inserted: Any) -> Any:
     return inserted.do(
         lambda result: r.branch(result["errors"] > 0, r.error(result["first_error"]), result["changes"][0]["new_val"])
     )
 
 
-def _given(fields: dict[str, Any]) -> dict[str, Any]:
+def _without_none(fields: dict[str, Any]) -> dict[str, Any]:
     """Drops fields that are None, and strips the trailing underscore from names such as `as_`."""
     return {name.removesuffix("_"): value for name, value in fields.items() if value is not None}
 
 
-def _of_database(database: Any) -> Any:
+def _database_name(database: Any) -> Any:
     return database.config()["name"]
 
 
-def _of_table(table: Any) -> Any:
+def _table_name(table: Any) -> Any:
     return table.config().do(lambda config: config["db"] + "." + config["name"])
 
 
 def _backup_database(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
     """Backs up a database and returns its row in `backups`. `fields`: vault, vaults, hold, max_bytes_per_s."""
-    asked = _given({"name": name, "wait": wait, **fields})
-    return _of_database(self).do(lambda database: _insert("backups", r.expr(asked).merge({"databases": [database]})))
+    asked = _without_none({"name": name, "wait": wait, **fields})
+    return _database_name(self).do(lambda database: _insert("backups", r.expr(asked).merge({"databases": [database]})))
 
 
 def _backup_table(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
     """Backs up a table. Takes the same arguments as for a database."""
-    asked = _given({"name": name, "wait": wait, **fields})
-    return _of_table(self).do(lambda table: _insert("backups", r.expr(asked).merge({"tables": [table]})))
+    asked = _without_none({"name": name, "wait": wait, **fields})
+    return _table_name(self).do(lambda table: _insert("backups", r.expr(asked).merge({"tables": [table]})))
 
 
 def _backup_all(name: str | None = None, wait: bool = True, **fields: Any) -> Any:
     """Backs up the whole server. Takes the same arguments as for a database."""
-    return _insert("backups", _given({"name": name, "wait": wait, **fields}))
+    return _insert("backups", _without_none({"name": name, "wait": wait, **fields}))
 
 
 def _successful() -> Any:
@@ -77,10 +77,10 @@ def _successful() -> Any:
 
 def _backups_of_database(self: Any) -> Any:
     """The successful backups that hold the database, newest first."""
-    return _of_database(self).do(lambda database: _holding_database(database))
+    return _database_name(self).do(lambda database: _backups_with_database(database))
 
 
-def _holding_database(database: Any) -> Any:
+def _backups_with_database(database: Any) -> Any:
     return _successful().filter(
         lambda row: (row["databases"] + row["tables"]).is_empty() | row["databases"].contains(database)
     )
@@ -88,7 +88,7 @@ def _holding_database(database: Any) -> Any:
 
 def _backups_of_table(self: Any) -> Any:
     """The successful backups that hold the table, newest first."""
-    return _of_table(self).do(
+    return _table_name(self).do(
         lambda table: _successful().filter(
             lambda row: (
                 (row["databases"] + row["tables"]).is_empty()
@@ -128,29 +128,29 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
         to: The recovery target: "latest", "index:N", a time or "image:NAME". Defaults to the newest backup.
         fields: Other fields of the `restores` table, such as vault, as_ and key.
     """
-    asked = _given({"to": to, "wait": wait, **fields})
+    asked = _without_none({"to": to, "wait": wait, **fields})
 
     def restore(database: Any) -> Any:
         row = r.expr(asked).merge({"databases": [database]})
-        return _insert("restores", row if to is not None else row.merge(_newest(_holding_database(database))))
+        return _insert("restores", row if to is not None else row.merge(_newest(_backups_with_database(database))))
 
-    return _of_database(self).do(restore)
+    return _database_name(self).do(restore)
 
 
 def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) -> Any:
     """Restores an existing table, like a database. To restore a dropped table, go through its database."""
-    asked = _given({"to": to, "wait": wait, **fields})
+    asked = _without_none({"to": to, "wait": wait, **fields})
 
     def restore(table: Any) -> Any:
         row = r.expr(asked).merge({"tables": [table]})
         return _insert("restores", row if to is not None else row.merge(_newest(_backups_of_table(self))))
 
-    return _of_table(self).do(restore)
+    return _table_name(self).do(restore)
 
 
 def _restore_all(to: Any = "latest", wait: bool = True, **fields: Any) -> Any:
     """Restores everything in a vault, to the latest state or to the recovery target `to`."""
-    return _insert("restores", _given({"to": to, "wait": wait, **fields}))
+    return _insert("restores", _without_none({"to": to, "wait": wait, **fields}))
 
 
 def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
@@ -158,7 +158,7 @@ def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
 
     fields: those of the table `undos`, such as dry_run, into, overwrite, delta, table, keys.
     """
-    return _insert("undos", _given({"queries": list(queries), "wait": wait, **fields}))
+    return _insert("undos", _without_none({"queries": list(queries), "wait": wait, **fields}))
 
 
 def _branches() -> Any:
@@ -176,20 +176,20 @@ def _branch_create(name: str, prepare: Sequence[Any] = (), **fields: Any) -> Any
     row = {"name": name, **{field.removesuffix("_"): value for field, value in fields.items()}}
     if prepare:
         row["prepare"] = ReQLEncoder().encode([[f"query {at}", query] for at, query in enumerate(prepare, 1)])
-    return _inserted(_branches().insert(row, return_changes="always"))
+    return _inserted_row(_branches().insert(row, return_changes="always"))
 
 
 def _branch_reset(name: str) -> Any:
     """Recreates a branch, keeping its port and passwords, and returns its row."""
-    return _done(_branches().get(name).update({"reset": True}, return_changes="always"), name, "new_val")
+    return _changed_row(_branches().get(name).update({"reset": True}, return_changes="always"), name, "new_val")
 
 
 def _branch_drop(name: str) -> Any:
     """Drops a branch, even if clients are connected, and returns its last row."""
-    return _done(_branches().get(name).delete(return_changes="always"), name, "old_val")
+    return _changed_row(_branches().get(name).delete(return_changes="always"), name, "old_val")
 
 
-def _done(changed: Any, name: str, which: str) -> Any:
+def _changed_row(changed: Any, name: str, which: str) -> Any:
     """A query that returns the changed branch's row, or raises the error."""
     return changed.do(
         lambda result: r.branch(
@@ -222,10 +222,10 @@ def extend() -> None:
     }
     for name, function_of_all in whole.items():
         setattr(RethinkDB, name, staticmethod(function_of_all))
-    _send_all_passwords()
+    _allow_unicode_passwords()
 
 
-def _send_all_passwords() -> None:
+def _allow_unicode_passwords() -> None:
     """Patches the driver, which supports only Latin-1 passwords, to send all others as UTF-8."""
     begin = HandshakeV1_0.__init__
     if getattr(begin, "sends_all_passwords", False):

@@ -19,25 +19,25 @@ from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.server")
 
-WANTED: Final = 65_536  # the limit set by deploy/rewinddb.service
-LEAST: Final = 128
-MANY: Final = 16_384  # from this limit on, the engine keeps all its files open, saving a lookup per read
-ROWS_SHARE: Final = 4  # 1/N of the limit is reserved for the storage engine
-OTHERS: Final = 32  # reserved for the log, backups, child processes and cluster connections,
-OTHERS_SHARE: Final = 16  # plus 1/N of the limit
+TARGET_LIMIT: Final = 65_536  # the limit set by deploy/rewinddb.service
+MIN_LIMIT: Final = 128
+KEEP_OPEN_LIMIT: Final = 16_384  # from this limit on, the engine keeps all its files open, saving a lookup per read
+ENGINE_SHARE: Final = 4  # 1/N of the limit is reserved for the storage engine
+RESERVED: Final = 32  # reserved for the log, backups, child processes and cluster connections,
+RESERVED_SHARE: Final = 16  # plus 1/N of the limit
 WARN_EVERY_S: Final = 60.0
 
 
-def allow_open_files() -> None:
+def raise_open_file_limit() -> None:
     """Raises the soft limit towards WANTED. Raises RewindError if the hard limit is too low.
 
     Shells and many service managers start programs with a soft limit of 1,024.
     """
     now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = WANTED if most == resource.RLIM_INFINITY else min(WANTED, most)
-    if wanted < LEAST:
+    wanted = TARGET_LIMIT if most == resource.RLIM_INFINITY else min(TARGET_LIMIT, most)
+    if wanted < MIN_LIMIT:
         raise RewindError(
-            f"This process may have only {wanted} open files, and needs {LEAST} at least.",
+            f"This process may have only {wanted} open files, and needs {MIN_LIMIT} at least.",
             "Raise the limit: `ulimit -n` in a shell, `LimitNOFILE` of a service, `--ulimit nofile` of a container.",
         )
     if now != resource.RLIM_INFINITY and now < wanted:
@@ -47,16 +47,16 @@ def allow_open_files() -> None:
 def limit() -> int:
     """The current soft limit on open files."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return WANTED if most == resource.RLIM_INFINITY else most
+    return TARGET_LIMIT if most == resource.RLIM_INFINITY else most
 
 
-def most_row_files(is_main: bool) -> int:
+def max_engine_files(is_main: bool) -> int:
     """How many files a storage engine may keep open, or -1 for all. `is_main` marks the server's main engine."""
     most = limit()
-    return -1 if most >= MANY else most // (ROWS_SHARE if is_main else OTHERS_SHARE)
+    return -1 if most >= KEEP_OPEN_LIMIT else most // (ENGINE_SHARE if is_main else RESERVED_SHARE)
 
 
-def _next_file() -> int:
+def _next_descriptor() -> int:
     try:
         handle = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
     except OSError as error:
@@ -67,18 +67,18 @@ def _next_file() -> int:
     return handle
 
 
-class Places:
+class DescriptorBudget:
     """Admission control for connections. Relies on each new file getting the lowest free descriptor number."""
 
-    def __init__(self, most_files: Callable[[], int] = limit, seconds: Callable[[], float] = time.monotonic) -> None:
-        self._most_files = most_files
+    def __init__(self, max_files: Callable[[], int] = limit, seconds: Callable[[], float] = time.monotonic) -> None:
+        self._max_files = max_files
         self._seconds = seconds
         self._warned_s: float | None = None
 
     def free(self) -> int:
         """The approximate number of further connections that can be accepted."""
-        most = self._most_files()
-        return most - most // ROWS_SHARE - OTHERS - most // OTHERS_SHARE - _next_file()
+        most = self._max_files()
+        return most - most // ENGINE_SHARE - RESERVED - most // RESERVED_SHARE - _next_descriptor()
 
     def refusal(self, number: int | None = None, is_member: bool = False) -> str | None:
         """The reason for refusing a new connection, or None.
@@ -87,10 +87,10 @@ class Places:
             number: The connection's descriptor, or None if it has none yet.
             is_member: The connection may be from another cluster member, which can use part of the reserve.
         """
-        most = self._most_files()
-        others = OTHERS + most // OTHERS_SHARE
-        kept = most // ROWS_SHARE + (others // 2 if is_member else others)
-        if (_next_file() if number is None else number) < most - kept:
+        most = self._max_files()
+        others = RESERVED + most // RESERVED_SHARE
+        kept = most // ENGINE_SHARE + (others // 2 if is_member else others)
+        if (_next_descriptor() if number is None else number) < most - kept:
             return None
         now_s = self._seconds()
         if self._warned_s is None or now_s - self._warned_s >= WARN_EVERY_S:
@@ -104,5 +104,5 @@ class Places:
         return f"Too many connections: the server may have only {most} open files."
 
 
-PLACES: Final = Places()
+DESCRIPTORS: Final = DescriptorBudget()
 """The instance for this process."""

@@ -17,9 +17,9 @@ from typing import Final
 _FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 """macOS only. Its `fsync` leaves data in the drive's cache, which a power loss discards."""
 
-_NOT_HERE: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # some network file systems support only `fsync`
+_UNSUPPORTED: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # some network file systems support only `fsync`
 
-_SLEEPLESS: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_BOOT_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """CLOCK_MONOTONIC stops during suspend on Linux, but not on macOS."""
 
 
@@ -32,7 +32,7 @@ def sync_file(
             control(handle, full_sync)
             return
         except OSError as error:
-            if error.errno not in _NOT_HERE:
+            if error.errno not in _UNSUPPORTED:
                 raise
     os.fsync(handle)
 
@@ -50,13 +50,13 @@ def sync_path(path: Path) -> None:
         os.close(handle)
 
 
-boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _SLEEPLESS)
+boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _BOOT_CLOCK)
 """Monotonic nanoseconds, including time suspended. Implemented in C, because every read calls it."""
 
 
 def boot_seconds() -> float:
     """`boot_ns` in seconds."""
-    return time.clock_gettime(_SLEEPLESS)
+    return time.clock_gettime(_BOOT_CLOCK)
 
 
 def boot_id(file: Path = Path("/proc/sys/kernel/random/boot_id")) -> str:

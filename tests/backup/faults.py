@@ -9,7 +9,7 @@ import errno
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.backup.stores.store import PART
+from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vaults.vault import Vault
 
 WRITES = ("write", "delete")
@@ -51,8 +51,8 @@ class FaultyStore:
                 raise Killed
             if kind == "half":
                 if name == "write":  # what an ended process leaves: never half an object under its name
-                    path, data, is_settled = args
-                    call(f"{path}{PART}half", data[: len(data) // 2], is_settled)
+                    path, data, sync_directory = args
+                    call(f"{path}{PARTIAL_MARKER}half", data[: len(data) // 2], sync_directory)
                 raise OSError("the connection was reset")
             result = call(*args, **kwargs)
             if kind == "after":

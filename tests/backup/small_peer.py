@@ -18,8 +18,8 @@ from rethinkdb.ast import ReQLEncoder
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.answers import ATOM, PARTIAL
-from tests.proxy.reql.conftest import SmallWorld
+from rewinddb.reql.responses import ATOM, PARTIAL
+from tests.reql.conftest import SmallWorld
 
 ADDRESS = "127.0.0.1"
 FOR_THE_DRIVER = ("json_decoder", "time_format", "binary_format")

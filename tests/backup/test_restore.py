@@ -9,28 +9,35 @@ from pathlib import Path
 import orjson
 import pytest
 
-from rewinddb.backup.past.rebuild import rebuild
-from rewinddb.backup.past.restore_plan import MAX_SHOWN, from_sound_image, hinting_at_other_images, plan_from
-from rewinddb.backup.past.sources import source_of
-from rewinddb.backup.vaults.plan import NoBaseImage, Stop, plan_restore
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.restore_plan import (
+    MAX_SHOWN,
+    plan_from_vault,
+    retry_with_older_image,
+    suggesting_workarounds,
+)
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint, plan_restore
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.timeline import parse_moment
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import look
+from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Effect, Kind
 from rewinddb.model.errors import Overloaded, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
-from tests.backup.past_history import SETTINGS, History, Model, random_history, rows_in
+from tests.backup.random_history import SETTINGS, History, Model, random_history, rows_in
 from tests.state_hash import state_hash
 
 
-def restored(vault: Vault, stop: Stop, folder: Path) -> tuple[int, Machine]:
-    contents = look(vault)
+def restored(vault: Vault, stop: StopPoint, folder: Path) -> tuple[int, Machine]:
+    contents = list_contents(vault)
     rebuilt = rebuild(
-        source_of(vault, plan_restore(contents.images, contents.slices, stop, contents.marks)), folder, lambda *_: None
+        vault_source(vault, plan_restore(contents.images, contents.segments, stop, contents.marks)),
+        folder,
+        lambda *_: None,
     )
     return rebuilt.log_index, Machine(RocksEngine(folder, SETTINGS))
 
@@ -52,20 +59,20 @@ def assert_equals(machine: Machine, model: Model) -> None:
 @pytest.mark.parametrize("seed", range(6))
 def test_every_kth_moment_equals_the_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     if seed % 3 == 0:  # as a long log has it: changes of many rows are applied in several turns
-        monkeypatch.setattr("rewinddb.backup.past.rebuild.MERGED_ROWS", 4)
+        monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
     history = random_history(tmp_path, vault, seed)
-    oldest = min(image.log_index for image in look(vault).images)
+    oldest = min(image.log_index for image in list_contents(vault).images)
     for index in range(oldest, history.last_index + 1, 23):
-        reached, machine = restored(vault, Stop(index=index), tmp_path / f"at{index}")
+        reached, machine = restored(vault, StopPoint(index=index), tmp_path / f"at{index}")
         assert reached == index
         assert_equals(machine, history.states[index])
         machine.close()
-    reached, machine = restored(vault, Stop(newest=True), tmp_path / "newest")
+    reached, machine = restored(vault, StopPoint(newest=True), tmp_path / "newest")
     assert state_hash(machine.store) == state_hash(history.machine.store)
     machine.close()
     with pytest.raises(NoBaseImage):
-        restored(vault, Stop(index=oldest - 1), tmp_path / "before")
+        restored(vault, StopPoint(index=oldest - 1), tmp_path / "before")
     history.close()
 
 
@@ -77,7 +84,7 @@ def test_numbers_of_dropped_tables_are_not_given_again(tmp_path: Path) -> None:
     history.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "orders", "id", {}), (int(Kind.DROP_TABLE), 7))
     history.image(vault)
     history.ship(vault)
-    _, machine = restored(vault, Stop(newest=True), tmp_path / "newest")
+    _, machine = restored(vault, StopPoint(newest=True), tmp_path / "newest")
     assert machine.catalog.next_id == history.machine.catalog.next_id == 8
     machine.close()
     history.close()
@@ -115,7 +122,7 @@ def test_a_ring_holds_in_every_moment(tmp_path: Path) -> None:
         history.write(*put(*{one, two, first, second, third}))
     history.ship(vault)
     for index in range(25, history.last_index + 1, 9):
-        _, machine = restored(vault, Stop(index=index), tmp_path / f"at{index}")
+        _, machine = restored(vault, StopPoint(index=index), tmp_path / f"at{index}")
         rows = {key: row for _, table in rows_in(machine) for key, row in table.items()}
         machine.close()
         assert_ring(rows, nodes)
@@ -137,10 +144,10 @@ def test_damage_is_named_where_it_leaves_no_image(tmp_path: Path) -> None:
     history = History(tmp_path / "server", random.Random(1))
     history.steps(5)
     name = history.image(vault)
-    assert plan_from(vault, parse_moment("latest", 0)).plan.image.image == name
+    assert plan_from_vault(vault, parse_recovery_target("latest", 0)).plan.image.image == name
     (tmp_path / "vault" / "images" / name / "manifest").write_bytes(b"nothing of the kind")
     with pytest.raises(NoBaseImage, match=f"since damaged: 1, first images/{name}/manifest"):
-        plan_from(vault, parse_moment("latest", 0))
+        plan_from_vault(vault, parse_recovery_target("latest", 0))
     history.close()
 
 
@@ -148,17 +155,17 @@ def test_after_damage_the_image_before_is_used_as_long_as_there_is_one(tmp_path:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3)
     history.ship(vault)
-    names = [image.image for image in look(vault).images]
+    names = [image.image for image in list_contents(vault).images]
     said: list[str] = []
 
     def restore(folder: str) -> tuple[str, int]:
         def work(planned):
-            with hinting_at_other_images(planned):
+            with suggesting_workarounds(planned):
                 return rebuild(planned.source, tmp_path / folder, lambda *_: None)
 
-        moment = parse_moment("latest", 0)
-        plan = partial(plan_from, vault, moment, None, (), None)
-        planned, rebuilt = from_sound_image(plan, work, said.append)
+        moment = parse_recovery_target("latest", 0)
+        plan = partial(plan_from_vault, vault, moment, None, (), None)
+        planned, rebuilt = retry_with_older_image(plan, work, said.append)
         return planned.plan.image.image, rebuilt.log_index
 
     assert len(names) > 2 and restore("0") == (names[-1], history.last_index) and said == []
@@ -186,7 +193,7 @@ def test_a_plan_says_what_is_left_aside_and_sums_up_a_long_log(tmp_path: Path) -
         history.ship(vault)
     second = history.image(vault)
     (tmp_path / "vault" / "images" / second / "manifest").write_bytes(b"nothing of the kind")
-    planned = plan_from(vault, parse_moment("latest", 0))
+    planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
     moment, image, log, *damaged = planned.describe()
     assert moment == "moment: latest" and first in image
     assert log.startswith(f"replay {len(planned.plan.replays)} slices of the log: entries ")
@@ -200,7 +207,7 @@ def test_a_plan_says_what_is_left_aside_and_sums_up_a_long_log(tmp_path: Path) -
 def test_a_restore_waits_where_the_engine_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 3)
-    write, stalls = RocksEngine.write, {0, *(image.log_index for image in look(vault).images)}
+    write, stalls = RocksEngine.write, {0, *(image.log_index for image in list_contents(vault).images)}
 
     def stalling(engine: RocksEngine, changes: WriteSet, applied_index: int) -> None:
         if applied_index not in stalls:
@@ -208,10 +215,10 @@ def test_a_restore_waits_where_the_engine_stalls(tmp_path: Path, monkeypatch: py
             raise Overloaded("the storage engine is behind with its compactions")
         write(engine, changes, applied_index)
 
-    monkeypatch.setattr("rewinddb.backup.past.rebuild.STALL_RETRY_S", 0)
+    monkeypatch.setattr("rewinddb.backup.recovery.rebuild.STALL_RETRY_S", 0)
     with monkeypatch.context() as patch:
         patch.setattr(RocksEngine, "write", stalling)
-        reached, machine = restored(vault, Stop(newest=True), tmp_path / "newest")
+        reached, machine = restored(vault, StopPoint(newest=True), tmp_path / "newest")
     assert reached == history.last_index in stalls
     assert state_hash(machine.store) == state_hash(history.machine.store)
     machine.close()

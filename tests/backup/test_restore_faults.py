@@ -9,21 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.past.rebuild import Chosen, rebuild
-from rewinddb.backup.past.restore_plan import hinting_at_other_images, plan_from
-from rewinddb.backup.past.sources import source_of
-from rewinddb.backup.past.survey import choose, survey
-from rewinddb.backup.selection import TableName
-from rewinddb.backup.vaults.plan import Stop, plan_restore
-from rewinddb.backup.vaults.timeline import parse_moment
+from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
+from rewinddb.backup.recovery.restore_plan import plan_from_vault, suggesting_workarounds
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.vaults.plan import StopPoint, plan_restore
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import look
+from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.storage.image import Image
+from rewinddb.model.selection import TableName
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.faults import READS, Fault, Killed, at_operation, make_faulty
-from tests.backup.past_history import SETTINGS, History, random_history, rows_in
+from tests.backup.random_history import SETTINGS, History, random_history, rows_in
 
 
 def nothing(*_: object) -> None:
@@ -71,9 +71,9 @@ def test_a_fault_at_any_read_leaves_nothing_of_a_whole_restore(tmp_path: Path, k
     history = random_history(tmp_path / "server", vault, 3, entries=120)
 
     def restore(faulty: Vault) -> None:
-        contents = look(faulty)
+        contents = list_contents(faulty)
         rebuild(
-            source_of(faulty, plan_restore(contents.images, contents.slices, Stop(index=history.last_index))),
+            vault_source(faulty, plan_restore(contents.images, contents.segments, StopPoint(index=history.last_index))),
             folder,
             nothing,
         )
@@ -90,12 +90,14 @@ def test_a_fault_at_any_read_leaves_nothing_of_a_restore_of_tables(tmp_path: Pat
     wanted = max(history.model.by_name(), key=lambda name: len(history.model.by_name()[name].rows))
 
     def restore(faulty: Vault) -> None:
-        contents = look(faulty)
-        source = source_of(faulty, plan_restore(contents.images, contents.slices, Stop(index=history.last_index)))
-        surveyed = survey(source)
-        [table] = choose(surveyed, [TableName(*wanted)])
-        rebuild(source, folder, nothing, Chosen(surveyed, [table]))
-        with Image(folder) as image:
+        contents = list_contents(faulty)
+        source = vault_source(
+            faulty, plan_restore(contents.images, contents.segments, StopPoint(index=history.last_index))
+        )
+        surveyed = scan_to_target(source)
+        [table] = select_tables(surveyed, [TableName(*wanted)])
+        rebuild(source, folder, nothing, TableSubset(surveyed, [table]))
+        with CheckpointReader(folder) as image:
             found = {key: row for block in image.blocks(table.table_id) for key, row in zip(*block[1:], strict=True)}
         assert found == history.model.by_name()[wanted].rows
 
@@ -124,14 +126,14 @@ def test_a_time_is_never_exceeded_whatever_the_clock_did(tmp_path: Path) -> None
         history.ship(vault)
         if stop < 130:
             history.image(vault)
-    contents = look(vault)
+    contents = list_contents(vault)
     times = {history.time_ms(index) + late for index in range(20, 131, 5) for late in (0, 500)}
     last_ms = history.time_ms(history.last_index)
     reached = set()
     for time_ms in sorted(time_ms for time_ms in times if time_ms <= last_ms):
-        plan = plan_restore(contents.images, contents.slices, Stop(time_ms=time_ms))
+        plan = plan_restore(contents.images, contents.segments, StopPoint(time_ms=time_ms))
         folder = tmp_path / f"at{time_ms}"
-        index = rebuild(source_of(vault, plan), folder, nothing).log_index
+        index = rebuild(vault_source(vault, plan), folder, nothing).log_index
         reached.add(index)
         assert history.time_ms(index) <= time_ms
         assert index == history.last_index or history.time_ms(index + 1) > time_ms
@@ -144,13 +146,13 @@ def test_a_damaged_image_is_no_dead_end(tmp_path: Path) -> None:
     """The image before and the log lead to the same moment, and whoever restores is told so."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3, entries=120)
-    planned = plan_from(vault, parse_moment("latest", 0))
+    planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
     damaged, [*_, older] = planned.plan.image, [i for i in planned.contents.images if i != planned.plan.image]
     block = next(block for table in damaged.tables for block in table.blocks)
     (tmp_path / "vault" / block.name).write_bytes(b"nothing")
-    with pytest.raises(UnfitArchive, match=f"damaged.*--image {older.image}"), hinting_at_other_images(planned):
-        rebuild(source_of(vault, planned.plan), tmp_path / "back", nothing)
-    again = plan_from(vault, parse_moment("latest", 0), older.image)
-    rebuild(source_of(vault, again.plan), tmp_path / "back", nothing)
+    with pytest.raises(UnfitArchive, match=f"damaged.*--image {older.image}"), suggesting_workarounds(planned):
+        rebuild(vault_source(vault, planned.plan), tmp_path / "back", nothing)
+    again = plan_from_vault(vault, parse_recovery_target("latest", 0), older.image)
+    rebuild(vault_source(vault, again.plan), tmp_path / "back", nothing)
     assert rows_at(tmp_path / "back") == {name: table.rows for name, table in history.model.by_name().items()}
     history.close()

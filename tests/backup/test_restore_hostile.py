@@ -19,17 +19,25 @@ import orjson
 import pytest
 import zstandard
 
-from rewinddb.backup.past.image_rows import VaultRows
-from rewinddb.backup.past.rebuild import Chosen, rebuild
-from rewinddb.backup.past.restore_jobs import bring_back
-from rewinddb.backup.past.row_chunks import chunks_of
-from rewinddb.backup.past.sources import Source, source_of
-from rewinddb.backup.past.survey import Survey, choose, survey
-from rewinddb.backup.vaults.manifest import Block, ImageManifest, LogSlice, SliceName, TableImage, encode, encode_slice
-from rewinddb.backup.vaults.plan import Stop, plan_restore
+from rewinddb.backup.recovery.image_rows import VaultRows
+from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
+from rewinddb.backup.recovery.restore_jobs import bring_back
+from rewinddb.backup.recovery.row_chunks import table_chunks
+from rewinddb.backup.recovery.sources import RestoreSource, vault_source
+from rewinddb.backup.recovery.target_scan import TargetScan, scan_to_target, select_tables
+from rewinddb.backup.vaults.manifest import (
+    ArchivedSegment,
+    ImageBlock,
+    ImageManifest,
+    SliceName,
+    TableImage,
+    encode,
+    encode_segment,
+)
+from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import MAGIC, NO_KEY, VERSION, ZSTD, _hash, digest
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import is_stored_as, look
+from rewinddb.backup.vaults.vault_contents import is_stored_as, list_contents
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.effect import encode as encode_batch
@@ -54,22 +62,22 @@ class Forge:
         self.folder = folder
         self.vault = Vault(f"file://{folder}/vault")
 
-    def block(self, name: str, content: bytes, rows: int = 1) -> Block:
+    def block(self, name: str, content: bytes, rows: int = 1) -> ImageBlock:
         sha256, size = self.vault.put(name, content)
-        return Block(name, rows, 10, size, sha256)
+        return ImageBlock(name, rows, 10, size, sha256)
 
     def image(self, *tables: TableImage, catalog: tuple[Any, ...] = (DATABASE, TABLE), **more: Any) -> None:
         manifest = ImageManifest("i", "c1", 5, 1, 5000, 0, 0, "test", (), catalog, tables, **more)
         self.vault.put("images/i/manifest", encode(manifest))
 
-    def table(self, *blocks: Block, **more: Any) -> TableImage:
+    def table(self, *blocks: ImageBlock, **more: Any) -> TableImage:
         table = TableImage(1, "t", "shop", "orders", sum(block.rows for block in blocks), 10, "0" * 64, blocks)
         return replace(table, **more)
 
     def log(self, *payloads: bytes, first: int = 6, cluster: str = "c1") -> None:
         entries = [(index, 1, 0, payload) for index, payload in enumerate(payloads, first)]
         name = SliceName(first, first + len(payloads) - 1, first * 1000, first * 1000)
-        self.vault.put(name.name, encode_slice(LogSlice(cluster, entries)))
+        self.vault.put(name.name, encode_segment(ArchivedSegment(cluster, entries)))
 
     def refused(self, *ways: Callable[[], None]) -> None:
         """All ways to bring rows back refuse it, and leave nothing."""
@@ -79,28 +87,28 @@ class Forge:
             assert {entry.name for entry in self.folder.iterdir()} <= {"vault"}
 
     def whole(self) -> None:
-        contents = look(self.vault)
-        plan = plan_restore(contents.images, contents.slices, Stop(newest=True))
-        rebuild(source_of(self.vault, plan), self.folder / "rows", no_progress)
+        contents = list_contents(self.vault)
+        plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True))
+        rebuild(vault_source(self.vault, plan), self.folder / "rows", no_progress)
 
     def part(self) -> None:
         source, surveyed, tables = self.chosen()
-        rebuild(source, self.folder / "rows", no_progress, Chosen(surveyed, tables))
+        rebuild(source, self.folder / "rows", no_progress, TableSubset(surveyed, tables))
 
     def pieces(self) -> None:
         source, surveyed, tables = self.chosen()
         scratch = self.folder / "scratch"
         try:
-            for _ in chunks_of(source, surveyed, tables, scratch, no_progress)[1]:
+            for _ in table_chunks(source, surveyed, tables, scratch, no_progress)[1]:
                 pass
         finally:
             rmtree(scratch, ignore_errors=True)
 
-    def chosen(self) -> tuple[Source, Survey, list[Table]]:
-        contents = look(self.vault)
-        source = source_of(self.vault, plan_restore(contents.images, contents.slices, Stop(newest=True)))
-        surveyed = survey(source)
-        tables = choose(surveyed, [])
+    def chosen(self) -> tuple[RestoreSource, TargetScan, list[Table]]:
+        contents = list_contents(self.vault)
+        source = vault_source(self.vault, plan_restore(contents.images, contents.segments, StopPoint(newest=True)))
+        surveyed = scan_to_target(source)
+        tables = select_tables(surveyed, [])
         if not tables:
             raise UnfitArchive("There is no table in it.")
         return source, surveyed, tables
@@ -120,7 +128,7 @@ class Line:
     def send_event(self, event: str, **fields: Any) -> None:
         self.pieces += event == "chunk"
 
-    def newest_order(self, timeout_s: float) -> dict[str, int]:
+    def latest_command(self, timeout_s: float) -> dict[str, int]:
         return {"taken": self.pieces}
 
 
@@ -147,7 +155,7 @@ def test_the_forge_makes_blocks_that_are_passed_on(forge: Forge) -> None:
 )
 def test_names_that_lead_elsewhere(forge: Forge, name: str) -> None:
     (forge.folder.parent / "x").write_bytes(b"outside")
-    forge.image(forge.table(Block(name, 1, 1, 1, digest(b"outside"))))
+    forge.image(forge.table(ImageBlock(name, 1, 1, 1, digest(b"outside"))))
     forge.refused()
 
 
@@ -186,7 +194,7 @@ def test_objects_that_would_fill_the_memory(forge: Forge) -> None:
         forge.vault.put_stored(name, stored)
         with pytest.raises(UnfitArchive):
             forge.vault.get(name)
-    forge.image(forge.table(Block("images/i/t/0", 1, 1, 1, digest(sealed("images/i/t/0", bytes(frame))))))
+    forge.image(forge.table(ImageBlock("images/i/t/0", 1, 1, 1, digest(sealed("images/i/t/0", bytes(frame))))))
     forge.refused()
 
 
@@ -240,7 +248,7 @@ def test_numbers_of_tables_that_no_key_can_hold(forge: Forge, table_id: int) -> 
 )
 def test_manifests_that_are_none(forge: Forge, text: bytes) -> None:
     forge.vault.put("images/i/manifest", text)
-    assert [name for name, _ in look(forge.vault).damaged] == ["images/i/manifest"]
+    assert [name for name, _ in list_contents(forge.vault).damaged] == ["images/i/manifest"]
     forge.refused()
 
 
@@ -286,10 +294,10 @@ def test_slices_that_are_not_what_their_names_say(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     name = SliceName(6, 7, 6000, 7000)
     for wrong in (
-        encode_slice(LogSlice("c1", [(6, 1, 0, good)])),
-        encode_slice(LogSlice("c1", [(6, 1, 0, good), (8, 1, 0, good)])),
-        encode_slice(LogSlice("c1", [(7, 1, 0, good), (6, 1, 0, good)])),
-        encode_slice(LogSlice("other", [(6, 1, 0, good), (7, 1, 0, good)])),
+        encode_segment(ArchivedSegment("c1", [(6, 1, 0, good)])),
+        encode_segment(ArchivedSegment("c1", [(6, 1, 0, good), (8, 1, 0, good)])),
+        encode_segment(ArchivedSegment("c1", [(7, 1, 0, good), (6, 1, 0, good)])),
+        encode_segment(ArchivedSegment("other", [(6, 1, 0, good), (7, 1, 0, good)])),
         msgspec.msgpack.encode({"format": 9, "cluster_id": "c1", "entries": []}),
         b"\x91" * 100_000,
         b"",
@@ -323,7 +331,7 @@ def test_only_the_manifest_that_was_written_vouches_for_its_rows(forge: Forge) -
     line = Line()
     bring_back({**job, "own_images": {"i": sha256}}, line)
     assert line.pieces == 1
-    [manifest] = look(forge.vault).images
+    [manifest] = list_contents(forge.vault).images
     assert is_stored_as(forge.vault, manifest, sha256)
     assert not is_stored_as(forge.vault, replace(manifest, log_index=6), sha256), "it was another when it was read"
 

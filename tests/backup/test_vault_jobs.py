@@ -7,19 +7,19 @@ import msgspec
 import pytest
 
 from rewinddb.backup import vault_jobs
-from rewinddb.backup.vaults.access import PlaceLost
-from rewinddb.backup.vaults.fence import Fence, OthersWrite, Sign
+from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.holds import hold, release
+from rewinddb.backup.vaults.lease import LeaseHeld, LeaseToken, WriterLease
 from rewinddb.backup.vaults.manifest import image_name
-from rewinddb.backup.vaults.plan import Mark
-from rewinddb.backup.vaults.plan_expiry import DAY_MS, StillRequired
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.retention import DAY_MS, StillRequired
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import look, mark_name
+from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
 from rewinddb.model.errors import UnfitArchive
-from tests.backup.past_history import History
-from tests.backup.small_vaults import new_vault, objects, put_image, put_slice
-from tests.backup.test_capture import server  # noqa: F401  (a fixture)
+from tests.backup.images.test_capture import server  # noqa: F401  (a fixture)
+from tests.backup.random_history import History
+from tests.backup.vault_kit import new_vault, objects, put_image, put_segment
 
 
 class Line:
@@ -35,7 +35,7 @@ class Line:
     def progress(self, what, rows, size):
         pass
 
-    def newest_order(self, timeout_s):
+    def latest_command(self, timeout_s):
         assert self.said, "an order is awaited before the vault was entered"
         return self._wanted
 
@@ -77,9 +77,9 @@ def test_an_image_that_cannot_be_held_is_no_backup(server, tmp_path, label, monk
         patched.setattr(vault_jobs.holds, "hold", lambda *_: (_ for _ in ()).throw(VaultUnavailable("It went away.")))
         with pytest.raises(VaultUnavailable, match="went away"):
             vault_jobs.capture(job_on(tmp_path / "vault", label), Line(wanted))
-    assert look(Vault(f"file://{tmp_path}/vault")).images == ()
+    assert list_contents(Vault(f"file://{tmp_path}/vault")).images == ()
     assert vault_jobs.capture(job_on(tmp_path / "vault", label), Line(wanted))["image"] == "one"
-    [image] = look(Vault(f"file://{tmp_path}/vault")).images
+    [image] = list_contents(Vault(f"file://{tmp_path}/vault")).images
     assert image.image == "one"
 
 
@@ -114,19 +114,19 @@ def test_what_was_written_in_the_place_of_a_vault_is_no_backup(server, tmp_path,
     order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
 
     class Unmounting(Line):
-        def newest_order(self, timeout_s):
+        def latest_command(self, timeout_s):
             (tmp_path / "vault").rename(tmp_path / "unmounted")
-            return super().newest_order(timeout_s)
+            return super().latest_command(timeout_s)
 
     line = Unmounting({"checkpoint": str(tmp_path / "checkpoint"), "order": order, "hold": False})
-    with pytest.raises(PlaceLost, match="mounted"):
+    with pytest.raises(VaultMissing, match="mounted"):
         vault_jobs.capture(job_on(tmp_path / "vault", label), line)
 
 
 def test_an_empty_mount_point_gets_no_copy(tmp_path, label):
     (tmp_path / "far").mkdir()
     far = {"vault": {"name": "far", "url": f"file://{tmp_path}/far"}, "is_known": True}
-    with pytest.raises(PlaceLost, match="mounted"):
+    with pytest.raises(VaultMissing, match="mounted"):
         vault_jobs.sync({**job_on(tmp_path / "vault"), "to": far}, Line())
     assert files(tmp_path / "far") == []
     vault_jobs.sync({**job_on(tmp_path / "vault"), "to": {**far, "is_known": False}}, Line())
@@ -168,7 +168,7 @@ class Steps(Line):
 
 
 def present(tmp_path):
-    return [image.image for image in look(Vault(f"file://{tmp_path}/vault")).images]
+    return [image.image for image in list_contents(Vault(f"file://{tmp_path}/vault")).images]
 
 
 def test_a_held_image_goes_only_once_it_is_released(tmp_path, job):
@@ -216,11 +216,11 @@ def test_nothing_is_changed_where_it_is_another_servers_turn(tmp_path, job, task
     other = tmp_path / "other"
     other.mkdir()
     (other / "lock").touch()
-    Fence(Vault(f"file://{tmp_path}/vault"), other, lambda *sign: None, pause=lambda seconds: None)._put_sign(
-        Sign(1, "a" * 16, 0)
+    WriterLease(Vault(f"file://{tmp_path}/vault"), other, lambda *sign: None, pause=lambda seconds: None)._put_sign(
+        LeaseToken(1, "a" * 16, 0)
     )
     before = files(tmp_path / "vault")
-    with pytest.raises(OthersWrite):
+    with pytest.raises(LeaseHeld):
         getattr(vault_jobs, task)(
             {**job, "images": present(tmp_path)[:1], "data_dir": str(tmp_path / "server")}, Steps()
         )
@@ -232,14 +232,14 @@ SMALL = {"vault": {"name": "main", "url": "memory://small"}, "cluster_id": "c1",
 
 def test_the_turn_is_that_of_the_cluster_whose_leader_gave_the_newest_sign(tmp_path):
     """Of the vault that is written to; an image is not even ordered without it."""
-    vault, sign = new_vault(), Sign(2, "a" * 16, 5)
+    vault, sign = new_vault(), LeaseToken(2, "a" * 16, 5)
     vault.put(sign.name, b"{}")
     Vault("memory://source").claim("c1", 1)
     copying = {"vault": {"name": "source", "url": "memory://source"}, "to": SMALL, "data_dir": str(tmp_path)}
     line = Line()
-    with pytest.raises(OthersWrite):
+    with pytest.raises(LeaseHeld):
         vault_jobs.capture({**SMALL, "data_dir": str(tmp_path)}, line)
-    with pytest.raises(OthersWrite):
+    with pytest.raises(LeaseHeld):
         vault_jobs.sync(copying, line)
     assert line.said == []
     assert vault_jobs.sync({**copying, "sign": sign.name}, line)["objects"] == 0
@@ -253,7 +253,7 @@ def test_an_order_is_waited_for_however_long_and_a_new_vault_is_claimed(server, 
     order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1"}
     wanted = {"checkpoint": str(tmp_path / "checkpoint"), "order": {**order, "selection": ["shop"]}, "hold": False}
     line, orders = Line(), [wanted, None, None]
-    line.newest_order = lambda timeout_s: orders.pop()
+    line.latest_command = lambda timeout_s: orders.pop()
     done = vault_jobs.capture({**SMALL, "is_known": False}, line)
     assert vault.get("images/one/manifest", done["manifest_sha256"]) and done["selection"] == ["shop"]
     assert vault.label()["created_ms"] == 12_500 and vault.names("holds") == []
@@ -264,8 +264,8 @@ def test_jobs_tell_all_that_they_did():
     line = SimpleNamespace(step=lambda *step: told.append(step))
     for index in (10, 20, 30):
         put_image(vault, index)
-        put_slice(vault, index + 1, index + 10)
-    vault.put(mark_name(Mark(40, 9 * DAY_MS)), b"")
+        put_segment(vault, index + 1, index + 10)
+    vault.put(mark_name(IdleMark(40, 9 * DAY_MS)), b"")
     stored = objects(vault)
     vault.put("images/torn/manifest", b"")
     copied = vault_jobs.sync({**SMALL, "to": {"vault": {"name": "far", "url": "memory://far"}}}, line)
@@ -285,7 +285,7 @@ def test_jobs_tell_all_that_they_did():
         "kept": {"i30": "the newest 1 always stay", "i20": "the newest 2 are kept"},
         "dry_run": False,
     }
-    vault_jobs.steps_of(line)("orders", 1, 3)
+    vault_jobs.progress_reporter(line)("orders", 1, 3)
     assert told[-2:] == [("files", 2, 2), ("rows", 1, 3)]
 
 
@@ -300,4 +300,4 @@ def test_a_hold_is_of_one_image_that_is_there():
     for call in (hold, release):
         with pytest.raises(UnfitArchive, match="There is no image i3"):
             call(vault, "i3")
-    assert look(vault).held == {"i2"}
+    assert list_contents(vault).held == {"i2"}

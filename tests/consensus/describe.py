@@ -10,13 +10,13 @@ from rewinddb.consensus.messages import (
     NO_MEMBER,
     STORAGE,
     BadMessage,
-    Change,
     ChangeKind,
     ConfState,
     Entry,
     EntryKind,
     HardState,
     Kind,
+    MemberChange,
     Message,
     Snapshot,
     decode_conf_change,
@@ -68,9 +68,9 @@ CHANGE_LETTERS = {
 _LETTERS = {kind: letter for letter, kind in CHANGE_LETTERS.items()}
 
 
-def changes_of(text: str) -> tuple[Change, ...]:
+def changes_of(text: str) -> tuple[MemberChange, ...]:
     """`v1 l2 r3 u4`: make 1 a voter, 2 a learner, remove 3, update 4."""
-    return tuple(Change(CHANGE_LETTERS[word[0]], int(word[1:])) for word in text.split())
+    return tuple(MemberChange(CHANGE_LETTERS[word[0]], int(word[1:])) for word in text.split())
 
 
 def entry_text(entry: Entry) -> str:

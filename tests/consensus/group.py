@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import NoReturn
 
-from rewinddb.consensus.core import Config, RaftCore, Ready
+from rewinddb.consensus.core import RaftConfig, RaftCore, Ready
 from rewinddb.consensus.messages import (
     STORAGE,
     UNLIMITED,
@@ -35,7 +35,7 @@ from tests.consensus.describe import (
 from tests.consensus.transcript import Directive
 from tests.memory_storage import MemoryStorage
 
-BASE = Config(
+BASE = RaftConfig(
     1,
     election_ticks=3,
     heartbeat_ticks=1,
@@ -50,7 +50,7 @@ BASE = Config(
     forward_proposals=True,
     step_down_on_removal=False,
     hold_votes_at_start=False,
-    dice=lambda sides: sides - 1,
+    rng=lambda sides: sides - 1,
 )
 """Every option off, and never an election that nobody asked for."""
 
@@ -84,7 +84,7 @@ class Member:
 
     core: RaftCore
     storage: HistoryStorage
-    config: Config
+    config: RaftConfig
     history: list[Snapshot]
     append_work: list[Work] = field(default_factory=list)
     apply_work: list[Work] = field(default_factory=list)

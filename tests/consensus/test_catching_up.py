@@ -6,10 +6,10 @@ import pytest
 
 from rewinddb.consensus.messages import ConfState, Kind, Message, Snapshot
 from rewinddb.consensus.raftlog import SnapshotUnavailable
-from tests.consensus.lone import Lone, of
+from tests.consensus.single_member import SingleMember, of
 
 
-def messages_until_equal(leader: Lone, follower: Lone) -> int:
+def messages_until_equal(leader: SingleMember, follower: SingleMember) -> int:
     """How many messages with entries, or the question where the logs agree, a leader sends until they do."""
     count, waiting = 0, leader.take()
     while waiting:
@@ -37,7 +37,7 @@ def messages_until_equal(leader: Lone, follower: Lone) -> int:
     ],
 )
 def test_a_long_end_that_differs_takes_a_few_messages(own: list[int], others: list[int]) -> None:
-    leader, follower = Lone(terms=own), Lone(terms=others, member_id=2)
+    leader, follower = SingleMember(terms=own), SingleMember(terms=others, member_id=2)
     while leader.core.raft_term < 6:
         leader.core.campaign()
         leader.settle()
@@ -46,7 +46,7 @@ def test_a_long_end_that_differs_takes_a_few_messages(own: list[int], others: li
     assert messages_until_equal(leader, follower) <= 6
 
 
-def talk(leader: Lone, follower: Lone, waiting: list[Message]) -> None:
+def talk(leader: SingleMember, follower: SingleMember, waiting: list[Message]) -> None:
     """Passes on what the two say to each other, until they have nothing more to say."""
     while waiting:
         message = waiting.pop(0)
@@ -60,7 +60,7 @@ def talk(leader: Lone, follower: Lone, waiting: list[Message]) -> None:
 @pytest.mark.parametrize("is_known", [True, False])
 def test_what_was_lost_on_the_way_is_sent_again(window: int, is_known: bool) -> None:
     """The answers to heartbeats make a leader try again, though its window of messages is full."""
-    leader, follower = Lone(max_inflight_messages=window, max_message_bytes=40), Lone(member_id=2)
+    leader, follower = SingleMember(max_inflight_messages=window, max_message_bytes=40), SingleMember(member_id=2)
     first = leader.lead()
     talk(leader, follower, first if is_known else [])
     for _ in range(5):
@@ -73,14 +73,14 @@ def test_what_was_lost_on_the_way_is_sent_again(window: int, is_known: bool) -> 
 
 
 def test_who_answers_late_learns_at_once_what_is_committed() -> None:
-    leader = Lone()
+    leader = SingleMember()
     leader.lead()
     leader.acknowledge([2])
     assert [message.commit for message in of(leader.acknowledge([3]), Kind.APPEND)] == [1]
 
 
 def test_where_no_snapshot_is_ready_a_member_waits_for_one() -> None:
-    leader = Lone(terms=[1] * 9)
+    leader = SingleMember(terms=[1] * 9)
     leader.lead(2)
     leader.acknowledge([2])
     leader.storage.compact(8)

@@ -9,16 +9,24 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rewinddb.consensus.confchange import BadConfChange, Changed, changed, enter_joint, leave_joint, restore, simple
-from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, ConfState, Transition
+from rewinddb.consensus.confchange import (
+    BadConfChange,
+    ChangeResult,
+    apply_change,
+    enter_joint,
+    leave_joint,
+    restore,
+    simple,
+)
+from rewinddb.consensus.messages import ChangeKind, ConfChange, ConfState, MemberChange, Transition
 from rewinddb.consensus.tracker import Membership, Progress, Tracker
-from tests.effort import examples
+from tests.example_counts import examples
 
-CHANGE = st.builds(Change, st.sampled_from(ChangeKind), st.integers(0, 6))
+CHANGE = st.builds(MemberChange, st.sampled_from(ChangeKind), st.integers(0, 6))
 STEP = st.tuples(st.sampled_from(["simple", "enter", "leave"]), st.lists(CHANGE, max_size=4), st.booleans())
 
 
-def change(tracker: Tracker, step: tuple[str, list[Change], bool]) -> Changed:
+def change(tracker: Tracker, step: tuple[str, list[MemberChange], bool]) -> ChangeResult:
     name, changes, auto_leave = step
     if name == "simple":
         return simple(tracker, 10, changes)
@@ -42,9 +50,9 @@ def quorums(membership: Membership) -> list[frozenset[int]]:
 
 @settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
-def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[str, list[Change], bool]]) -> None:
+def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[str, list[MemberChange], bool]]) -> None:
     tracker = Tracker(10)
-    tracker = tracker.switched(*simple(tracker, 1, [Change(ChangeKind.ADD_VOTER, 1)]))
+    tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     for step in steps:
         with suppress(BadConfChange):
             before = tracker.membership
@@ -59,9 +67,9 @@ def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[s
 
 @settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
-def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[Change], bool]]) -> None:
+def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[MemberChange], bool]]) -> None:
     tracker = Tracker(10)
-    tracker = tracker.switched(*simple(tracker, 1, [Change(ChangeKind.ADD_VOTER, 1)]))
+    tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     for step in steps:
         with suppress(BadConfChange):
             tracker = tracker.switched(*change(tracker, step))
@@ -74,11 +82,11 @@ def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[Change]
 
 @settings(max_examples=examples(200))
 @given(st.lists(CHANGE, max_size=5))
-def test_a_joint_change_comes_to_what_its_changes_say(changes: list[Change]) -> None:
+def test_a_joint_change_comes_to_what_its_changes_say(changes: list[MemberChange]) -> None:
     """Entered and left, it ends with the same voters as the changes made one by one in a plain set."""
     tracker = Tracker(10)
     for member in (1, 2, 3):
-        tracker = tracker.switched(*simple(tracker, 1, [Change(ChangeKind.ADD_VOTER, member)]))
+        tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, member)]))
     voters, learners = {1, 2, 3}, set[int]()
     for each in changes:
         if each.member_id and each.kind is not ChangeKind.UPDATE:
@@ -96,9 +104,9 @@ def test_a_joint_change_comes_to_what_its_changes_say(changes: list[Change]) -> 
 
 def test_a_change_touches_neither_the_tracker_nor_its_progress() -> None:
     tracker = Tracker(10)
-    tracker = tracker.switched(*simple(tracker, 1, [Change(ChangeKind.ADD_VOTER, 1)]))
+    tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     membership, progress = tracker.membership, dict(tracker.progress)
-    enter_joint(tracker, 10, [Change(ChangeKind.ADD_LEARNER, 1), Change(ChangeKind.ADD_VOTER, 2)], True)
+    enter_joint(tracker, 10, [MemberChange(ChangeKind.ADD_LEARNER, 1), MemberChange(ChangeKind.ADD_VOTER, 2)], True)
     assert (tracker.membership, tracker.progress) == (membership, progress)
     assert not tracker.progress[1].is_learner
 
@@ -114,7 +122,7 @@ def tracker_of(state: ConfState) -> Tracker:
 
 def change_of(text: str, transition: Transition = Transition.AUTO) -> ConfChange:
     """ "v4 r2": 4 becomes a voter, 2 is removed."""
-    return ConfChange(tuple(Change(KINDS[word[0]], int(word[1])) for word in text.split()), transition)
+    return ConfChange(tuple(MemberChange(KINDS[word[0]], int(word[1])) for word in text.split()), transition)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +149,7 @@ def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str)
     tracker = tracker_of(state)
     for known in tracker.progress.values():
         known.match, known.next = 7, 8
-    membership, progress = changed(tracker, 10, asked)
+    membership, progress = apply_change(tracker, 10, asked)
     assert str(membership) == after
     assert {member: (each.is_learner, each.match, each.next) for member, each in progress.items()} == {
         member: (member in membership.learners, *((7, 8) if member in tracker.progress else (0, 10)))
@@ -161,7 +169,7 @@ def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str)
 )
 def test_a_change_that_does_not_fit_is_refused(state: ConfState, asked: ConfChange, reason: str) -> None:
     with pytest.raises(BadConfChange, match=reason):
-        changed(tracker_of(state), 10, asked)
+        apply_change(tracker_of(state), 10, asked)
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from rewinddb.consensus.core import Config, Role
+from rewinddb.consensus.core import RaftConfig, Role
 from rewinddb.consensus.messages import (
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
@@ -14,6 +13,7 @@ from rewinddb.consensus.messages import (
     EntryKind,
     HardState,
     Kind,
+    MemberChange,
     Message,
     Snapshot,
     Transition,
@@ -22,28 +22,28 @@ from rewinddb.consensus.messages import (
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.tracker import Flow
 from rewinddb.model.errors import BadSetting, Corrupt, NotLeader, Overloaded
-from tests.consensus.lone import Lone, of
+from tests.consensus.single_member import SingleMember, of
 
-SAFE = Config(1)
+SAFE = RaftConfig(1)
 """RewindDB's own settings."""
 
 
 class TestPreVote:
     def test_a_member_that_was_cut_off_does_not_raise_its_term(self) -> None:
-        member = Lone(pre_vote=True)
+        member = SingleMember(pre_vote=True)
         for _ in range(5):
             sent = member.tick(member.core.election_timeout)
             assert {message.kind for message in sent} == {Kind.PRE_VOTE}
         assert (member.core.raft_term, member.core.vote) == (0, 0)
 
     def test_with_a_majority_behind_it_the_real_election_follows(self) -> None:
-        member = Lone(pre_vote=True)
+        member = SingleMember(pre_vote=True)
         member.tick(member.core.election_timeout)
         sent = member.tell(Kind.PRE_VOTE_REPLY, 2, 1)
         assert {(message.kind, message.raft_term) for message in sent} == {(Kind.VOTE, 1)}
 
     def test_asking_changes_nothing_at_who_is_asked(self) -> None:
-        member = Lone(pre_vote=True, hard_state=HardState(3, 2))
+        member = SingleMember(pre_vote=True, hard_state=HardState(3, 2))
         reply = member.tell(Kind.PRE_VOTE, 3, 4)[0]
         assert (reply.kind, reply.raft_term, reply.reject) == (Kind.PRE_VOTE_REPLY, 4, False)
         assert (member.core.raft_term, member.core.vote) == (3, 2)
@@ -51,7 +51,7 @@ class TestPreVote:
 
 class TestCheckQuorum:
     def test_a_leader_that_hears_of_no_quorum_steps_down(self) -> None:
-        member = Lone(check_quorum=True)
+        member = SingleMember(check_quorum=True)
         member.lead()
         member.acknowledge([2])
         member.tick(10)
@@ -62,7 +62,7 @@ class TestCheckQuorum:
         assert roles == [Role.FOLLOWER]
 
     def test_a_follower_of_a_living_leader_votes_for_nobody(self) -> None:
-        member = Lone(check_quorum=True)
+        member = SingleMember(check_quorum=True)
         member.tell(Kind.HEARTBEAT, 2, 1)
         assert not member.tell(Kind.VOTE, 3, 2)
         assert member.core.raft_term == 1
@@ -70,13 +70,13 @@ class TestCheckQuorum:
         assert of(member.tell(Kind.VOTE, 3, 2), Kind.VOTE_REPLY)
 
     def test_unless_the_leader_itself_hands_over(self) -> None:
-        member = Lone(check_quorum=True)
+        member = SingleMember(check_quorum=True)
         member.tell(Kind.HEARTBEAT, 2, 1)
         assert not of(member.tell(Kind.VOTE, 3, 2, context=b"transfer"), Kind.VOTE_REPLY)[0].reject
 
     def test_after_a_restart_no_vote_is_given_for_an_election_timeout(self) -> None:
         """What was promised to a leader's lease before the crash is forgotten."""
-        member = Lone(config=SAFE, hard_state=HardState(1))
+        member = SingleMember(config=SAFE, hard_state=HardState(1))
         assert not member.tell(Kind.VOTE, 3, 2)
         member.tick(9)
         assert not member.tell(Kind.VOTE, 3, 2)
@@ -85,15 +85,15 @@ class TestCheckQuorum:
 
     @pytest.mark.parametrize("lease_reads", [False, True])
     def test_or_the_follower_gives_it_up_which_no_lease_may_rely_on(self, lease_reads: bool) -> None:
-        member = Lone(check_quorum=True, lease_reads=lease_reads)
+        member = SingleMember(check_quorum=True, lease_reads=lease_reads)
         member.tell(Kind.HEARTBEAT, 2, 1)
         member.core.forget_leader()
         assert bool(of(member.tell(Kind.VOTE, 3, 2), Kind.VOTE_REPLY)) is not lease_reads
 
 
 class TestLease:
-    def lead(self) -> Lone:
-        member = Lone(config=SAFE)
+    def lead(self) -> SingleMember:
+        member = SingleMember(config=SAFE)
         while member.core.role is not Role.LEADER:
             member.core.campaign()
             member.settle()
@@ -141,7 +141,7 @@ class TestLease:
         assert not member.core.has_lease
 
     def test_a_group_of_one_always_has_it(self) -> None:
-        member = Lone(voters=(1,), config=SAFE)
+        member = SingleMember(voters=(1,), config=SAFE)
         member.core.campaign()
         member.settle()
         member.tick(100)
@@ -162,7 +162,7 @@ class TestLease:
 
 class TestReads:
     def test_a_read_waits_for_a_quorum_that_answers_a_later_heartbeat(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.core.read_index(b"read")
@@ -173,7 +173,7 @@ class TestReads:
         assert (state.index, state.context) == (1, b"read")
 
     def test_several_reads_share_one_heartbeat(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         for name in (b"a", b"b", b"c"):
@@ -183,7 +183,7 @@ class TestReads:
         assert [state.context for state in member.core.ready().read_states] == [b"a", b"b", b"c"]
 
     def test_an_answer_to_an_earlier_heartbeat_confirms_no_later_read(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.core.read_index(b"first")
@@ -201,7 +201,7 @@ class TestReads:
             earlier = later
 
     def test_a_read_before_the_first_commit_of_the_term_waits_for_it(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.core.read_index(b"early")
         assert not of(member.take(), Kind.HEARTBEAT)
@@ -209,16 +209,16 @@ class TestReads:
         assert heartbeat.context
 
     def test_it_goes_on_where_the_removal_of_a_member_commits_the_entry(self) -> None:
-        member = Lone(voters=(1, 2))
+        member = SingleMember(voters=(1, 2))
         member.lead()
         member.core.read_index(b"early")
         member.settle()
-        member.core.apply_conf_change(ConfChange((Change(ChangeKind.REMOVE, 2),)))
+        member.core.apply_conf_change(ConfChange((MemberChange(ChangeKind.REMOVE, 2),)))
         (state,) = member.core.ready().read_states
         assert (state.index, state.context) == (1, b"early")
 
     def test_also_in_a_group_of_one_whose_commit_index_on_disk_is_old(self) -> None:
-        member = Lone(voters=(1,), terms=[1, 1, 1], hard_state=HardState(1, 1, 1))
+        member = SingleMember(voters=(1,), terms=[1, 1, 1], hard_state=HardState(1, 1, 1))
         member.core.campaign()
         member.core.synced(member.core.ready())
         member.core.read_index(b"read")
@@ -230,7 +230,7 @@ class TestReads:
         assert state.index == 4
 
     def test_a_follower_passes_reads_on(self) -> None:
-        member = Lone()
+        member = SingleMember()
         with pytest.raises(NotLeader):
             member.core.read_index(b"read")
         member.tell(Kind.HEARTBEAT, 2, 1)
@@ -243,14 +243,14 @@ class TestReads:
 
     def test_an_answer_is_something_to_do(self) -> None:
         """Else the read would wait until something else happens."""
-        member = Lone()
+        member = SingleMember()
         member.tell(Kind.HEARTBEAT, 2, 1)
         assert not member.core.has_ready()
         member.core.step(Message(Kind.READ_INDEX_REPLY, 1, 2, 1, index=7, entries=[Entry(0, 0, data=b"read")]))
         assert member.core.has_ready()
 
     def test_a_read_of_another_member_is_answered_to_it(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         request = Message(Kind.READ_INDEX, 1, 3, entries=[Entry(0, 0, data=b"theirs")])
@@ -260,7 +260,7 @@ class TestReads:
         assert (reply.to, reply.index, reply.entries) == (3, 1, request.entries)
 
     def test_a_reply_with_a_position_never_given_out_confirms_no_later_read(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.tell(Kind.HEARTBEAT_REPLY, 2, 1, context=b"\xff" * 8)
@@ -268,7 +268,7 @@ class TestReads:
         assert not member.core.ready().read_states
 
     def test_under_a_lease_reads_are_answered_at_once(self) -> None:
-        member = Lone(check_quorum=True, lease_reads=True)
+        member = SingleMember(check_quorum=True, lease_reads=True)
         member.lead()
         member.acknowledge()
         member.tell(Kind.HEARTBEAT_REPLY, 2, 1, stamp=0)
@@ -276,7 +276,7 @@ class TestReads:
         assert [state.context for state in member.core.ready().read_states] == [b"read"]
 
     def test_without_one_they_go_the_long_way(self) -> None:
-        member = Lone(check_quorum=True, lease_reads=True)
+        member = SingleMember(check_quorum=True, lease_reads=True)
         member.lead()
         member.acknowledge()
         member.tick(9)
@@ -286,32 +286,32 @@ class TestReads:
 
 class TestHandOver:
     def test_a_member_with_the_whole_log_is_told_at_once(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.core.transfer_leadership(3)
         assert [message.to for message in of(member.take(), Kind.TIMEOUT_NOW)] == [3]
 
     def test_another_one_once_it_has_caught_up(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.core.transfer_leadership(3)
         assert not of(member.take(), Kind.TIMEOUT_NOW)
         assert of(member.acknowledge([3]), Kind.TIMEOUT_NOW)
 
     def test_meanwhile_nothing_is_proposed(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.core.transfer_leadership(3)
         with pytest.raises(NotLeader, match="handed over"):
             member.core.propose(b"x")
         with pytest.raises(NotLeader, match="handed over"):
-            member.core.propose_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4),)))
+            member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4),)))
         member.tick(10)
         assert member.core.propose(b"x") == 2
 
     def test_it_is_over_once_the_leader_takes_it_back_or_leads_anew(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.core.transfer_leadership(3)
         member.core.transfer_leadership(1)
@@ -322,14 +322,14 @@ class TestHandOver:
         assert member.core.propose(b"x") == member.core.last_index
 
     def test_learners_and_strangers_are_no_heirs(self) -> None:
-        member = Lone(voters=(1, 2), learners=(3,))
+        member = SingleMember(voters=(1, 2), learners=(3,))
         member.lead()
         for successor in (1, 3, 9):
             member.core.transfer_leadership(successor)
         assert member.core.transferee == 0
 
     def test_a_follower_passes_the_wish_on(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.core.transfer_leadership(3)
         assert not member.take()
         member.tell(Kind.HEARTBEAT, 2, 1)
@@ -338,17 +338,17 @@ class TestHandOver:
         assert (message.kind, message.to, message.sender) == (Kind.TRANSFER, 2, 3)
 
     def test_who_is_told_campaigns_without_asking_first(self) -> None:
-        member = Lone(pre_vote=True)
+        member = SingleMember(pre_vote=True)
         member.tell(Kind.HEARTBEAT, 2, 1)
         sent = member.tell(Kind.TIMEOUT_NOW, 2, 1)
         assert {(message.kind, message.context) for message in sent} == {(Kind.VOTE, b"transfer")}
         assert member.core.leader_id == 0
 
     def test_it_is_over_at_once_where_the_next_leader_is_removed(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
-        member.core.propose_conf_change(ConfChange((Change(ChangeKind.REMOVE, 3),)))
+        member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.REMOVE, 3),)))
         member.settle()
         member.core.transfer_leadership(3)
         with pytest.raises(NotLeader, match="handed over"):
@@ -359,7 +359,7 @@ class TestHandOver:
 
 class TestProposals:
     def test_only_a_leader_takes_them(self) -> None:
-        member = Lone()
+        member = SingleMember()
         with pytest.raises(NotLeader):
             member.core.propose(b"x")
         member.core.campaign()
@@ -367,18 +367,18 @@ class TestProposals:
             member.core.propose(b"x")
 
     def test_a_follower_may_pass_them_on(self) -> None:
-        member = Lone(forward_proposals=True)
+        member = SingleMember(forward_proposals=True)
         member.tell(Kind.HEARTBEAT, 2, 1)
         assert member.core.propose(b"x") == 0
         (message,) = member.take()
         assert (message.kind, message.to, message.entries[0].data) == (Kind.PROPOSE, 2, b"x")
 
     def test_a_peers_proposal_that_cannot_be_taken_is_dropped(self) -> None:
-        member = Lone()
+        member = SingleMember()
         assert not member.core.step(Message(Kind.PROPOSE, 1, 2, entries=[Entry(0, 0, data=b"x")]))
 
     def test_too_many_uncommitted_bytes_are_refused(self) -> None:
-        member = Lone(max_uncommitted_bytes=100)
+        member = SingleMember(max_uncommitted_bytes=100)
         member.lead()
         member.core.propose(b"x" * 1000)  # whatever its size, one may wait
         with pytest.raises(Overloaded, match="limit"):
@@ -388,22 +388,22 @@ class TestProposals:
         assert member.core.propose(b"y") == 3
 
     def test_one_that_a_follower_passed_on_is_taken(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         assert member.core.step(Message(Kind.PROPOSE, 1, 2, entries=[Entry(0, 0, data=b"theirs")]))
         member.acknowledge()
         assert member.applied[-1].data == b"theirs"
 
     def test_changes_of_members_count_too(self) -> None:
-        member = Lone(max_uncommitted_bytes=10)
+        member = SingleMember(max_uncommitted_bytes=10)
         member.lead()
         member.core.propose(bytes(10))
         with pytest.raises(Overloaded):
-            member.core.propose_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4),)))
+            member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4),)))
         assert member.core.last_index == 2
 
     def test_what_is_applied_makes_room_for_as_much(self) -> None:
-        member = Lone(max_uncommitted_bytes=100)
+        member = SingleMember(max_uncommitted_bytes=100)
         member.lead()
         member.core.propose(bytes(60))
         member.settle()
@@ -417,7 +417,7 @@ class TestProposals:
             member.core.propose(b"x")
 
     def test_what_a_lost_lead_left_uncommitted_does_not_count_in_the_next_one(self) -> None:
-        member = Lone(max_uncommitted_bytes=100)
+        member = SingleMember(max_uncommitted_bytes=100)
         member.lead()
         member.core.propose(bytes(90))
         member.settle()
@@ -426,7 +426,7 @@ class TestProposals:
         assert member.core.propose(bytes(90)) == member.core.last_index
 
     def test_proposals_of_one_turn_leave_in_one_message(self) -> None:
-        member = Lone(group_sends=True)
+        member = SingleMember(group_sends=True)
         member.lead()
         member.acknowledge()
         assert [member.core.propose(b"x") for _ in range(3)] == [2, 3, 4]
@@ -434,7 +434,7 @@ class TestProposals:
         assert [(message.to, len(message.entries)) for message in sent] == [(2, 3), (3, 3)]
 
     def test_without_grouping_each_leaves_alone(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         for _ in range(3):
@@ -444,10 +444,10 @@ class TestProposals:
 
 class TestMembership:
     def add(self, member_id: int) -> ConfChange:
-        return ConfChange((Change(ChangeKind.ADD_VOTER, member_id),))
+        return ConfChange((MemberChange(ChangeKind.ADD_VOTER, member_id),))
 
     def test_one_change_at_a_time(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         first = member.core.propose_conf_change(self.add(4))
@@ -458,11 +458,11 @@ class TestMembership:
         assert member.core.tracker.membership.voters == {1, 2, 3, 4}
 
     def test_a_joint_change_leaves_by_itself(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.core.propose_conf_change(
-            ConfChange((Change(ChangeKind.ADD_VOTER, 4), Change(ChangeKind.REMOVE, 3)), Transition.AUTO)
+            ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4), MemberChange(ChangeKind.REMOVE, 3)), Transition.AUTO)
         )
         member.acknowledge()
         assert member.core.tracker.membership.is_joint
@@ -470,14 +470,14 @@ class TestMembership:
         assert str(member.core.tracker.membership) == "voters=(1 2 4)"
 
     def test_what_does_not_fit_the_configuration_changes_nothing(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         leave = ConfChange(())
         member.core.propose_conf_change(leave)
         member.acknowledge()
         assert str(member.core.tracker.membership) == "voters=(1 2 3)"
-        changes = (Change(ChangeKind.ADD_VOTER, 4), Change(ChangeKind.REMOVE, 3))
+        changes = (MemberChange(ChangeKind.ADD_VOTER, 4), MemberChange(ChangeKind.REMOVE, 3))
         member.core.propose_conf_change(ConfChange(changes, Transition.JOINT_EXPLICIT))
         member.acknowledge()
         joint = str(member.core.tracker.membership)
@@ -489,10 +489,10 @@ class TestMembership:
         assert str(member.core.tracker.membership) == "voters=(1 2 4)"
 
     def test_a_leader_that_was_removed_takes_no_proposals(self) -> None:
-        member = Lone(step_down_on_removal=False)
+        member = SingleMember(step_down_on_removal=False)
         member.lead()
         member.acknowledge()
-        member.core.propose_conf_change(ConfChange((Change(ChangeKind.REMOVE, 1),)))
+        member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.REMOVE, 1),)))
         member.acknowledge()
         assert member.core.is_leader
         with pytest.raises(NotLeader, match="was removed"):
@@ -502,7 +502,7 @@ class TestMembership:
 
     def test_no_change_before_what_an_earlier_leader_left_is_applied(self) -> None:
         """It may hold a change, too."""
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.lead(2)
         early = member.core.propose_conf_change(self.add(4))
         member.acknowledge()
@@ -513,10 +513,12 @@ class TestMembership:
         assert member.core.tracker.membership.voters == {1, 2, 3, 4}
 
     def test_a_joint_change_that_ends_while_the_lead_is_handed_over_is_left_later(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
-        member.core.propose_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4), Change(ChangeKind.ADD_VOTER, 5))))
+        member.core.propose_conf_change(
+            ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4), MemberChange(ChangeKind.ADD_VOTER, 5)))
+        )
         member.settle()
         member.core.transfer_leadership(3)
         member.acknowledge([2])
@@ -528,7 +530,7 @@ class TestMembership:
         assert str(member.core.tracker.membership) == "voters=(1 2 3 4 5)"
 
     def test_a_new_member_has_time_to_answer(self) -> None:
-        member = Lone(voters=(1,), check_quorum=True)
+        member = SingleMember(voters=(1,), check_quorum=True)
         member.lead()
         member.tick(9)
         member.core.propose_conf_change(self.add(2))
@@ -539,10 +541,10 @@ class TestMembership:
         assert member.core.role is Role.LEADER
 
     def test_what_only_a_removed_member_held_up_is_committed_without_it(self) -> None:
-        member = Lone(voters=(1, 2, 3, 4))
+        member = SingleMember(voters=(1, 2, 3, 4))
         member.lead()
         member.acknowledge()
-        removal = member.core.propose_conf_change(ConfChange((Change(ChangeKind.REMOVE, 4),)))
+        removal = member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.REMOVE, 4),)))
         index = member.core.propose(b"x")
         member.acknowledge([2])
         assert member.core.log.committed < removal
@@ -550,10 +552,10 @@ class TestMembership:
         assert [entry.index for entry in member.applied[-2:]] == [removal, index]
 
     def test_a_leader_that_is_removed_steps_down(self) -> None:
-        member = Lone(step_down_on_removal=True)
+        member = SingleMember(step_down_on_removal=True)
         member.lead()
         member.acknowledge()
-        member.core.propose_conf_change(ConfChange((Change(ChangeKind.REMOVE, 1),)))
+        member.core.propose_conf_change(ConfChange((MemberChange(ChangeKind.REMOVE, 1),)))
         member.acknowledge()
         assert member.core.role is Role.FOLLOWER
         assert not member.core.is_promotable
@@ -565,7 +567,7 @@ class TestMembership:
         """However few entries are looked at in one step."""
         entries = [Entry(index, 1, data=b"x" * 20) for index in range(1, 7)]
         entries[change_at - 1] = Entry(change_at, 1, EntryKind.CONF_CHANGE_V2, encode_conf_change(self.add(4)))
-        member = Lone(hard_state=HardState(1), max_committed_bytes=70)
+        member = SingleMember(hard_state=HardState(1), max_committed_bytes=70)
         member.core.step(Message(Kind.APPEND, 1, 2, 1, entries=entries, commit=5))
         ready = member.core.ready()
         member.storage.append(ready.entries)
@@ -574,16 +576,16 @@ class TestMembership:
         assert member.core.role is role
 
     def test_learners_do_not_campaign_but_vote(self) -> None:
-        member = Lone(voters=(2, 3), learners=(1,))
+        member = SingleMember(voters=(2, 3), learners=(1,))
         member.tick(50)
         assert member.core.role is Role.FOLLOWER
         assert not member.tell(Kind.VOTE, 2, 1)[0].reject
 
 
 class TestSnapshots:
-    def far_behind(self) -> Lone:
+    def far_behind(self) -> SingleMember:
         """A leader whose log starts at 11, and a member that has nothing."""
-        member = Lone(terms=[1] * 10)
+        member = SingleMember(terms=[1] * 10)
         member.lead(2)
         member.acknowledge([2])
         member.storage.create_snapshot(10, member.core.tracker.membership.conf_state())
@@ -618,7 +620,7 @@ class TestSnapshots:
         assert [entry.index for message in sent for entry in message.entries] == [11]
 
     def test_who_is_silent_gets_one_once_it_answers(self) -> None:
-        member = Lone(terms=[1] * 10, check_quorum=True)
+        member = SingleMember(terms=[1] * 10, check_quorum=True)
         member.lead(2)
         member.acknowledge()
         for _ in range(2):
@@ -656,7 +658,7 @@ class TestSnapshots:
         assert of(member.tell(Kind.HEARTBEAT_REPLY, 3, 2), Kind.SNAPSHOT)
 
     def test_news_of_one_say_nothing_of_a_member_that_needs_none(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         for delivered in (True, False):
@@ -664,14 +666,14 @@ class TestSnapshots:
             assert member.core.tracker.progress[2].flow is Flow.REPLICATE
 
     def test_a_follower_starts_over_from_it(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         conf = member.core.tracker.membership.conf_state()
         (reply,) = member.tell(Kind.SNAPSHOT, 2, 3, snapshot=Snapshot(20, 2, conf))
         assert (reply.kind, reply.index) == (Kind.APPEND_REPLY, 20)
         assert (member.core.log.last_index, member.core.log.applied) == (20, 20)
 
     def test_one_is_taken_once_also_if_another_leader_comes_meanwhile(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         conf = member.core.tracker.membership.conf_state()
         member.core.step(Message(Kind.SNAPSHOT, 1, 2, 3, snapshot=Snapshot(20, 2, conf)))
         ready = member.core.ready()
@@ -686,13 +688,13 @@ class TestSnapshots:
         "conf", [ConfState((2, 3), (1,)), ConfState((2, 3), (), (1, 2, 3)), ConfState((1, 2), (), (2, 3))]
     )
     def test_whoever_is_in_the_group_takes_one(self, conf: ConfState) -> None:
-        member = Lone()
+        member = SingleMember()
         member.tell(Kind.SNAPSHOT, 2, 3, snapshot=Snapshot(20, 2, conf))
         assert member.core.log.last_index == 20
         assert member.core.tracker.membership.conf_state() == conf
 
     def test_an_old_one_changes_nothing(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.tell(Kind.HEARTBEAT, 2, 1, commit=3)
         conf = member.core.tracker.membership.conf_state()
         (reply,) = member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(2, 1, conf))
@@ -700,15 +702,15 @@ class TestSnapshots:
         assert member.log_terms() == [1, 1, 1]
 
     def test_one_that_the_log_already_has_only_commits(self) -> None:
-        member = Lone(terms=[1, 1, 1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1, 1, 1])
         conf = member.core.tracker.membership.conf_state()
         (reply,) = member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(4, 1, conf))
         assert (reply.index, [entry.index for entry in member.applied]) == (4, [1, 2, 3, 4])
         assert member.log_terms() == [1, 1, 1, 1, 1], "the entry behind it may be committed, too"
 
     def test_one_of_a_group_without_this_member_is_refused(self) -> None:
-        member = Lone(voters=(1, 2, 3), terms=[1, 1])
-        other = Lone(voters=(2, 3)).core.tracker.membership.conf_state()
+        member = SingleMember(voters=(1, 2, 3), terms=[1, 1])
+        other = SingleMember(voters=(2, 3)).core.tracker.membership.conf_state()
         (reply,) = member.tell(Kind.SNAPSHOT, 2, 3, snapshot=Snapshot(20, 2, other))
         assert reply.index == 0, "only what is committed is surely the same at the leader"
         assert member.log_terms() == [1, 1]
@@ -717,21 +719,21 @@ class TestSnapshots:
 class TestHostilePeers:
     @pytest.mark.parametrize("kind", [Kind.HUP, Kind.BEAT, Kind.UNREACHABLE, Kind.STORAGE_APPENDED])
     def test_what_only_this_server_may_say_is_dropped(self, kind: Kind) -> None:
-        member = Lone()
+        member = SingleMember()
         assert not member.core.step(Message(kind, 1, 2, 0, index=5))
         assert not member.take()
 
     def test_replies_of_strangers_are_dropped(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         assert not member.core.step(Message(Kind.APPEND_REPLY, 1, 9, 1, index=99))
 
     def test_a_commit_index_beyond_the_log_stops_the_member(self) -> None:
         with pytest.raises(Corrupt, match="committed, but this member's log ends"):
-            Lone().tell(Kind.HEARTBEAT, 2, 1, commit=5)
+            SingleMember().tell(Kind.HEARTBEAT, 2, 1, commit=5)
 
     def test_entries_over_committed_ones_stop_the_member(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.tell(Kind.HEARTBEAT, 2, 1, commit=2)
         member.tell(Kind.APPEND, 3, 2, index=0, entries=[Entry(1, 2), Entry(2, 2), Entry(3, 2)])
         assert member.log_terms() == [1, 1]
@@ -751,9 +753,9 @@ class TestHostilePeers:
 )
 def test_settings_that_contradict_each_other_are_refused(changes: dict[str, object], message: str) -> None:
     with pytest.raises(BadSetting, match=message):
-        Lone(**changes)  # type: ignore[arg-type]
+        SingleMember(**changes)  # type: ignore[arg-type]
 
 
 def test_a_commit_index_outside_the_log_is_found_at_start() -> None:
     with pytest.raises(Corrupt, match="outside the log"):
-        Lone(terms=[1], hard_state=HardState(1, 0, 5))
+        SingleMember(terms=[1], hard_state=HardState(1, 0, 5))

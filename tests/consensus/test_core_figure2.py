@@ -10,7 +10,7 @@ import pytest
 
 from rewinddb.consensus.core import Role
 from rewinddb.consensus.messages import Entry, HardState, Kind, Message
-from tests.consensus.lone import Lone, of
+from tests.consensus.single_member import SingleMember, of
 
 
 def entries(first: int, *terms: int) -> list[Entry]:
@@ -19,7 +19,7 @@ def entries(first: int, *terms: int) -> list[Entry]:
 
 class TestState:
     def test_current_term_and_vote_are_on_disk_before_a_vote_is_answered(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.core.step(Message(Kind.VOTE, 1, 2, 5))
         ready = member.core.ready()
         assert not of(ready.messages, Kind.VOTE_REPLY)
@@ -28,13 +28,13 @@ class TestState:
         assert [reply.to for reply in ready.messages_after_sync] == [2]
 
     def test_a_newer_term_is_written_though_nobody_waits_for_it(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.core.step(Message(Kind.HEARTBEAT, 1, 2, 5))
         ready = member.core.ready()
         assert (ready.hard_state, ready.must_sync, ready.is_only_commit) == (HardState(5), True, False)
 
     def test_log_entries_are_on_disk_before_they_are_acknowledged(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.core.step(Message(Kind.APPEND, 1, 2, 1, entries=entries(1, 1)))
         ready = member.core.ready()
         assert not of(ready.messages, Kind.APPEND_REPLY)
@@ -43,7 +43,7 @@ class TestState:
         assert [reply.index for reply in ready.messages_after_sync] == [1]
 
     def test_current_term_voted_for_and_log_survive_a_restart(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.tell(Kind.VOTE, 2, 3)
         member.tell(Kind.APPEND, 2, 3, entries=entries(1, 3))
         member.restart()
@@ -52,27 +52,27 @@ class TestState:
         assert refused[0].reject
 
     def test_current_term_starts_at_0_and_only_grows(self) -> None:
-        member = Lone()
+        member = SingleMember()
         assert member.core.raft_term == 0
         member.tell(Kind.HEARTBEAT, 2, 4)
         member.tell(Kind.HEARTBEAT, 3, 2)
         assert member.core.raft_term == 4
 
     def test_commit_index_starts_at_0_and_only_grows(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         assert member.core.log.committed == 0
         member.tell(Kind.HEARTBEAT, 2, 1, commit=3)
         member.tell(Kind.HEARTBEAT, 2, 1, commit=1)
         assert member.core.log.committed == 3
 
     def test_next_index_starts_behind_the_leaders_log_and_match_index_at_0(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.lead(2)
         progress = member.core.tracker.progress[2]
         assert (progress.match, progress.next) == (0, 3)
 
     def test_next_and_match_index_are_reinitialized_after_election(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead(1)
         member.acknowledge()
         assert member.core.tracker.progress[2].match == 1
@@ -84,37 +84,37 @@ class TestState:
 class TestAppendEntries:
     @pytest.mark.parametrize("check_quorum", [False, True])
     def test_1_reply_false_if_term_is_below_current_term(self, check_quorum: bool) -> None:
-        member = Lone(hard_state=HardState(5), check_quorum=check_quorum)
+        member = SingleMember(hard_state=HardState(5), check_quorum=check_quorum)
         replies = member.tell(Kind.APPEND, 2, 4, entries=entries(1, 4))
         assert member.log_terms() == []
         assert all(reply.raft_term == 5 for reply in replies)
         assert bool(replies) == check_quorum  # without these protections silence says no
 
     def test_2_reply_false_if_log_has_no_entry_at_prev_log_index_with_prev_log_term(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         for index, log_term in ((3, 1), (2, 2)):
             replies = member.tell(Kind.APPEND, 2, 3, index=index, log_term=log_term, entries=entries(index + 1, 3))
             assert replies[0].reject
         assert member.log_terms() == [1, 1]
 
     def test_3_a_conflicting_entry_and_all_that_follow_it_are_deleted(self) -> None:
-        member = Lone(terms=[1, 1, 2, 2])
+        member = SingleMember(terms=[1, 1, 2, 2])
         member.tell(Kind.APPEND, 2, 3, index=2, log_term=1, entries=entries(3, 3))
         assert member.log_terms() == [1, 1, 3]
 
     def test_4_new_entries_not_already_in_the_log_are_appended(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         reply = member.tell(Kind.APPEND, 2, 2, index=1, log_term=1, entries=entries(2, 1, 2, 2))[0]
         assert member.log_terms() == [1, 1, 2, 2]
         assert (reply.reject, reply.index) == (False, 4)
 
     def test_4_entries_already_in_the_log_do_not_cut_it(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.tell(Kind.APPEND, 2, 1, index=0, log_term=0, entries=entries(1, 1))
         assert member.log_terms() == [1, 1, 1]
 
     def test_5_commit_index_follows_leader_commit_up_to_the_last_new_entry(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.tell(Kind.APPEND, 2, 1, index=1, log_term=1, entries=entries(2, 1), commit=9)
         assert member.core.log.committed == 2
         member.tell(Kind.APPEND, 2, 1, index=2, log_term=1, entries=entries(3, 1, 1), commit=3)
@@ -123,21 +123,21 @@ class TestAppendEntries:
 
 class TestRequestVote:
     def test_1_reply_false_if_term_is_below_current_term(self) -> None:
-        member = Lone(hard_state=HardState(5))
+        member = SingleMember(hard_state=HardState(5))
         replies = member.tell(Kind.VOTE, 2, 4, index=9, log_term=9)
         assert all(reply.reject for reply in replies)
         assert member.core.vote == 0
 
     def test_2_grant_if_voted_for_nobody_and_the_log_is_up_to_date(self) -> None:
-        reply = Lone().tell(Kind.VOTE, 2, 1)[0]
+        reply = SingleMember().tell(Kind.VOTE, 2, 1)[0]
         assert (reply.kind, reply.reject, reply.raft_term) == (Kind.VOTE_REPLY, False, 1)
 
     def test_2_grant_again_to_the_same_candidate(self) -> None:
-        member = Lone()
+        member = SingleMember()
         assert [member.tell(Kind.VOTE, 2, 1)[0].reject for _ in range(2)] == [False, False]
 
     def test_2_one_vote_a_term(self) -> None:
-        member = Lone()
+        member = SingleMember()
         assert not member.tell(Kind.VOTE, 2, 1)[0].reject
         assert member.tell(Kind.VOTE, 3, 1)[0].reject
         assert not member.tell(Kind.VOTE, 3, 2)[0].reject
@@ -149,20 +149,20 @@ class TestRequestVote:
     def test_2_a_log_is_up_to_date_by_its_last_term_then_its_length(
         self, index: int, log_term: int, granted: bool
     ) -> None:
-        member = Lone(terms=[1, 2, 2])
+        member = SingleMember(terms=[1, 2, 2])
         assert member.tell(Kind.VOTE, 2, 4, index=index, log_term=log_term)[0].reject is not granted
 
 
 class TestAllServers:
     def test_committed_entries_are_applied_in_order(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.tell(Kind.HEARTBEAT, 2, 1, commit=2)
         member.tell(Kind.HEARTBEAT, 2, 1, commit=3)
         assert [entry.index for entry in member.applied] == [1, 2, 3]
 
     @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE, Role.LEADER])
     def test_a_higher_term_makes_a_follower_of_everyone(self, role: Role) -> None:
-        member = Lone()
+        member = SingleMember()
         if role is Role.CANDIDATE:
             member.core.campaign()
         elif role is Role.LEADER:
@@ -172,7 +172,7 @@ class TestAllServers:
         assert (member.core.role, member.core.raft_term, member.core.leader_id) == (Role.FOLLOWER, 9, 2)
 
     def test_a_higher_term_in_a_reply_counts_too(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.tell(Kind.APPEND_REPLY, 2, 9)
         assert (member.core.role, member.core.raft_term) == (Role.FOLLOWER, 9)
@@ -181,7 +181,7 @@ class TestAllServers:
 class TestCommitIndexOfHeartbeats:
     def test_it_is_no_more_than_the_member_is_known_to_have(self) -> None:
         """The end of its log may differ."""
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.lead(2)
         member.acknowledge([2])
         assert {m.to: m.commit for m in of(member.tick(), Kind.HEARTBEAT)} == {2: 3, 3: 0}
@@ -193,13 +193,13 @@ class TestCommitIndexOfHeartbeats:
 
 class TestFollowers:
     def test_answer_leaders_and_candidates(self) -> None:
-        member = Lone()
+        member = SingleMember()
         assert of(member.tell(Kind.VOTE, 2, 1), Kind.VOTE_REPLY)
         assert of(member.tell(Kind.APPEND, 2, 1), Kind.APPEND_REPLY)
         assert of(member.tell(Kind.HEARTBEAT, 2, 1), Kind.HEARTBEAT_REPLY)
 
     def test_become_candidate_when_the_election_timeout_passes_in_silence(self) -> None:
-        member = Lone()
+        member = SingleMember()
         timeout = member.core.election_timeout
         roles = []
         for ticks in (timeout - 1, 1):
@@ -209,7 +209,7 @@ class TestFollowers:
 
     @pytest.mark.parametrize("kind", [Kind.APPEND, Kind.HEARTBEAT, Kind.VOTE])
     def test_a_leader_or_a_granted_vote_restarts_the_timeout(self, kind: Kind) -> None:
-        member = Lone()
+        member = SingleMember()
         member.tell(kind, 2, 1)
         member.tick(member.core.election_timeout - 1)
         member.tell(kind, 2, 1)
@@ -217,14 +217,14 @@ class TestFollowers:
         assert member.core.role is Role.FOLLOWER
 
     def test_a_refused_vote_does_not_restart_the_timeout(self) -> None:
-        member = Lone(terms=[1], hard_state=HardState(1))
+        member = SingleMember(terms=[1], hard_state=HardState(1))
         member.tick(member.core.election_timeout - 1)
         assert member.tell(Kind.VOTE, 2, 1, index=0, log_term=0)[0].reject
         member.tick()
         assert member.core.role is Role.CANDIDATE
 
     def test_election_timeouts_are_drawn_anew_from_a_range(self) -> None:
-        member, drawn = Lone(), set()
+        member, drawn = SingleMember(), set()
         for term in range(1, 200):
             member.tell(Kind.HEARTBEAT, 2, term)
             drawn.add(member.core.election_timeout)
@@ -233,14 +233,14 @@ class TestFollowers:
 
 class TestCandidates:
     def test_increment_the_term_vote_for_oneself_reset_the_timer_ask_all_others(self) -> None:
-        member = Lone(voters=(1, 2, 3, 4, 5), terms=[1], hard_state=HardState(1))
+        member = SingleMember(voters=(1, 2, 3, 4, 5), terms=[1], hard_state=HardState(1))
         sent = member.tick(member.core.election_timeout)
         assert (member.core.raft_term, member.core.vote, member.core.election_elapsed) == (2, 1, 0)
         assert [message.to for message in sent] == [2, 3, 4, 5]
         assert {(m.kind, m.raft_term, m.index, m.log_term) for m in sent} == {(Kind.VOTE, 2, 1, 1)}
 
     def test_the_own_vote_counts_only_once_it_is_on_disk(self) -> None:
-        member = Lone(voters=(1,))
+        member = SingleMember(voters=(1,))
         member.core.campaign()
         ready = member.core.ready()
         roles = [member.core.role]
@@ -249,7 +249,7 @@ class TestCandidates:
 
     @pytest.mark.parametrize(("size", "grants", "leads"), [(3, 1, True), (3, 0, False), (5, 1, False), (5, 2, True)])
     def test_become_leader_with_the_votes_of_a_majority(self, size: int, grants: int, leads: bool) -> None:
-        member = Lone(voters=range(1, size + 1))
+        member = SingleMember(voters=range(1, size + 1))
         member.core.campaign()
         for sender in range(2, 2 + grants):
             member.tell(Kind.VOTE_REPLY, sender, 1)
@@ -257,20 +257,20 @@ class TestCandidates:
         assert (member.core.role is Role.LEADER) is leads
 
     def test_a_vote_counts_once(self) -> None:
-        member = Lone(voters=(1, 2, 3, 4, 5))
+        member = SingleMember(voters=(1, 2, 3, 4, 5))
         member.core.campaign()
         for _ in range(3):
             member.tell(Kind.VOTE_REPLY, 2, 1)
         assert member.core.role is Role.CANDIDATE
 
     def test_become_follower_when_a_new_leader_appends(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.core.campaign()
         member.tell(Kind.APPEND, 3, 1)
         assert (member.core.role, member.core.leader_id) == (Role.FOLLOWER, 3)
 
     def test_start_another_election_when_the_timeout_passes(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.tick(member.core.election_timeout)
         sent = member.tick(member.core.election_timeout)
         assert (member.core.role, member.core.raft_term) == (Role.CANDIDATE, 2)
@@ -279,16 +279,16 @@ class TestCandidates:
 
 class TestLeaders:
     def test_send_appends_at_once_upon_election(self) -> None:
-        sent = of(Lone().lead(), Kind.APPEND)
+        sent = of(SingleMember().lead(), Kind.APPEND)
         assert [message.to for message in sent] == [2, 3]
 
     def test_send_heartbeats_while_idle(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         assert [message.to for message in of(member.tick(), Kind.HEARTBEAT)] == [2, 3]
 
     def test_a_command_is_appended_to_the_own_log_and_applied_once_committed(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         index = member.core.propose(b"command")
@@ -299,21 +299,21 @@ class TestLeaders:
         assert (member.applied[-1].index, member.applied[-1].data) == (index, b"command")
 
     def test_entries_from_next_index_on_are_sent(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.lead(2)
         member.tell(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=1, log_term=1)
         sent = member.tell(Kind.APPEND_REPLY, 2, 2, index=1)
         assert [entry.index for entry in of(sent, Kind.APPEND)[0].entries] == [2, 3, 4]
 
     def test_success_updates_next_and_match_index(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.lead(2)
         member.tell(Kind.APPEND_REPLY, 2, 2, index=3)
         progress = member.core.tracker.progress[2]
         assert (progress.match, progress.next) == (3, 4)
 
     def test_inconsistency_decrements_next_index_and_retries(self) -> None:
-        member = Lone(terms=[1, 1, 1])
+        member = SingleMember(terms=[1, 1, 1])
         member.lead(2)
         sent = member.tell(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=2, log_term=1)
         retry = of(sent, Kind.APPEND)[0]
@@ -321,7 +321,7 @@ class TestLeaders:
         assert [entry.index for entry in retry.entries] == [3, 4]
 
     def test_an_index_of_the_own_term_is_committed_by_a_majority(self) -> None:
-        member = Lone(voters=(1, 2, 3, 4, 5))
+        member = SingleMember(voters=(1, 2, 3, 4, 5))
         member.lead()
         member.acknowledge([2])
         assert member.core.log.committed == 0
@@ -329,7 +329,7 @@ class TestLeaders:
         assert member.core.log.committed == 1
 
     def test_the_own_log_counts_only_once_it_is_on_disk(self) -> None:
-        member = Lone()
+        member = SingleMember()
         member.lead()
         member.acknowledge()
         member.core.propose(b"x")
@@ -341,7 +341,7 @@ class TestLeaders:
 
     def test_an_index_of_an_older_term_is_not_committed_by_counting(self) -> None:
         """Figure 8 of the paper: an entry that a majority has may still be replaced."""
-        member = Lone(terms=[1, 2])
+        member = SingleMember(terms=[1, 2])
         member.lead(3)
         for sender in (2, 3):
             member.tell(Kind.APPEND_REPLY, sender, 3, index=2)
@@ -350,7 +350,7 @@ class TestLeaders:
         assert member.core.log.committed == 3
 
     def test_a_leader_never_changes_its_own_log(self) -> None:
-        member = Lone(terms=[1, 1])
+        member = SingleMember(terms=[1, 1])
         member.lead(2)
         member.tell(Kind.APPEND, 2, 2, index=0, log_term=0, entries=entries(1, 2))
         assert member.log_terms() == [1, 1, 2]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from twisted.internet.defer import Deferred
 
+from rewinddb.consensus.flush_policy import SPACE_RETRY_S, FlushPolicy
 from rewinddb.consensus.flusher import Flusher
-from rewinddb.consensus.flushing import SPACE_RETRY_S, FlushPolicy
 from rewinddb.model.errors import NoSpace, RewindError
 
 
@@ -67,7 +67,7 @@ def test_a_flush_that_fails_releases_nothing(error: BaseException, told: list[ty
     flushes = Flushes()
     done = flushes.flusher.flush()
     flushes.begun[0].errback(error)
-    assert (done.called, flushes.flusher.under_way, flushes.released) == (True, None, [])
+    assert (done.called, flushes.flusher.in_progress, flushes.released) == (True, None, [])
     assert ([type(failure) for failure in flushes.failures], flushes.policy.durable_index) == (told, 5)
     assert flushes.policy.is_due(6, flushes.now + SPACE_RETRY_S) is not bool(told)
 

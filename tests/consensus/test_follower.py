@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from rewinddb.consensus.messages import (
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
@@ -16,13 +15,14 @@ from rewinddb.consensus.messages import (
     EntryKind,
     HardState,
     Kind,
+    MemberChange,
     Message,
     Snapshot,
     encode_conf_change,
 )
 from rewinddb.consensus.state import Role
 from rewinddb.model.errors import NotLeader
-from tests.consensus.lone import Lone
+from tests.consensus.single_member import SingleMember
 
 TERM = 7
 OF_A_LEADER: dict[Kind, tuple[dict[str, Any], Kind, dict[str, Any]]] = {  # its fields, the answer, and those of that
@@ -32,7 +32,7 @@ OF_A_LEADER: dict[Kind, tuple[dict[str, Any], Kind, dict[str, Any]]] = {  # its 
 }
 
 
-def ticks_with_messages(member: Lone, count: int) -> list[int]:
+def ticks_with_messages(member: SingleMember, count: int) -> list[int]:
     return [tick for tick in range(1, count + 1) if member.tick()]
 
 
@@ -41,7 +41,7 @@ def ticks_with_messages(member: Lone, count: int) -> list[int]:
 def test_each_word_of_a_leader_is_answered_with_its_stamp_and_begins_the_timeout_anew(
     kind: Kind, is_candidate: bool
 ) -> None:
-    member = Lone(terms=(1, 2, 3), hard_state=HardState(TERM - is_candidate), dice=lambda sides: 2)
+    member = SingleMember(terms=(1, 2, 3), hard_state=HardState(TERM - is_candidate), rng=lambda sides: 2)
     if is_candidate:
         member.core.campaign()
     member.tick(9)
@@ -64,7 +64,7 @@ def test_each_word_of_a_leader_is_answered_with_its_stamp_and_begins_the_timeout
 def test_entries_are_taken_or_it_is_said_where_the_logs_may_agree(
     index: int, log_term: int, answer: tuple[bool, int, int, int]
 ) -> None:
-    member = Lone(terms=(1, 1, 2, 4, 4), hard_state=HardState(TERM, 0, 2))
+    member = SingleMember(terms=(1, 1, 2, 4, 4), hard_state=HardState(TERM, 0, 2))
     (reply,) = member.tell(Kind.APPEND, 2, TERM, index=index, log_term=log_term, entries=[Entry(index + 1, TERM)])
     assert (reply.reject, reply.index, reply.hint, reply.log_term) == answer
 
@@ -72,7 +72,7 @@ def test_entries_are_taken_or_it_is_said_where_the_logs_may_agree(
 @pytest.mark.parametrize("snapshot", [None, *(Snapshot(index, 1, ConfState((1, 2))) for index in (2, 4, 5))])
 def test_a_snapshot_that_brings_nothing_new_is_answered_with_what_is_committed(snapshot: Snapshot | None) -> None:
     """What the log has behind that may differ from the leader's."""
-    member = Lone(terms=[1] * 7, hard_state=HardState(1, 0, 5))
+    member = SingleMember(terms=[1] * 7, hard_state=HardState(1, 0, 5))
     member.settle()
     member.storage.compact(4)
     (reply,) = member.tell(Kind.SNAPSHOT, 2, TERM, snapshot=snapshot)
@@ -81,14 +81,14 @@ def test_a_snapshot_that_brings_nothing_new_is_answered_with_what_is_committed(s
 
 def test_a_learner_votes_at_any_time_once_its_leader_is_silent() -> None:
     """It may have become a voter without knowing it."""
-    member = Lone(voters=(2, 3), learners=(1,), check_quorum=True)
+    member = SingleMember(voters=(2, 3), learners=(1,), check_quorum=True)
     member.tell(Kind.HEARTBEAT, 2, 1)
     member.tick(10)
     assert all(member.tick() == [] and member.tell(Kind.PRE_VOTE, 3, TERM) for _ in range(20))
 
 
 def test_after_a_snapshot_a_leader_keeps_to_its_window() -> None:
-    member = Lone(max_inflight_messages=2)
+    member = SingleMember(max_inflight_messages=2)
     member.tell(Kind.SNAPSHOT, 2, 1, snapshot=Snapshot(9, 1, ConfState((1, 2))))
     member.lead(2)
     member.acknowledge()
@@ -98,7 +98,7 @@ def test_after_a_snapshot_a_leader_keeps_to_its_window() -> None:
 
 
 def test_who_takes_a_snapshot_does_not_campaign_meanwhile() -> None:
-    member = Lone()
+    member = SingleMember()
     member.core.step(Message(Kind.SNAPSHOT, 1, 2, 1, snapshot=Snapshot(9, 1, ConfState((1, 2, 3)))))
     member.core.campaign()
     assert member.core.role is Role.FOLLOWER
@@ -107,14 +107,14 @@ def test_who_takes_a_snapshot_does_not_campaign_meanwhile() -> None:
 @pytest.mark.parametrize("kind", [Kind.PROPOSE, Kind.READ_INDEX])
 def test_what_is_for_the_leader_goes_to_it_in_the_name_of_who_asked_or_nowhere(kind: Kind) -> None:
     """It has no term, so it is good with whoever leads as it arrives."""
-    member, entries = Lone(forward_proposals=True), [Entry(0, 0, data=b"x")]
+    member, entries = SingleMember(forward_proposals=True), [Entry(0, 0, data=b"x")]
     assert member.tell(kind, 3, 0, entries=entries) == []
     member.tell(Kind.HEARTBEAT, 2, TERM)
     assert member.tell(kind, 3, 0, entries=entries) == [Message(kind, 2, 3, entries=entries)]
 
 
 def test_a_refused_proposal_names_the_leader() -> None:
-    member = Lone()
+    member = SingleMember()
     with pytest.raises(NotLeader, match="No leader is known"):
         member.core.propose(b"x")
     member.tell(Kind.HEARTBEAT, 2, TERM)
@@ -125,14 +125,14 @@ def test_a_refused_proposal_names_the_leader() -> None:
 
 @pytest.mark.parametrize("count", [0, 2])
 def test_an_answer_that_names_not_one_read_confirms_none(count: int) -> None:
-    member = Lone(hard_state=HardState(TERM))
+    member = SingleMember(hard_state=HardState(TERM))
     member.core.step(Message(Kind.READ_INDEX_REPLY, 1, 2, TERM, index=3, entries=[Entry(0, 0, data=b"read")] * count))
     assert not member.core.has_ready()
 
 
 def test_a_joint_configuration_is_left_by_the_leader_alone() -> None:
-    member = Lone()
-    joint = encode_conf_change(ConfChange(tuple(Change(ChangeKind.ADD_LEARNER, new) for new in (4, 5))))
+    member = SingleMember()
+    joint = encode_conf_change(ConfChange(tuple(MemberChange(ChangeKind.ADD_LEARNER, new) for new in (4, 5))))
     member.tell(Kind.APPEND, 2, TERM, entries=[Entry(1, TERM, EntryKind.CONF_CHANGE_V2, joint)], commit=1)
     assert (member.core.tracker.membership.is_joint, member.core.last_index) == (True, 1)
 
@@ -142,8 +142,12 @@ def test_a_joint_configuration_is_left_by_the_leader_alone() -> None:
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_all_voters_of_both_halves_are_asked_once_in_each_timeout_with_the_end_of_the_log(pre_vote: bool) -> None:
-    member = Lone(terms=(1, 4, 4), learners=(5,), hard_state=HardState(TERM), pre_vote=pre_vote, dice=lambda sides: 3)
-    member.core.apply_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4), Change(ChangeKind.REMOVE, 2))))
+    member = SingleMember(
+        terms=(1, 4, 4), learners=(5,), hard_state=HardState(TERM), pre_vote=pre_vote, rng=lambda sides: 3
+    )
+    member.core.apply_conf_change(
+        ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4), MemberChange(ChangeKind.REMOVE, 2)))
+    )
     kind = Kind.PRE_VOTE if pre_vote else Kind.VOTE
     assert member.tick(12) == []
     assert member.tick() == [Message(kind, to, 1, TERM + 1, log_term=4, index=3) for to in (2, 3, 4)]
@@ -152,7 +156,7 @@ def test_all_voters_of_both_halves_are_asked_once_in_each_timeout_with_the_end_o
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_the_votes_of_one_attempt_do_not_count_in_the_next(pre_vote: bool) -> None:
-    member = Lone(voters=(1, 2, 3, 4, 5), pre_vote=pre_vote)
+    member = SingleMember(voters=(1, 2, 3, 4, 5), pre_vote=pre_vote)
     for voter in (2, 3):
         member.core.campaign()
         asked = member.take()[0]
@@ -162,7 +166,7 @@ def test_the_votes_of_one_attempt_do_not_count_in_the_next(pre_vote: bool) -> No
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_who_is_refused_by_a_majority_follows_nobody_in_the_same_term(pre_vote: bool) -> None:
-    member = Lone(hard_state=HardState(TERM if pre_vote else TERM - 1), pre_vote=pre_vote)
+    member = SingleMember(hard_state=HardState(TERM if pre_vote else TERM - 1), pre_vote=pre_vote)
     member.core.campaign()
     roles = []
     for voter in (2, 3):
@@ -173,7 +177,7 @@ def test_who_is_refused_by_a_majority_follows_nobody_in_the_same_term(pre_vote: 
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_who_asks_for_votes_knows_no_leader(pre_vote: bool) -> None:
-    member = Lone(pre_vote=pre_vote)
+    member = SingleMember(pre_vote=pre_vote)
     member.tell(Kind.HEARTBEAT, 2, TERM)
     member.core.campaign()
     with pytest.raises(NotLeader):
@@ -181,21 +185,21 @@ def test_who_asks_for_votes_knows_no_leader(pre_vote: bool) -> None:
 
 
 def test_who_asks_first_and_is_refused_learns_the_newer_term() -> None:
-    member = Lone(pre_vote=True)
+    member = SingleMember(pre_vote=True)
     member.core.campaign()
     member.tell(Kind.PRE_VOTE_REPLY, 2, TERM, reject=True)
     assert (member.core.role, member.core.raft_term, member.core.leader_id) == (Role.FOLLOWER, TERM, 0)
 
 
 def test_who_knows_the_leader_of_a_term_gives_no_vote_in_it() -> None:
-    member = Lone()
+    member = SingleMember()
     member.tell(Kind.HEARTBEAT, 2, TERM)
     assert [member.tell(kind, 3, TERM)[0].reject for kind in (Kind.VOTE, Kind.PRE_VOTE)] == [True, True]
 
 
 @pytest.mark.parametrize(("kind", "left"), [(Kind.VOTE, 10), (Kind.PRE_VOTE, 4)])
 def test_a_vote_begins_the_timeout_anew_but_not_the_promise_of_one(kind: Kind, left: int) -> None:
-    member = Lone(hard_state=HardState(TERM), dice=lambda sides: 0)
+    member = SingleMember(hard_state=HardState(TERM), rng=lambda sides: 0)
     member.tick(6)
     assert not member.tell(kind, 3, TERM)[0].reject
     assert ticks_with_messages(member, 10) == [left]
@@ -216,7 +220,9 @@ def test_for_how_long_a_lease_may_hold_back_a_vote(
     kind: Kind, check_quorum: bool, holds: bool, has_run: bool, has_leader: bool, deaf_ticks: int
 ) -> None:
     state = HardState(1) if has_run else None
-    member = Lone(hard_state=state, check_quorum=check_quorum, hold_votes_at_start=holds, dice=lambda sides: sides - 1)
+    member = SingleMember(
+        hard_state=state, check_quorum=check_quorum, hold_votes_at_start=holds, rng=lambda sides: sides - 1
+    )
     if has_leader:
         member.tell(Kind.HEARTBEAT, 2, 1)
     ticks = 0
@@ -229,20 +235,20 @@ def test_for_how_long_a_lease_may_hold_back_a_vote(
 @pytest.mark.parametrize("kind", [Kind.APPEND, Kind.HEARTBEAT, Kind.VOTE])
 @pytest.mark.parametrize("setting", ["check_quorum", "pre_vote", "forward_proposals"])
 def test_a_leader_of_an_older_term_is_told_where_no_election_would_tell_it(kind: Kind, setting: str) -> None:
-    member = Lone(hard_state=HardState(TERM), **{setting: True})  # type: ignore[arg-type]
+    member = SingleMember(hard_state=HardState(TERM), **{setting: True})  # type: ignore[arg-type]
     is_told = kind is not Kind.VOTE and setting != "forward_proposals"
     assert member.tell(kind, 2, TERM - 1) == [Message(Kind.APPEND_REPLY, 2, 1, TERM)] * is_told
 
 
 def test_members_without_dice_draw_timeouts_of_their_own() -> None:
     """With the same ones they would split each vote."""
-    drawn = [ticks_with_messages(Lone(member_id=member_id), 150) for member_id in (1, 2, 3)]
+    drawn = [ticks_with_messages(SingleMember(member_id=member_id), 150) for member_id in (1, 2, 3)]
     assert len({tuple(ticks) for ticks in drawn}) == 3
 
 
 @pytest.mark.parametrize(("applied", "role"), [(0, Role.FOLLOWER), (1, Role.CANDIDATE)])
 def test_a_change_holds_back_an_election_only_until_it_is_applied(applied: int, role: Role) -> None:
-    member = Lone(hard_state=HardState(1))
+    member = SingleMember(hard_state=HardState(1))
     member.storage.append([Entry(1, 1, EntryKind.CONF_CHANGE_V2), Entry(2, 1)])
     member.storage.set_hard_state(HardState(1, 0, 2))
     member.config = replace(member.config, applied=applied)

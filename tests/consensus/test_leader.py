@@ -6,7 +6,6 @@ import pytest
 
 from rewinddb.consensus.messages import (
     STORAGE,
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
@@ -14,19 +13,20 @@ from rewinddb.consensus.messages import (
     EntryKind,
     HardState,
     Kind,
+    MemberChange,
     Message,
     encode_conf_change,
 )
 from rewinddb.consensus.state import Role
 from rewinddb.model.errors import Corrupt, NotLeader, Overloaded
-from tests.consensus.lone import Lone, of
+from tests.consensus.single_member import SingleMember, of
 
 TERM = 2
 
 
-def leading(**changes: object) -> Lone:
+def leading(**changes: object) -> SingleMember:
     """The leader of term 2, whose members have all of its log."""
-    leader = Lone(hard_state=HardState(TERM - 1), **changes)  # type: ignore[arg-type]
+    leader = SingleMember(hard_state=HardState(TERM - 1), **changes)  # type: ignore[arg-type]
     leader.lead(TERM)
     leader.acknowledge()
     return leader
@@ -37,21 +37,21 @@ def appends(sent: list[Message], to: int = 3) -> list[list[int]]:
     return [[entry.index for entry in message.entries] for message in of(sent, Kind.APPEND) if message.to == to]
 
 
-def propose(leader: Lone, count: int = 1, size: int = 10) -> list[Message]:
+def propose(leader: SingleMember, count: int = 1, size: int = 10) -> list[Message]:
     for _ in range(count):
         leader.core.propose(bytes(size))
     return leader.take()
 
 
 def change(kind: ChangeKind, member_id: int) -> ConfChange:
-    return ConfChange((Change(kind, member_id),))
+    return ConfChange((MemberChange(kind, member_id),))
 
 
 def entry_of(conf_change: ConfChange) -> Entry:
     return Entry(0, 0, EntryKind.CONF_CHANGE_V2, encode_conf_change(conf_change))
 
 
-def answered_reads(member: Lone) -> list[tuple[int, bytes]]:
+def answered_reads(member: SingleMember) -> list[tuple[int, bytes]]:
     return [(state.index, state.context) for state in member.core.ready().read_states]
 
 
@@ -111,7 +111,7 @@ class TestProposals:
         assert leader.core.last_index == 1 + sum(taken)
 
     def test_what_earlier_leaders_left_makes_no_room(self) -> None:
-        leader = Lone(terms=[1] * 10, max_uncommitted_bytes=20)
+        leader = SingleMember(terms=[1] * 10, max_uncommitted_bytes=20)
         leader.lead(TERM)
         propose(leader, size=5)
         leader.acknowledge()
@@ -219,7 +219,7 @@ class TestFlow:
         ]
 
     def test_who_is_elected_late_has_a_whole_timeout_to_hear_of_a_quorum_however_slow_its_disk(self) -> None:
-        leader = Lone(check_quorum=True)
+        leader = SingleMember(check_quorum=True)
         leader.core.campaign()
         leader.tick(9)
         leader.core.step(Message(Kind.VOTE_REPLY, 1, 2, 1))
@@ -236,9 +236,9 @@ class TestFlow:
 
 
 class TestSnapshots:
-    def sending(self) -> Lone:
+    def sending(self) -> SingleMember:
         """A leader whose log has 11 and 12, and whose snapshot of 10 is on its way to member 3."""
-        leader = Lone(terms=[1] * 10, max_message_bytes=1)
+        leader = SingleMember(terms=[1] * 10, max_message_bytes=1)
         leader.lead(TERM)
         propose(leader)
         leader.acknowledge([2])
@@ -267,7 +267,7 @@ class TestSnapshots:
         assert [message.kind for message in leader.tell(Kind.HEARTBEAT_REPLY, 3, TERM)] == [kind]
 
     def test_a_log_that_begins_late_without_one_is_damaged(self) -> None:
-        leader = Lone(terms=[1] * 10)
+        leader = SingleMember(terms=[1] * 10)
         leader.lead(TERM)
         leader.acknowledge([2])
         leader.storage.compact(10)
@@ -304,7 +304,7 @@ class TestHandOver:
 
 
 class TestLease:
-    def leased(self, voters: tuple[int, ...] = (1, 2, 3), **changes: object) -> tuple[Lone, list[int]]:
+    def leased(self, voters: tuple[int, ...] = (1, 2, 3), **changes: object) -> tuple[SingleMember, list[int]]:
         """A leader with a lease of 50, and its clock."""
         now = [1000]
         return leading(voters=voters, clock=lambda: now[0], lease=50, **{"check_quorum": True, **changes}), now
@@ -321,7 +321,7 @@ class TestLease:
         assert [leader.core.has_lease for now[0] in (1059, 1060)] == [True, False]
 
     def test_there_is_none_before_a_quorum_has_answered_however_young_the_clock(self) -> None:
-        leader = Lone(check_quorum=True)
+        leader = SingleMember(check_quorum=True)
         leader.lead()
         assert not leader.core.has_lease
 
@@ -385,14 +385,16 @@ class TestReads:
 
     def test_one_voter_does_not_confirm_alone_while_the_old_ones_count(self) -> None:
         leader = leading()
-        leader.core.apply_conf_change(ConfChange((Change(ChangeKind.REMOVE, 2), Change(ChangeKind.REMOVE, 3))))
+        leader.core.apply_conf_change(
+            ConfChange((MemberChange(ChangeKind.REMOVE, 2), MemberChange(ChangeKind.REMOVE, 3)))
+        )
         leader.core.read_index(b"read")
         assert answered_reads(leader) == []
         leader.core.apply_conf_change(ConfChange())
         assert answered_reads(leader) == [(1, b"read")]
 
     def test_one_that_came_early_is_answered_once(self) -> None:
-        leader = Lone(voters=(1, 2))
+        leader = SingleMember(voters=(1, 2))
         leader.lead(TERM)
         leader.core.step(Message(Kind.READ_INDEX, 1, 2, entries=[Entry(0, 0, data=b"early")]))
         context = of(leader.acknowledge(), Kind.HEARTBEAT)[0].context
@@ -403,7 +405,7 @@ class TestReads:
     @pytest.mark.parametrize("is_early", [False, True])
     def test_those_of_a_lost_lead_are_forgotten(self, is_early: bool) -> None:
         """What was committed as they came says nothing of what another leader has done."""
-        leader = Lone()
+        leader = SingleMember()
         leader.lead(TERM)
         if not is_early:
             leader.acknowledge()
@@ -427,7 +429,7 @@ class TestChanges:
         assert [(message.to, message.commit) for message in leader.take()] == [(2, 2), (3, 2)]
 
     def test_a_follower_that_applies_one_sends_nothing(self) -> None:
-        follower = Lone(terms=[1])
+        follower = SingleMember(terms=[1])
         follower.tell(Kind.HEARTBEAT, 2, TERM)
         assert follower.core.apply_conf_change(change(ChangeKind.ADD_VOTER, 4)) == ConfState((1, 2, 3, 4))
         assert follower.take() == []
@@ -439,7 +441,7 @@ class TestChanges:
 
     def test_a_joint_configuration_is_left_once_however_much_is_applied_meanwhile(self) -> None:
         leader = leading()
-        leader.core.propose_conf_change(ConfChange(tuple(Change(ChangeKind.ADD_LEARNER, new) for new in (4, 5))))
+        leader.core.propose_conf_change(ConfChange(tuple(MemberChange(ChangeKind.ADD_LEARNER, new) for new in (4, 5))))
         propose(leader, 2)
         for index in (2, 3, 4):
             leader.tell(Kind.APPEND_REPLY, 2, TERM, index=index)

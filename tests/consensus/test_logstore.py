@@ -12,22 +12,22 @@ from hypothesis import strategies as st
 from rewinddb.consensus import logstore
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
     Entry,
     EntryKind,
     HardState,
+    MemberChange,
     Snapshot,
     encode_conf_change,
     entries_bytes,
 )
 from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
-from rewinddb.wal import space
+from rewinddb.wal import disk_full
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
-from tests.effort import examples
+from tests.example_counts import examples
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 ALL = 1 << 40
@@ -75,7 +75,7 @@ appends = st.tuples(st.integers(0, 8), st.integers(1, 6), st.integers(0, 1), st.
 STEPS = st.sampled_from(["reopen", "let go", "release", "restart"])
 
 
-@mock.patch.object(logstore, "LET_GO_BYTES", 0)
+@mock.patch.object(logstore, "SINGLE_MEMBER_CACHE_BYTES", 0)
 @settings(max_examples=examples(60))
 @given(st.lists(st.one_of(appends, appends, STEPS), max_size=20), st.sampled_from([0, 500, ALL]))
 @example(
@@ -192,7 +192,7 @@ def test_a_commit_index_alone_is_not_written_but_kept_by_a_regular_end(opened):
 def test_the_commit_index_goes_with_the_next_entries(opened):
     """Without it, a member that was killed would not know of the configurations that it had applied since its flush."""
     opened.append(entries(1, 3), HardState(1, 1, 0))
-    opened.store.keep_commit(HardState(1, 1, 3))
+    opened.store.defer_commit(HardState(1, 1, 3))
     opened.append(entries(4, 1))
     killed = opened.disk.after_power_loss(random.Random(1))
     assert LogStore(FOLDER, files=killed).initial_state()[0] == HardState(1, 1, 3)
@@ -221,8 +221,8 @@ def test_the_configuration_is_the_one_at_the_applied_index(opened):
 
 def test_a_configuration_that_was_applied_but_not_written_down_is_taken_from_the_log(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
-    joint = ConfChange((Change(ChangeKind.ADD_VOTER, 2), Change(ChangeKind.ADD_LEARNER, 3)))
-    simple = ConfChange((Change(ChangeKind.ADD_VOTER, 3),))
+    joint = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2), MemberChange(ChangeKind.ADD_LEARNER, 3)))
+    simple = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 3),))
     changes = {3: joint, 5: ConfChange(), 6: simple}
     opened.append(
         [
@@ -243,7 +243,7 @@ def test_a_configuration_that_was_applied_but_not_written_down_is_taken_from_the
 
 def test_a_change_that_became_void_changes_no_configuration(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
-    change = encode_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 2),)))
+    change = encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),)))
     opened.append([Entry(1, 1, EntryKind.NORMAL, b""), Entry(2, 1, EntryKind.CONF_CHANGE_V2, change)])
     opened.append([Entry(2, 2, EntryKind.NORMAL, b"")])
     assert opened.reopened(2).store.initial_state()[1] == ConfState((1,))
@@ -251,7 +251,7 @@ def test_a_change_that_became_void_changes_no_configuration(opened):
 
 def test_a_change_that_a_snapshot_replaced_changes_no_configuration(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
-    change = encode_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 2),)))
+    change = encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),)))
     opened.append([*entries(1, 5), Entry(6, 1, EntryKind.CONF_CHANGE_V2, change)])
     opened.store.restart_after(Snapshot(5, 2, ConfState(voters=(1, 3))))
     opened.append(entries(6, 1, raft_term=2))
@@ -321,7 +321,7 @@ class Older:
     def __init__(self):
         self.terms, self.files = [], []
 
-    def note_terms(self, terms):
+    def record_terms(self, terms):
         self.terms += terms
 
     def take(self, segment):
@@ -345,7 +345,7 @@ def test_whoever_keeps_released_files_is_told_the_terms_of_their_entries():
 
 
 def test_a_store_that_may_wait_for_space_says_so_and_goes_on(monkeypatch):
-    monkeypatch.setattr(space, "RETRY_S", 0)
+    monkeypatch.setattr(disk_full, "RETRY_S", 0)
     opened, seen, has_to_yield = Opened(LossyDisk()), [], [False]
     store, disk = opened.store, opened.disk
     store.wait_for_space(lambda: has_to_yield[0])
@@ -429,7 +429,7 @@ def test_recent_entries_need_no_file(opened):
     opened.store.close()
 
 
-@mock.patch.object(logstore, "LET_GO_BYTES", 0)
+@mock.patch.object(logstore, "SINGLE_MEMBER_CACHE_BYTES", 0)
 @pytest.mark.parametrize("synced", [3, 4])
 def test_what_is_not_on_the_disk_yet_is_never_let_go(synced):
     disk, may_sync = LossyDisk(), threading.Event()
@@ -464,7 +464,7 @@ def test_a_full_disk_is_told_and_remembered(opened):
     assert isinstance(opened.store.failed, DiskFull)
     with pytest.raises(DiskFull):
         opened.store.append(entries(5, 1), None, None)
-    opened.store.keep_commit(HardState(1, 1, 3))
+    opened.store.defer_commit(HardState(1, 1, 3))
     opened.store.close()  # without another word of it
     opened.disk.fail_at = None
     assert contents(LogStore(FOLDER, files=opened.disk))[:3] == entries(1, 3)

@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from rewinddb.consensus.messages import (
     BadMessage,
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
     Entry,
     EntryKind,
     Kind,
+    MemberChange,
     Message,
     Snapshot,
     Transition,
@@ -54,7 +54,7 @@ MESSAGES = st.builds(
 )
 CHANGES = st.builds(
     ConfChange,
-    st.lists(st.builds(Change, st.sampled_from(ChangeKind), NATURAL), max_size=4).map(tuple),
+    st.lists(st.builds(MemberChange, st.sampled_from(ChangeKind), NATURAL), max_size=4).map(tuple),
     st.sampled_from(Transition),
     st.binary(max_size=20),
 )

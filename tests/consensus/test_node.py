@@ -10,11 +10,10 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 
 from rewinddb.consensus import logstore
-from rewinddb.consensus.core import Config, Role
-from rewinddb.consensus.flushing import FlushPolicy
-from rewinddb.consensus.listeners import Listeners
+from rewinddb.consensus.core import RaftConfig, Role
+from rewinddb.consensus.flush_policy import FlushPolicy
+from rewinddb.consensus.listeners import NodeListeners
 from rewinddb.consensus.messages import (
-    Change,
     ChangeKind,
     ConfChange,
     ConfState,
@@ -22,11 +21,12 @@ from rewinddb.consensus.messages import (
     EntryKind,
     HardState,
     Kind,
+    MemberChange,
     Message,
     Snapshot,
     encode_conf_change,
 )
-from rewinddb.consensus.node import APPLY_BYTES, LOST_LEAD, STALL_RETRY_S, Node
+from rewinddb.consensus.node import APPLY_BYTES, LEADERSHIP_LOST, STALL_RETRY_S, Node
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.tracker import Flow
 from rewinddb.model.errors import (
@@ -40,13 +40,13 @@ from rewinddb.model.errors import (
     SyncFailed,
     Unfinished,
 )
-from tests.consensus.turns import Links, Member, Turns
+from tests.consensus.manual_reactor import Links, ManualReactor, Member
 from tests.wal.lossy_disk import LossyDisk
 
 
 @pytest.fixture
 def turns():
-    turns = Turns()
+    turns = ManualReactor()
     yield turns
     turns.end()
 
@@ -105,11 +105,11 @@ def test_the_proposals_of_one_turn_are_one_write_and_one_apply(turns, alone):
 def test_what_is_proposed_as_a_turn_begins_is_of_that_turn(turns, alone):
     told, groups = [], alone.store._writer.synced_groups
     propose(alone, b"a", told)
-    alone.node.before_turn(lambda: propose(alone, b"b", told))
+    alone.node.before_iteration(lambda: propose(alone, b"b", told))
     turns.until(lambda: len(told) == 2)
     assert alone.machine.payloads == [b"a", b"b"]
     assert alone.store._writer.synced_groups == groups + 1
-    alone.node.before_turn(lambda: propose(alone, b"c", told))
+    alone.node.before_iteration(lambda: propose(alone, b"c", told))
     turns.until(lambda: len(told) == 3)
     assert told == [(b"a", None), (b"b", None), (b"c", None)]
 
@@ -119,18 +119,18 @@ def test_who_is_told_as_a_turn_begins_may_wait_for_the_next_one(turns, alone):
 
     def first():
         begun.append(1)
-        alone.node.before_turn(lambda: begun.append(2))
+        alone.node.before_iteration(lambda: begun.append(2))
 
-    alone.node.before_turn(first)
+    alone.node.before_iteration(first)
     turns.until(lambda: begun == [1, 2])
 
 
 def test_a_turn_begins_even_where_the_node_has_ended(turns, alone):
     begun = []
-    alone.node.before_turn(lambda: begun.append(1))
+    alone.node.before_iteration(lambda: begun.append(1))
     alone.node.fail(RewindError("over"))
     turns.until(lambda: begun)
-    alone.node.before_turn(lambda: begun.append(2))
+    alone.node.before_iteration(lambda: begun.append(2))
     turns.until(lambda: begun == [1, 2])
 
 
@@ -192,7 +192,7 @@ def test_a_stop_waits_for_a_stuck_disk_only_so_long(turns):
     propose(member, b"a", told)
     turns.turn()
     turns.in_thread = None
-    member.node._in_thread = lambda call: (member.disk.gate.set(), Turns().in_thread(call))[1]
+    member.node._in_thread = lambda call: (member.disk.gate.set(), ManualReactor().in_thread(call))[1]
     turns.members.clear()
     member.node.stop(drain_s=1.0).addCallback(ended.append)
     turns.advance(0.5)
@@ -208,7 +208,7 @@ def test_before_the_start_nothing_is_promised(turns):
     with pytest.raises(NotLeader):
         member.node.propose(b"x")
     with pytest.raises(NotLeader):
-        member.node.propose_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 2),)))
+        member.node.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),)))
     member.node.when_applied(9, 1, told.append)
     member.node.read_index(told.append)
     assert told == []
@@ -438,14 +438,14 @@ def test_a_flush_comes_after_a_time_if_there_is_anything_to_flush(turns):
 def test_where_space_is_short_a_flush_comes_at_once_but_not_again_and_again(turns, alone):
     flushes = []
     alone.machine.flush = lambda: flushes.append(turns.now) or alone.machine.applied_index
-    alone.node.flushing.hurry(alone.node.applied_index)
+    alone.node.flusher.hurry(alone.node.applied_index)
     for _ in range(20):
         alone.node.propose(b"a")
         turns.advance(0.5)
-        alone.node.flushing.hurry(alone.node.applied_index)
+        alone.node.flusher.hurry(alone.node.applied_index)
     assert [at - flushes[0] for at in flushes] == [0.0, 5.0, 10.0]
     turns.advance(10.0)
-    alone.node.flushing.hurry(alone.node.applied_index)
+    alone.node.flusher.hurry(alone.node.applied_index)
     assert len(flushes) == 3, "there is nothing new"
 
 
@@ -489,7 +489,7 @@ def test_a_flush_that_finds_no_space_is_tried_again_after_a_while(turns):
 
 def test_who_asks_for_a_flush_while_one_is_under_way_waits_for_that(turns, alone):
     begun, told, flush = [], [], Deferred()
-    alone.node.flushing._flush = lambda: begun.append(1) or flush
+    alone.node.flusher._flush = lambda: begun.append(1) or flush
     for _ in range(2):
         alone.node.flush().addCallback(told.append)
     assert (begun, told) == ([1], [])
@@ -508,7 +508,7 @@ def test_a_mistake_after_a_flush_ends_the_node_and_a_stop_does_not_wait_for_it(t
 
 
 def test_a_mistake_as_a_turn_begins_ends_the_node(turns, alone):
-    alone.node.before_turn(lambda: 1 / 0)
+    alone.node.before_iteration(lambda: 1 / 0)
     turns.settle()
     assert "division by zero" in str(alone.fatal[0])
 
@@ -588,7 +588,7 @@ def test_a_node_that_has_failed_can_be_stopped_with_the_timers_of_twisted(turns)
     member = Member(turns, starts=False)
     clock = Clock()
     clock.callFromThread = turns.callFromThread
-    node = member.node = Node(Config(1), member.store, member.machine, reactor=clock, in_thread=turns.in_thread)
+    node = member.node = Node(RaftConfig(1), member.store, member.machine, reactor=clock, in_thread=turns.in_thread)
     node.start()
     node.fail(RewindError("over"))
     assert node.stop().called
@@ -633,7 +633,7 @@ def test_a_new_leader_serves_and_reads_from_its_first_commit_until_it_ends(turns
         lambda: node.fail(RewindError("over")),
     ):
         step()
-        states.append((node.can_serve, node.takes_proposals, node.can_read()))
+        states.append((node.can_serve, node.accepts_proposals, node.can_read()))
     assert states == [(False,) * 3, (False,) * 3, (True,) * 3, (False,) * 3]
 
 
@@ -752,7 +752,7 @@ def test_a_start_makes_no_flush_due(turns):
     member.node.stop()
     member.begin()
     turns.advance(1.0)
-    assert (member.node.applied_index, member.machine.durable[0], member.node.flushing.policy.durable_index) == (
+    assert (member.node.applied_index, member.machine.durable[0], member.node.flusher.policy.durable_index) == (
         2,
         1,
         1,
@@ -761,18 +761,18 @@ def test_a_start_makes_no_flush_due(turns):
 
 def test_a_node_needs_no_more_than_a_reactor_and_tells_the_listeners_that_it_was_given(turns):
     member, heard = Member(turns, starts=False), []
-    listeners = Listeners(
+    listeners = NodeListeners(
         lambda index: heard.append(index),
         lambda state: heard.append(state.role),
         lambda change, conf: heard.append((change, conf)),
         heard.append,
     )
     node = member.node = Node(
-        Config(1), member.store, member.machine, reactor=turns, in_thread=turns.in_thread, listeners=listeners
+        RaftConfig(1), member.store, member.machine, reactor=turns, in_thread=turns.in_thread, listeners=listeners
     )
     node.start()
     turns.advance(0)
-    change, error = ConfChange((Change(ChangeKind.ADD_LEARNER, 2),)), RewindError("over")
+    change, error = ConfChange((MemberChange(ChangeKind.ADD_LEARNER, 2),)), RewindError("over")
     node.propose_conf_change(change)
     turns.advance(0)
     node.fail(error)
@@ -853,10 +853,10 @@ def test_all_members_apply_the_same(turns, group):
 
 def test_what_waits_for_the_turn_is_proposed_before_the_lead_is_handed_over(turns, group):
     leader, told = group.leader, []
-    leader.node.before_turn(lambda: propose(leader, b"last", told))
-    assert leader.node.takes_proposals
+    leader.node.before_iteration(lambda: propose(leader, b"last", told))
+    assert leader.node.accepts_proposals
     leader.node.transfer_leadership(next(member.id for member in group.members if member is not leader))
-    assert not leader.node.takes_proposals
+    assert not leader.node.accepts_proposals
     with pytest.raises(NotLeader):
         leader.node.propose(b"too late")
     turns.until(lambda: told)
@@ -864,7 +864,7 @@ def test_what_waits_for_the_turn_is_proposed_before_the_lead_is_handed_over(turn
 
 
 def test_who_has_no_followers_keeps_no_applied_entries_in_memory(turns, group, alone, monkeypatch):
-    monkeypatch.setattr(logstore, "LET_GO_BYTES", 0)
+    monkeypatch.setattr(logstore, "SINGLE_MEMBER_CACHE_BYTES", 0)
     told = []
     for member in (alone, group.members[0]):
         for number in range(20):
@@ -872,7 +872,7 @@ def test_who_has_no_followers_keeps_no_applied_entries_in_memory(turns, group, a
     turns.until(lambda: len(told) == 40)
     assert alone.store._cache == [] and len(group.members[0].store._cache) >= 20
     alone.node.when_applied(
-        *alone.node.propose_conf_change(ConfChange((Change(ChangeKind.ADD_LEARNER, 2),))), told.append
+        *alone.node.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_LEARNER, 2),))), told.append
     )
     turns.until(lambda: len(told) == 41)
     propose(alone, b"more", told)
@@ -917,10 +917,10 @@ def test_who_waits_for_an_entry_of_a_lost_lead_may_be_told_so(turns, group):
     group.links.cut = {1}
     place = propose(first, b"lost", told)
     turns.advance(5.0)
-    first.node.give_up_waiting(place[1] - 1)
+    first.node.fail_waiters(place[1] - 1)
     assert told == []
-    first.node.give_up_waiting(place[1])
-    assert [(payload, str(error)) for payload, error in told] == [(b"lost", LOST_LEAD)]
+    first.node.fail_waiters(place[1])
+    assert [(payload, str(error)) for payload, error in told] == [(b"lost", LEADERSHIP_LOST)]
 
 
 def test_the_fate_of_lost_entries_is_told_though_nobody_writes_any_more(turns, group):
@@ -1167,7 +1167,7 @@ def test_entries_that_had_to_wait_take_nothing_back_that_a_snapshot_brings(turns
     node.on_applied = heads.append
     machine.stalls = 1
     machine.apply = lambda entries: apply([each for each in entries if each[0] > machine.applied_index])
-    added = encode_conf_change(ConfChange((Change(ChangeKind.ADD_VOTER, 4),)))
+    added = encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 4),)))
     entries = [Entry(1, 1, EntryKind.CONF_CHANGE_V2, added), Entry(2, 1, data=bytes(APPLY_BYTES - 24 - len(added)))]
     member.tell(Kind.APPEND, commit=2, entries=entries)  # as much as is applied at a time
     snapshot = Snapshot(20, 1, ConfState((1, 2, 3)))  # 4 has left again
@@ -1194,7 +1194,7 @@ def test_a_snapshot_for_a_member_that_takes_none_ends_it(turns, group):
 def test_a_member_joins_and_the_configuration_is_found_again(turns, alone):
     changed = []
     alone.node.on_conf_change = lambda change, conf: changed.append(conf)
-    change = ConfChange((Change(ChangeKind.ADD_LEARNER, 2),), context=b"host:29015")
+    change = ConfChange((MemberChange(ChangeKind.ADD_LEARNER, 2),), context=b"host:29015")
     told = []
     alone.node.when_applied(*alone.node.propose_conf_change(change), told.append)
     turns.settle()

@@ -11,18 +11,25 @@ from typing import Any
 
 import pytest
 
-from rewinddb.consensus import pacing
-from rewinddb.consensus.connections import ENDED, NO_TLS_HERE, PLAIN, SILENT, SLICE_BYTES, is_tls
-from rewinddb.consensus.links import Channel, Greeting, Identity, LinkLimits
+from rewinddb.consensus import catch_up_limiter
+from rewinddb.consensus.catch_up_limiter import BURST_BYTES, PERIOD_S
+from rewinddb.consensus.connections import (
+    CLOSED_BEFORE_HANDSHAKE,
+    CLOSED_BY_PEER,
+    LOCAL_TLS_MISSING,
+    NO_TLS_BANNER,
+    SLICE_BYTES,
+    is_tls,
+)
+from rewinddb.consensus.link_protocol import Channel, LinkHandshake, LinkIdentity, LinkLimits
 from rewinddb.consensus.messages import ConfState, Entry, Kind, Message, Snapshot, encode_message
-from rewinddb.consensus.pacing import BURST_BYTES, PERIOD_S
 from rewinddb.consensus.peers import MAX_REFUSALS, NoSnapshotStore, PeerLinks
-from rewinddb.consensus.snapshot_transfer import Offer, SnapshotStore, encode_transfer_message, ship_of
+from rewinddb.consensus.snapshot_transfer import SnapshotOffer, SnapshotStore, encode_transfer_message, transfer_id_of
 from rewinddb.model.errors import BadSetting
 from tests.consensus.file_snapshots import FileSnapshots, describe
-from tests.consensus.wires import Pipe, Wires
+from tests.consensus.memory_network import MemoryNetwork, Pipe
 
-LIMITS = LinkLimits(frame_bytes=1 << 20, buffer_bytes=1 << 20, piece_bytes=1000, ship_give_up_s=20.0)
+LIMITS = LinkLimits(frame_bytes=1 << 20, buffer_bytes=1 << 20, chunk_bytes=1000, transfer_timeout_s=20.0)
 
 
 class Ear:
@@ -53,7 +60,7 @@ class Town:
     def __init__(
         self, count: int = 2, limits: LinkLimits = LIMITS, shelves: Callable[[int], SnapshotStore] | None = None
     ) -> None:
-        self.wires = Wires()
+        self.wires = MemoryNetwork()
         self.ears = {number: Ear() for number in range(1, count + 1)}
         self.links = {
             number: PeerLinks(
@@ -71,8 +78,8 @@ class Town:
         self.queries: list[tuple[int, int, bytes]] = []
         self.unheard: list[tuple[int, int]] = []
 
-    def identity(self, number: int) -> Identity:
-        return Identity("town", number, f"server-{number}", b"secret")
+    def identity(self, number: int) -> LinkIdentity:
+        return LinkIdentity("town", number, f"server-{number}", b"secret")
 
     def open(self) -> None:
         """Let all call all."""
@@ -113,11 +120,11 @@ def test_a_large_message_is_sent_in_slices_with_turns_between_them_and_nothing_o
     town.links[1].send(sent)
     connection = town.links[1]._links[2].connection
     assert connection is not None
-    assert connection.waiting_bytes > 7 * SLICE_BYTES
+    assert connection.queued_bytes > 7 * SLICE_BYTES
     town.wires.let_pass()
     assert town.ears[2].messages == sent
     assert max(written) <= SLICE_BYTES + 1000
-    assert connection.waiting_bytes == 0
+    assert connection.queued_bytes == 0
 
 
 def test_a_connection_takes_one_turn_at_a_time_however_much_waits() -> None:
@@ -354,7 +361,7 @@ def test_it_is_told_when_what_a_member_sent_last_may_be_lost() -> None:
     town = Town()
     town.open()
     assert town.links[2].has_incoming(1) and not town.unheard
-    town.links[2].incoming[1].end("for the test")
+    town.links[2].incoming[1].abort("for the test")
     town.wires.let_pass()
     assert not town.links[2].has_incoming(1)
     assert town.unheard == [(2, 1)]
@@ -386,7 +393,7 @@ def test_what_a_slow_member_does_not_take_is_dropped_and_the_node_is_told() -> N
         town.links[1].send([append(1, 2, 50_000)])
     waiting = town.links[1]._links[2].connection
     assert waiting is not None
-    assert waiting.waiting_bytes <= LIMITS.buffer_bytes
+    assert waiting.queued_bytes <= LIMITS.buffer_bytes
     town.wires.let_pass()
     assert town.ears[1].unreachable == [2]
 
@@ -443,12 +450,12 @@ def test_who_never_greets_is_cut_off_and_there_are_not_too_many_of_them() -> Non
     town = Town()
     town.open()
     factory = town.wires.ports[2]
-    for _ in range(LIMITS.unidentified + 5):
+    for _ in range(LIMITS.unauthenticated + 5):
         town.wires._connect(2, _Mute())
     town.wires.let_pass()
-    assert len(town.links[2].unidentified) == LIMITS.unidentified
+    assert len(town.links[2].unauthenticated) == LIMITS.unauthenticated
     town.wires.let_pass(6)
-    assert not town.links[2].unidentified
+    assert not town.links[2].unauthenticated
     assert factory is not None
 
 
@@ -460,12 +467,12 @@ def test_who_speaks_tls_where_there_is_none_is_told_so_in_words_that_its_tls_rep
     town.wires._connect(2, caller)
     caller.transport.write(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(32))  # as a handshake begins
     town.wires.let_pass()
-    assert caller.heard == PLAIN
-    assert not town.links[2].unidentified
-    assert f"from 192.0.2.1 was refused (1 times): {NO_TLS_HERE}" in caplog.text
+    assert caller.heard == NO_TLS_BANNER
+    assert not town.links[2].unauthenticated
+    assert f"from 192.0.2.1 was refused (1 times): {LOCAL_TLS_MISSING}" in caplog.text
 
 
-class SecureWires(Wires):
+class SecureWires(MemoryNetwork):
     """Notes which connections are to be made with TLS."""
 
     def __init__(self) -> None:
@@ -484,7 +491,7 @@ class SecureWires(Wires):
 def test_with_certificates_every_connection_uses_them() -> None:
     wires = SecureWires()
     for number in (1, 2):
-        identity = Identity("town", number, f"server-{number}", b"")
+        identity = LinkIdentity("town", number, f"server-{number}", b"")
         links = PeerLinks(identity, Ear, reactor=wires, tls=f"certificate {number}")
         links.listen("127.0.0.1", number)
         links.set_members({1: ("127.0.0.1", 1), 2: ("127.0.0.1", 2)})
@@ -516,10 +523,10 @@ def test_each_new_link_is_logged_with_its_member(caplog: pytest.LogCaptureFixtur
 def test_refused_connections_are_logged_less_and_less_often(caplog: pytest.LogCaptureFixture) -> None:
     links = Town().links[1]
     for _ in range(100):
-        links.note_refusal("192.0.2.1", "it does not greet")
+        links.log_refusal("192.0.2.1", "it does not greet")
     assert [record.args[1] for record in caplog.records] == [1, 2, 4, 8, 16, 32, 64]  # type: ignore[index]
     for number in range(3 * MAX_REFUSALS):
-        links.note_refusal("192.0.2.1", f"reason {number}")
+        links.log_refusal("192.0.2.1", f"reason {number}")
     assert len(links._refused) <= MAX_REFUSALS
 
 
@@ -543,7 +550,7 @@ class _Mute:
 
 def test_links_need_a_secret_or_certificates() -> None:
     with pytest.raises(BadSetting, match="secret"):
-        PeerLinks(Identity("town", 1, "server", b""), Ear, reactor=Wires())
+        PeerLinks(LinkIdentity("town", 1, "server", b""), Ear, reactor=MemoryNetwork())
 
 
 # -- calling
@@ -565,7 +572,7 @@ def test_each_member_is_called_once_between_start_and_stop() -> None:
     town.open()
     links.start()
     links.set_members(members)
-    town.wires.let_pass(2 * LIMITS.silence_s, step=0.5)
+    town.wires.let_pass(2 * LIMITS.ping_timeout_s, step=0.5)
     assert (len(calls), town.unheard, town.ears[1].unreachable) == (6, [], [])
     links.stop()
     assert links.status() == []
@@ -586,7 +593,7 @@ def test_a_stop_ends_every_connection_whoever_made_it_and_however_far_it_is() ->
 
 def test_the_pauses_double_and_are_short_again_after_a_link(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("random.uniform", lambda low, high: high)
-    town = Town(limits=replace(LIMITS, retry_first_s=1.0, retry_most_s=8.0))
+    town = Town(limits=replace(LIMITS, retry_first_s=1.0, retry_max_s=8.0))
     calls = calls_of(town)
     town.links[1].set_members({2: ("127.0.0.1", 2)})
     town.links[1].start()
@@ -699,7 +706,7 @@ def test_a_socket_that_was_never_full_need_not_ask_for_more(monkeypatch: pytest.
     monkeypatch.setattr(Pipe, "registerProducer", lambda *_: None)
     town, sent = Town(), [append(1, 2), append(1, 2, 2 * SLICE_BYTES), append(1, 2, 5)]
     town.open()
-    town.wires.let_pass(2 * LIMITS.silence_s, step=0.5)
+    town.wires.let_pass(2 * LIMITS.ping_timeout_s, step=0.5)
     town.links[1].send(sent)
     town.wires.let_pass()
     assert (town.ears[2].messages, town.unheard) == (sent, [])
@@ -719,7 +726,7 @@ def test_no_socket_waits_for_more_to_send(monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.fixture
 def paced(monkeypatch: pytest.MonkeyPatch) -> Town:
     """The first server can wait for the second, and a burst has one message of 100 bytes."""
-    monkeypatch.setattr(pacing, "BURST_BYTES", 100)
+    monkeypatch.setattr(catch_up_limiter, "BURST_BYTES", 100)
     town = Town()
     town.open()
     town.ears[1].is_patient = True
@@ -771,7 +778,7 @@ def test_one_ping_waits_for_a_silent_member_until_its_time_is_over() -> None:
     town.wires.is_stuck = True
     town.wires.let_pass(1, step=1.0)
     ping = caller.buffer
-    town.wires.let_pass(LIMITS.silence_s - 2, step=1.0)
+    town.wires.let_pass(LIMITS.ping_timeout_s - 2, step=1.0)
     assert ping and (caller.buffer, town.status(1, 2)) == (ping, (True, ""))
     town.wires.let_pass(2, step=1.0)
     assert not caller.is_open
@@ -782,7 +789,7 @@ def test_a_server_that_has_started_again_is_let_in_once_its_old_connection_is_si
     town.open()
     old, _ = town.wires.pipes[0]
     old.write = lambda data: None  # type: ignore[method-assign]
-    town.wires.let_pass(2.5 * LIMITS.ping_s, step=0.5)
+    town.wires.let_pass(2.5 * LIMITS.ping_interval_s, step=0.5)
     again = PeerLinks(town.identity(1), Ear, reactor=town.wires, limits=LIMITS)
     again.set_members({2: ("127.0.0.1", 2)})
     again.start()
@@ -793,7 +800,12 @@ def test_a_server_that_has_started_again_is_let_in_once_its_old_connection_is_si
 
 @pytest.mark.parametrize(
     ("end", "problem"),
-    [("ends", ENDED), ("ends unheard", SILENT), ("is mute", "it did not greet in time"), ("babbles", "limit is 4096")],
+    [
+        ("ends", CLOSED_BY_PEER),
+        ("ends unheard", CLOSED_BEFORE_HANDSHAKE),
+        ("is mute", "it did not greet in time"),
+        ("babbles", "limit is 4096"),
+    ],
 )
 def test_the_status_says_why_a_connection_has_ended(end: str, problem: str) -> None:
     town, other = Town(limits=replace(LIMITS, retry_first_s=60.0)), _Mute()
@@ -804,7 +816,7 @@ def test_the_status_says_why_a_connection_has_ended(end: str, problem: str) -> N
     other.transport.write({"ends": b"\x00", "babbles": b"HTTP/1.1 400 Bad Request"}.get(end, b""))
     if end.startswith("ends"):
         other.transport.loseConnection()
-    town.wires.let_pass(LIMITS.greeting_s + 1, step=1.0)
+    town.wires.let_pass(LIMITS.handshake_timeout_s + 1, step=1.0)
     assert (problem in town.status(1, 2)[1], other.transport.is_open) == (True, False)
 
 
@@ -816,7 +828,7 @@ def test_only_who_was_refused_is_logged_as_such(caplog: pytest.LogCaptureFixture
     town.wires.let_pass()
     probe.transport.loseConnection()
     town.wires.let_pass()
-    assert ("was refused" in caplog.text, town.links[2].unidentified) == (False, set())
+    assert ("was refused" in caplog.text, town.links[2].unauthenticated) == (False, set())
 
 
 @pytest.mark.parametrize(
@@ -845,7 +857,7 @@ def test_what_comes_with_the_end_of_the_greeting_is_heard_on_one_link() -> None:
     town.wires.ports[2] = other
     town.links[1].set_members({2: ("127.0.0.1", 2)})
     town.links[1].start()
-    greeting, answers = Greeting(town.identity(2), b"l" * 32), list[bytes]()
+    greeting, answers = LinkHandshake(town.identity(2), b"l" * 32), list[bytes]()
     town.links[1].contents.open = lambda snapshot: SimpleNamespace(size=1, close=list)  # type: ignore[method-assign,assignment,return-value]
     town.links[1].send([Message(Kind.SNAPSHOT, 2, 1, 2, snapshot=Snapshot(7, 2))])
     for pongs in (0, 2):
@@ -856,7 +868,7 @@ def test_what_comes_with_the_end_of_the_greeting_is_heard_on_one_link() -> None:
         other.heard, answers = b"", []
     town.wires.let_pass()
     assert town.status(1, 2) == (True, "")
-    assert [channel for channel, _ in greeting.receive(other.heard, answers.append)] == [Channel.SHIPPING]
+    assert [channel for channel, _ in greeting.receive(other.heard, answers.append)] == [Channel.SNAPSHOT]
 
 
 FOR_ANOTHER = Message(Kind.SNAPSHOT, 2, 3, 2, snapshot=Snapshot(7, 2))
@@ -866,8 +878,8 @@ FOR_ANOTHER = Message(Kind.SNAPSHOT, 2, 3, 2, snapshot=Snapshot(7, 2))
     ("channel", "payload"),
     [
         (Channel.RAFT, b"noise"),
-        (Channel.SHIPPING, encode_message(append(1, 2))),
-        (Channel.SHIPPING, encode_transfer_message(Offer(ship_of(Snapshot(7, 2)), FOR_ANOTHER, 0))),
+        (Channel.SNAPSHOT, encode_message(append(1, 2))),
+        (Channel.SNAPSHOT, encode_transfer_message(SnapshotOffer(transfer_id_of(Snapshot(7, 2)), FOR_ANOTHER, 0))),
     ],
     ids=["no message", "no part of a snapshot", "the snapshot of another member"],
 )
@@ -905,7 +917,7 @@ def test_a_snapshot_arrives_whole_before_the_core_hears_of_it(tmp_path: Path) ->
 
 def test_a_snapshot_goes_in_bursts_too(tmp_path: Path) -> None:
     town, message, arrived = shelf_town(
-        tmp_path, replace(LIMITS, piece_bytes=64 << 10, buffer_bytes=64 << 20), 30 << 20
+        tmp_path, replace(LIMITS, chunk_bytes=64 << 10, buffer_bytes=64 << 20), 30 << 20
     )
     town.ears[1].is_patient = True
     town.links[1].send([message])
@@ -972,12 +984,12 @@ def test_a_snapshot_for_a_member_that_stays_away_is_given_up(tmp_path: Path) -> 
 
 def test_a_snapshot_whose_taker_says_no_more_is_given_up_though_it_is_linked(tmp_path: Path) -> None:
     town, message, _ = shelf_town(tmp_path)
-    town.links[2].incoming[1]._answer = lambda data: None  # type: ignore[method-assign]
+    town.links[2].incoming[1]._send_transfer_reply = lambda data: None  # type: ignore[method-assign]
     receiver = town.links[2].incoming[1]._receiver
     assert receiver is not None
     receiver._write = lambda data: None
     town.links[1].send([message])
-    town.wires.let_pass(LIMITS.ship_give_up_s - 1)
+    town.wires.let_pass(LIMITS.transfer_timeout_s - 1)
     assert town.ears[1].snapshots == []
     town.wires.let_pass(3)
     assert town.ears[1].snapshots == [(2, False)]
@@ -996,7 +1008,7 @@ def test_a_snapshot_that_cannot_go_anywhere_is_reported(tmp_path: Path) -> None:
     plain.wires.let_pass()
     assert plain.ears[1].snapshots == [(2, False)]
     town.links[2].contents = NoSnapshotStore()
-    town.links[2].incoming[1].end("for the test")
+    town.links[2].incoming[1].abort("for the test")
     town.wires.let_pass(1)
     town.links[1].send([message])
     town.wires.let_pass()
@@ -1031,7 +1043,7 @@ def test_the_status_shows_how_far_a_snapshot_is(tmp_path: Path) -> None:
 def test_the_pause_of_a_snapshot_may_end_while_the_link_is_being_made_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pacing, "BURST_BYTES", 10_000)
+    monkeypatch.setattr(catch_up_limiter, "BURST_BYTES", 10_000)
     town, message, arrived = shelf_town(tmp_path, replace(LIMITS, retry_first_s=2.0))
     town.ears[1].is_patient = True
     town.links[1].send([message])

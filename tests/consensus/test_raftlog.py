@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from rewinddb.consensus.messages import Entry, Snapshot, entries_bytes, limit_entries
 from rewinddb.consensus.raftlog import Compacted, RaftLog, Unavailable
 from rewinddb.model.errors import Corrupt
-from tests.effort import examples
+from tests.example_counts import examples
 from tests.memory_storage import MemoryStorage
 
 

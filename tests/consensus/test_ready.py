@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from rewinddb.consensus.core import RaftCore, Role, SoftState, Status
+from rewinddb.consensus.core import RaftCore, RaftStatus, Role, SoftState
 from rewinddb.consensus.messages import STORAGE, ConfState, Entry, HardState, Kind, Message, Snapshot
 from rewinddb.consensus.reads import ReadState
 from rewinddb.consensus.tracker import Membership
-from tests.consensus.lone import Lone
+from tests.consensus.single_member import SingleMember
 
 TERM = 5
 NEW = Entry(3, TERM, data=b"new")
@@ -21,9 +21,9 @@ def told(kind: Kind, raft_term: int = TERM, sender: int = 2, **fields: object) -
     return lambda core: core.step(Message(kind, 1, sender, raft_term, **fields))  # type: ignore[arg-type]
 
 
-def follower(**changes: object) -> Lone:
+def follower(**changes: object) -> SingleMember:
     """A follower of member 2 with two entries, none of them committed, and nothing to do."""
-    member = Lone(terms=(1, 1), hard_state=HardState(TERM), **changes)  # type: ignore[arg-type]
+    member = SingleMember(terms=(1, 1), hard_state=HardState(TERM), **changes)  # type: ignore[arg-type]
     assert not member.core.has_ready()
     member.tell(Kind.HEARTBEAT, 2, TERM)
     return member
@@ -106,13 +106,13 @@ def test_what_has_happened_is_given_out_once(case: str) -> None:
 
 
 def test_a_newer_term_alone_is_something_to_do() -> None:
-    core = Lone(hard_state=HardState(TERM)).core
+    core = SingleMember(hard_state=HardState(TERM)).core
     told(Kind.APPEND_REPLY, TERM + 1)(core)
     assert core.has_ready()
 
 
 def test_a_lost_election_alone_is_told() -> None:
-    member = Lone(voters=(1, 2))
+    member = SingleMember(voters=(1, 2))
     member.core.campaign()
     member.settle()
     told(Kind.VOTE_REPLY, 1, reject=True)(member.core)
@@ -154,7 +154,7 @@ def test_entries_whose_sync_ends_in_a_newer_term_are_applied_after_the_next() ->
 
 
 def test_one_ready_at_a_time_has_entries_to_write_and_to_apply_together() -> None:
-    member = Lone(terms=(1, 1), hard_state=HardState(TERM), async_storage_writes=False)
+    member = SingleMember(terms=(1, 1), hard_state=HardState(TERM), async_storage_writes=False)
     core = member.core
     for index in (3, 4):
         entry = Entry(index, TERM)
@@ -189,7 +189,7 @@ def test_the_status_shows_the_members_of_a_leader_only() -> None:
     member = follower()
     member.tell(Kind.HEARTBEAT, 2, TERM, commit=1)
     group = Membership(frozenset({1, 2, 3}))
-    assert member.core.status() == Status(1, HardState(TERM, 0, 1), SoftState(2, Role.FOLLOWER), 1, 2, 0, group, {})
+    assert member.core.status() == RaftStatus(1, HardState(TERM, 0, 1), SoftState(2, Role.FOLLOWER), 1, 2, 0, group, {})
     member.lead(TERM + 1)
     member.acknowledge([3])
     status = member.core.status()

@@ -11,7 +11,7 @@ import pytest
 
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Kind, Message, Snapshot
 from rewinddb.consensus.state import Role
-from tests.consensus.lone import Lone, of
+from tests.consensus.single_member import SingleMember, of
 
 TERM = 7
 SAME = None
@@ -52,13 +52,13 @@ OF_THE_NEXT_TERM: dict[Kind, State | None] = {  # whatever the role
 }
 
 
-def member_as(role: Role) -> Lone:
+def member_as(role: Role) -> SingleMember:
     """Member 1 of three in that role and term; it has entries, and knows no other leader."""
-    member = Lone(terms=(1, 2, 3), pre_vote=role is Role.PRE_CANDIDATE, hard_state=HardState(TERM))
+    member = SingleMember(terms=(1, 2, 3), pre_vote=role is Role.PRE_CANDIDATE, hard_state=HardState(TERM))
     if role is Role.PRE_CANDIDATE:
         member.core.campaign()
     elif role is not Role.FOLLOWER:
-        member = Lone(terms=(1, 2, 3), hard_state=HardState(TERM - 1))
+        member = SingleMember(terms=(1, 2, 3), hard_state=HardState(TERM - 1))
         member.core.campaign()
         if role is Role.LEADER:
             member.settle()
@@ -68,12 +68,12 @@ def member_as(role: Role) -> Lone:
     return member
 
 
-def state_of(member: Lone) -> State:
+def state_of(member: SingleMember) -> State:
     core = member.core
     return core.role, core.raft_term, core.leader_id, core.vote
 
 
-def tell(member: Lone, kind: Kind, raft_term: int) -> list[Message]:
+def tell(member: SingleMember, kind: Kind, raft_term: int) -> list[Message]:
     """A message of that kind which is right in all else."""
     fields: dict[Kind, dict[str, Any]] = {
         Kind.APPEND: {"index": 3, "log_term": 3, "entries": [Entry(4, raft_term, data=b"new")], "commit": 4},
@@ -137,7 +137,7 @@ def test_one_vote_in_a_term_and_none_for_a_log_that_lacks_something(kind: Kind, 
 
 @pytest.mark.parametrize("kind", [Kind.HUP, Kind.TIMEOUT_NOW])
 def test_who_leads_or_only_learns_asks_for_no_votes(kind: Kind) -> None:
-    learner = Lone(voters=(2, 3), learners=(1,), hard_state=HardState(TERM))
+    learner = SingleMember(voters=(2, 3), learners=(1,), hard_state=HardState(TERM))
     for member in (member_as(Role.LEADER), learner):
         before = state_of(member)
         if kind is Kind.HUP:

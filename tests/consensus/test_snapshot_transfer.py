@@ -9,20 +9,20 @@ from typing import Any
 
 import pytest
 
-from rewinddb.consensus.links import LinkBroken
+from rewinddb.consensus.link_protocol import LinkBroken
 from rewinddb.consensus.messages import ConfState, Kind, Message, Snapshot
 from rewinddb.consensus.snapshot_transfer import (
-    WINDOW_PIECES,
-    Done,
-    Failed,
-    Offer,
-    Receiver,
-    Shipper,
-    SnapshotPiece,
-    Want,
+    WINDOW_CHUNKS,
+    SnapshotAck,
+    SnapshotChunk,
+    SnapshotDone,
+    SnapshotFailed,
+    SnapshotOffer,
+    SnapshotReceiver,
+    SnapshotSender,
     decode_transfer_message,
     encode_transfer_message,
-    ship_of,
+    transfer_id_of,
 )
 from tests.consensus.file_snapshots import FileSink, FileSnapshots, FileSource, describe
 
@@ -41,13 +41,13 @@ class Transfer:
         self.words: list[tuple[bool, bytes]] = []  # (whether it is for the receiver, a word)
         self.reports: list[bool] = []
         self.delivered: list[Message] = []
-        self.shipper = Shipper(
+        self.shipper = SnapshotSender(
             FileSnapshots(path / "from"),
             lambda word: self.words.append((True, word)),
             self.reports.append,
-            piece_bytes=PIECE,
+            chunk_bytes=PIECE,
         )
-        self.receiver = Receiver(
+        self.receiver = SnapshotReceiver(
             FileSnapshots(path / "to"),
             lambda word: self.words.append((False, word)),
             self.delivered.append,
@@ -61,7 +61,7 @@ class Transfer:
             count -= 1
             is_for_receiver, word = self.words.pop(0)
             if is_for_receiver:
-                self.receiver.on_part(decode_transfer_message(word))
+                self.receiver.on_transfer_message(decode_transfer_message(word))
             else:
                 self.shipper.on_reply(decode_transfer_message(word), 0.0)
 
@@ -94,12 +94,16 @@ def test_a_snapshot_is_sent_again_once_there_is_room(transfer: Transfer, monkeyp
 
 def test_what_is_said_of_an_earlier_one_ends_no_other(transfer: Transfer) -> None:
     transfer.shipper.ship(transfer.message, 0.0)
-    for late in (Done(b"an earlier one"), Failed(b"an earlier one", "no room"), Want(b"an earlier one", SIZE + 1)):
+    for late in (
+        SnapshotDone(b"an earlier one"),
+        SnapshotFailed(b"an earlier one", "no room"),
+        SnapshotAck(b"an earlier one", SIZE + 1),
+    ):
         transfer.shipper.on_reply(late, 0.0)
     assert transfer.reports == []
     transfer.pass_on()
     assert transfer.reports == [True]
-    transfer.shipper.on_reply(Done(ship_of(transfer.message.snapshot)), 0.0)  # type: ignore[arg-type]
+    transfer.shipper.on_reply(SnapshotDone(transfer_id_of(transfer.message.snapshot)), 0.0)  # type: ignore[arg-type]
     assert transfer.reports == [True]
 
 
@@ -123,30 +127,30 @@ def test_one_that_cannot_be_read_any_more_is_given_up(
 
 
 def test_pieces_that_do_not_follow_end_the_link(transfer: Transfer) -> None:
-    ship = ship_of(transfer.message.snapshot)  # type: ignore[arg-type]
-    transfer.receiver.on_part(Offer(ship, transfer.message, SIZE))
-    transfer.receiver.on_part(SnapshotPiece(b"another", 0, b"of an earlier attempt"))
-    transfer.receiver.on_part(SnapshotPiece(ship, 0, b"x" * 10))
-    for piece in (SnapshotPiece(ship, 0, b"x"), SnapshotPiece(ship, 11, b"x"), SnapshotPiece(ship, 10, b"")):
+    ship = transfer_id_of(transfer.message.snapshot)  # type: ignore[arg-type]
+    transfer.receiver.on_transfer_message(SnapshotOffer(ship, transfer.message, SIZE))
+    transfer.receiver.on_transfer_message(SnapshotChunk(b"another", 0, b"of an earlier attempt"))
+    transfer.receiver.on_transfer_message(SnapshotChunk(ship, 0, b"x" * 10))
+    for piece in (SnapshotChunk(ship, 0, b"x"), SnapshotChunk(ship, 11, b"x"), SnapshotChunk(ship, 10, b"")):
         with pytest.raises(LinkBroken, match="does not follow"):
-            transfer.receiver.on_part(piece)
+            transfer.receiver.on_transfer_message(piece)
     with pytest.raises(LinkBroken, match="does not follow"):
-        transfer.receiver.on_part(SnapshotPiece(ship, 10, b"x" * (SIZE - 9)))
+        transfer.receiver.on_transfer_message(SnapshotChunk(ship, 10, b"x" * (SIZE - 9)))
     transfer.receiver.close()
 
 
 def test_words_that_make_no_sense_end_the_link(transfer: Transfer) -> None:
     with pytest.raises(LinkBroken, match="wrong name"):
-        transfer.receiver.on_part(Offer(b"another", transfer.message, SIZE))
+        transfer.receiver.on_transfer_message(SnapshotOffer(b"another", transfer.message, SIZE))
     with pytest.raises(LinkBroken, match="something else"):
-        decode_transfer_message(encode_transfer_message(Want(b"", 1))[:-1])
+        decode_transfer_message(encode_transfer_message(SnapshotAck(b"", 1))[:-1])
     transfer.shipper.ship(transfer.message, 0.0)
     transfer.pass_on(2)
-    ship = ship_of(transfer.message.snapshot)  # type: ignore[arg-type]
-    transfer.shipper.on_reply(Want(ship, PIECE), 0.0)
+    ship = transfer_id_of(transfer.message.snapshot)  # type: ignore[arg-type]
+    transfer.shipper.on_reply(SnapshotAck(ship, PIECE), 0.0)
     for offset in (0, SIZE + 1):
         with pytest.raises(LinkBroken, match=f"from offset {offset} of {SIZE}"):
-            transfer.shipper.on_reply(Want(ship, offset), 0.0)
+            transfer.shipper.on_reply(SnapshotAck(ship, offset), 0.0)
     transfer.receiver.close()
 
 
@@ -183,8 +187,8 @@ def message_of(index: int) -> Message:
     return Message(Kind.SNAPSHOT, 2, 1, 2, snapshot=Snapshot(index, 2))
 
 
-SHIP = ship_of(Snapshot(7, 2))
-OFFER = Offer(SHIP, message_of(7), 100)
+SHIP = transfer_id_of(Snapshot(7, 2))
+OFFER = SnapshotOffer(SHIP, message_of(7), 100)
 
 
 class Sender:
@@ -194,12 +198,12 @@ class Sender:
         self.file, self.reports, self.wait_s = Bytes(), list[bool](), 0.0
         self.later: list[tuple[float, Callable[[], None]]] = []
         self._words: list[bytes] = []
-        self.shipper = Shipper(
+        self.shipper = SnapshotSender(
             self.file,
             self._words.append,
             self.reports.append,
-            piece_bytes=3,
-            give_up_s=60.0,
+            chunk_bytes=3,
+            timeout_s=60.0,
             wait_s=lambda: self.wait_s,
             later=lambda delay, call: self.later.append((delay, call)),
         )
@@ -213,15 +217,15 @@ class Sender:
         return words
 
     def want(self, offset: int, now_s: float = 1000.0) -> list[object]:
-        self.shipper.on_reply(Want(SHIP, offset), now_s)
+        self.shipper.on_reply(SnapshotAck(SHIP, offset), now_s)
         return self.take()
 
 
 def pieces(low: int, high: int) -> list[object]:
-    return [SnapshotPiece(SHIP, at, bytes(range(at, min(at + 3, high)))) for at in range(low, high, 3)]
+    return [SnapshotChunk(SHIP, at, bytes(range(at, min(at + 3, high)))) for at in range(low, high, 3)]
 
 
-WINDOW = 3 * WINDOW_PIECES
+WINDOW = 3 * WINDOW_CHUNKS
 
 
 def test_a_window_of_pieces_is_under_way_and_no_more() -> None:
@@ -234,7 +238,7 @@ def test_a_window_of_pieces_is_under_way_and_no_more() -> None:
     assert sender.want(100) == []
     sender.shipper.on_reply(OFFER, 1000.0)
     assert sender.reports == []
-    sender.shipper.on_reply(Done(SHIP), 1000.0)
+    sender.shipper.on_reply(SnapshotDone(SHIP), 1000.0)
     assert (sender.reports, sender.file.events) == ([True], ["open 7", "close"])
 
 
@@ -253,7 +257,7 @@ def test_a_newer_snapshot_ends_the_one_under_way_and_waits_for_a_link() -> None:
     sender.shipper.ship(message_of(8), 1000.0)
     assert (sender.take(), sender.reports, sender.file.events) == ([], [False], ["open 7", "close", "open 8"])
     sender.shipper.link_up()
-    assert sender.take() == [Offer(ship_of(Snapshot(8, 2)), message_of(8), 100)]
+    assert sender.take() == [SnapshotOffer(transfer_id_of(Snapshot(8, 2)), message_of(8), 100)]
 
 
 def test_it_may_take_any_time_as_long_as_the_receiver_is_heard() -> None:
@@ -285,55 +289,55 @@ def test_why_a_snapshot_was_given_up_is_logged(step: str, caplog: pytest.LogCapt
     setattr(sender.file, step, full)
     if step == "open":
         sender.shipper.ship(message_of(8), 1000.0)
-    sender.shipper.on_reply(Failed(SHIP, "No space left") if step == "take" else Want(SHIP, 0), 1000.0)
+    sender.shipper.on_reply(SnapshotFailed(SHIP, "No space left") if step == "take" else SnapshotAck(SHIP, 0), 1000.0)
     assert ("member 2" in caplog.text, "No space left" in caplog.text, sender.shipper.progress) == (True, True, None)
 
 
-def receiver_of(file: Bytes) -> tuple[Receiver, list[object]]:
+def receiver_of(file: Bytes) -> tuple[SnapshotReceiver, list[object]]:
     """A receiver, and what it says to the sender and to the core."""
     said: list[object] = []
-    return Receiver(file, lambda word: said.append(decode_transfer_message(word)), said.append, 100), said
+    return SnapshotReceiver(file, lambda word: said.append(decode_transfer_message(word)), said.append, 100), said
 
 
 @pytest.mark.parametrize("error", [None, OSError("damaged")])
 def test_the_core_hears_of_it_after_its_check_which_the_end_of_the_link_does_not_disturb(error: OSError | None) -> None:
     file = Bytes()
     receiver, said = receiver_of(file)
-    for word in (OFFER, SnapshotPiece(SHIP, 0, bytes(99)), *2 * [SnapshotPiece(SHIP, 99, b"x")]):
-        receiver.on_part(word)
+    for word in (OFFER, SnapshotChunk(SHIP, 0, bytes(99)), *2 * [SnapshotChunk(SHIP, 99, b"x")]):
+        receiver.on_transfer_message(word)
     receiver.close()
-    assert (said, file.events) == ([Want(SHIP, 0), Want(SHIP, 99)], ["open 7", "finish"])
+    assert (said, file.events) == ([SnapshotAck(SHIP, 0), SnapshotAck(SHIP, 99)], ["open 7", "finish"])
     file.checks[0](error)
-    assert said[2:] == ([Failed(SHIP, "damaged")] if error else [message_of(7), Done(SHIP)])
+    assert said[2:] == ([SnapshotFailed(SHIP, "damaged")] if error else [message_of(7), SnapshotDone(SHIP)])
 
 
 @pytest.mark.parametrize("end", ["the link ends", "another is offered", "the disk is full"])
 def test_an_attempt_that_is_broken_off_closes_its_file_and_takes_no_more(end: str) -> None:
     file = Bytes()
     receiver, said = receiver_of(file)
-    receiver.on_part(SnapshotPiece(SHIP, 0, b"before any offer"))
-    receiver.on_part(OFFER)
+    receiver.on_transfer_message(SnapshotChunk(SHIP, 0, b"before any offer"))
+    receiver.on_transfer_message(OFFER)
     if end == "the link ends":
         receiver.close()
     elif end == "another is offered":
-        receiver.on_part(Offer(ship_of(Snapshot(8, 2)), message_of(8), 101))
+        receiver.on_transfer_message(SnapshotOffer(transfer_id_of(Snapshot(8, 2)), message_of(8), 101))
     else:
         file.write = full  # type: ignore[method-assign]
-        receiver.on_part(SnapshotPiece(SHIP, 0, b"x"))
+        receiver.on_transfer_message(SnapshotChunk(SHIP, 0, b"x"))
     assert file.events == ["open 7", "close"]
-    receiver.on_part(SnapshotPiece(SHIP, 0, b"x"))
+    receiver.on_transfer_message(SnapshotChunk(SHIP, 0, b"x"))
     receiver.close()
-    assert [type(word) for word in said] == ([Want] if end == "the link ends" else [Want, Failed])
+    assert [type(word) for word in said] == ([SnapshotAck] if end == "the link ends" else [SnapshotAck, SnapshotFailed])
     assert file.events == ["open 7", "close"]
 
 
 @pytest.mark.parametrize("message", [Message(Kind.SNAPSHOT), Message(Kind.APPEND, snapshot=Snapshot(7, 2))])
 def test_an_offer_of_something_else_than_a_snapshot_ends_the_link(message: Message) -> None:
     with pytest.raises(LinkBroken, match="wrong name"):
-        receiver_of(Bytes())[0].on_part(Offer(SHIP, message, 100))
+        receiver_of(Bytes())[0].on_transfer_message(SnapshotOffer(SHIP, message, 100))
 
 
 def test_snapshots_that_differ_in_anything_have_names_of_their_own() -> None:
     """What has arrived of one is continued under its name."""
     snapshots = (Snapshot(), Snapshot(1), Snapshot(0, 1), Snapshot(conf=ConfState((1,))), Snapshot(data=b"x"))
-    assert len({ship_of(snapshot) for snapshot in snapshots}) == len(snapshots)
+    assert len({transfer_id_of(snapshot) for snapshot in snapshots}) == len(snapshots)

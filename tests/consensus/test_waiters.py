@@ -8,7 +8,7 @@ import pytest
 
 from rewinddb.consensus.messages import Entry
 from rewinddb.consensus.reads import ReadState
-from rewinddb.consensus.waiters import EntryWaiters, ReadWaiters, unknown_fate
+from rewinddb.consensus.waiters import EntryWaiters, ReadWaiters, as_indeterminate
 from rewinddb.model.errors import LeadershipLost, NotLeader
 
 
@@ -32,8 +32,8 @@ def test_a_wait_that_is_given_up_or_covered_by_a_snapshot_is_told_so() -> None:
     waiters, told = EntryWaiters(), list[tuple[int, str]]()
     for index in (5, 6, 7):
         waiters.add(index, index, lambda error, index=index: told.append((index, str(error))))
-    waiters.replaced_to(5)
-    waiters.give_up(6, LeadershipLost("nobody leads"))
+    waiters.fail_up_to_index(5)
+    waiters.fail_up_to_term(6, LeadershipLost("nobody leads"))
     assert [index for index, _ in told] == [5, 6]
     assert "snapshot" in told[0][1] and "nobody leads" in told[1][1]
     waiters.fail(LeadershipLost("over"))
@@ -44,7 +44,7 @@ def test_one_of_two_terms_that_wait_for_an_index_may_be_given_up() -> None:
     waiters, told = EntryWaiters(), dict[int, type]()
     for raft_term in (1, 2):
         waiters.add(5, raft_term, lambda error, raft_term=raft_term: told.update({raft_term: type(error)}))
-    waiters.give_up(1, LeadershipLost("nobody leads"))
+    waiters.fail_up_to_term(1, LeadershipLost("nobody leads"))
     assert told == {1: LeadershipLost} and waiters.is_waiting
     waiters.applied([Entry(5, 2)])
     assert told == {1: LeadershipLost, 2: type(None)} and not waiters.is_waiting
@@ -107,7 +107,7 @@ def test_each_is_told_once_whatever_happens_afterwards() -> None:
     for index, raft_term in ((6, 1), (5, 1), (5, 2), (7, 3), (6, 3)):
         waiters.add(index, raft_term, lambda error, place=(index, raft_term): told.append((*place, error is None)))
     for _ in range(2):
-        waiters.give_up(1, LeadershipLost("nobody leads"))
+        waiters.fail_up_to_term(1, LeadershipLost("nobody leads"))
     assert told == [(5, 1, False), (6, 1, False)]
     waiters.applied([Entry(4, 2), Entry(5, 2), Entry(6, 2)])
     assert told[2:] == [(5, 2, True), (6, 3, False)]
@@ -125,7 +125,7 @@ def test_a_mistake_of_one_who_waits_is_logged(caplog: pytest.LogCaptureFixture) 
 
 
 def test_an_unknown_fate_keeps_the_words_of_its_reason() -> None:
-    fate = unknown_fate(NotLeader("It has ended.", "Start it again."))
+    fate = as_indeterminate(NotLeader("It has ended.", "Start it again."))
     assert (type(fate), fate.message, fate.hint) == (LeadershipLost, "It has ended.", "Start it again.")
 
 

@@ -66,11 +66,11 @@ def halves(data):
 
 @target
 def tar(directory):
-    from rewinddb.backup.archives.codec import opened
-    from rewinddb.backup.archives.tar_input import TarInput
+    from rewinddb.dump.codec import open_decompressed
+    from rewinddb.dump.tar_reader import TarReader
 
     def read(data):
-        for member in TarInput(opened(io.BytesIO(data))):
+        for member in TarReader(open_decompressed(io.BytesIO(data))):
             member.read(1 << 16)
 
     def with_checksums(data):
@@ -94,36 +94,40 @@ def tar(directory):
 
 @target
 def dump_metadata(directory):
-    from rewinddb.backup.archives import layout
-    from rewinddb.backup.selection import TableName
-    from rewinddb.model.function_blob import encode_index_function, field_function
+    from rewinddb.dump import archive_format
+    from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
+    from rewinddb.model.selection import TableName
 
     name = TableName("d", "t")
     blob = {"$reql_type$": "BINARY", "data": base64.b64encode(encode_index_function(field_function("a"))).decode()}
     index = {"index": "a", "function": blob, "multi": False, "geo": False, "query": "indexCreate('a')"}
     table = {"rows": 1, "bytes": 2, "sha256": "00"}
     seeds = [
-        layout.info_bytes({"primary_key": "id"}, [index], {"function": blob}, {"shards": 1}),
+        archive_format.encode_info({"primary_key": "id"}, [index], {"function": blob}, {"shards": 1}),
         dumps({"format": 1, "created": "", "server": "", "view": True, "rows": {"d.t": 1}, "log_index": 1}),
         dumps({"format": 1, "tables": {"d.t": table}, "users": [ROW], "permissions": [], "finished": ""}),
     ]
-    parsers = [lambda data: layout.parse_info(data, name).check(name), layout.parse_contents, layout.parse_manifest]
+    parsers = [
+        lambda data: archive_format.parse_info(data, name).check(name),
+        archive_format.parse_contents,
+        archive_format.parse_manifest,
+    ]
     return Target(parsers, seeds, (UnfitArchive,))
 
 
 @target
 def json_import(directory):
-    from rewinddb.backup.archives.chosen_fields import document_of
-    from rewinddb.backup.archives.pandas_json import refuse_pandas_table
-    from rewinddb.backup.archives.row_text import json_rows
-    from rewinddb.backup.archives.wrapped_rows import unwrap_rows
+    from rewinddb.dump.json_splitter import json_rows
+    from rewinddb.dump.pandas_json import reject_pandas_table
+    from rewinddb.dump.projection import decode_row
+    from rewinddb.dump.wrapped_rows import unwrap_rows
 
     def read(data):
         chunks = filter(None, halves(data))
         rows = [row for batch in json_rows(lambda size: next(chunks, b""), "t.json") for row in batch]
-        refuse_pandas_table(rows, "t.json")
+        reject_pandas_table(rows, "t.json")
         if len(rows) == 1:
-            unwrap_rows(document_of(rows[0]), "key", "t.json", len)
+            unwrap_rows(decode_row(rows[0]), "key", "t.json", len)
 
     values = [[ROW, ROW], {"type": "FeatureCollection", "features": [ROW]}, {"a": {"-NxA0kq3Zt0bWc8yHd0e": ROW}}]
     seeds = [*map(dumps, values), b"[\n%b,\n%b\n]\n" % (dumps(ROW), dumps(ROW)), b'{"a":"\\ud83d\\ude00"}\n{}\n']
@@ -132,12 +136,12 @@ def json_import(directory):
 
 @target
 def csv_import(directory):
-    from rewinddb.backup.archives.csv_rows import csv_rows
-    from rewinddb.backup.archives.text_input import TextInput
+    from rewinddb.dump.csv_rows import csv_rows
+    from rewinddb.dump.text_decoder import TextDecoder
 
     def read(data):
         chunks = filter(None, halves(data))
-        text = TextInput(lambda size: next(chunks, b""), "t.csv", note=len)
+        text = TextDecoder(lambda size: next(chunks, b""), "t.csv", note=len)
         return list(csv_rows(text.read, "t.csv", delimiter=None))
 
     table = 'Title\r\n\r\nid;name, first\r\n1;"Zoë ""Z""\nMüller"\r\n2;a@b.org\r\n'
@@ -149,9 +153,9 @@ def csv_import(directory):
 def function_blob(directory):
     from dataclasses import replace
 
-    from rewinddb.model import function_blob as blobs
-    from rewinddb.model.pretty_query import function_text
-    from rewinddb.proxy.reql.ids import Term
+    from rewinddb.model.rethinkdb import function_blob as blobs
+    from rewinddb.model.rethinkdb.pretty_query import function_text
+    from rewinddb.reql.ids import Term
 
     def use(function):
         function.func_term()
@@ -177,29 +181,35 @@ def function_blob(directory):
 @target
 def log_payload(directory):
     from rewinddb.model import effect
-    from rewinddb.model.packed_rows import pack_rows, plain_rows, rows_in
+    from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows
 
     batches = [
         [(effect.PUT_ROW, 1, b"Sa\0", dumps(ROW)), (effect.DELETE_ROW, 1, b"Sb\0")],
         [(effect.PUT_ROWS, 1, pack_rows([b"Sa\0"], [dumps(ROW)]))],
         [(int(effect.Kind.CREATE_TABLE), 1, "u", "d", "t", "id", {"shards": 1})],
     ]
-    parsers = [effect.decode, effect.holds_rows, effect.time_of, lambda data: effect.decode_of(data, {1}), rows_in]
-    return Target(parsers, [*(effect.encode(batch, 5) for batch in batches), plain_rows([b"k"], [b"r"])], (Corrupt,))
+    parsers = [
+        effect.decode,
+        effect.has_row_effects,
+        effect.time_of,
+        lambda data: effect.decode_for_tables(data, {1}),
+        decode_rows,
+    ]
+    return Target(parsers, [*(effect.encode(batch, 5) for batch in batches), encode_rows([b"k"], [b"r"])], (Corrupt,))
 
 
 @target
 def wal_segment(directory):
     from rewinddb.wal import record
-    from rewinddb.wal.segment import SegmentHead, decode_head, parse_name
+    from rewinddb.wal.segment import SegmentHeader, decode_header, parse_name
 
-    head = SegmentHead(b"log", 1, 0).encode()
+    head = SegmentHeader(b"log", 1, 0).encode()
     records = [record.Record(record.Kind.SEGMENT, 1, 0, head), record.Record(record.Kind.ENTRY, 1, 1, b"payload")]
     first = record.encode_all(records, 1, 0)
     seeds = [first + record.encode(records[1], 1, len(first)) + bytes(40), head]
     parsers = [
         lambda data: record.decode(data, 1),
-        lambda data: decode_head(records[0]._replace(payload=data), "file"),
+        lambda data: decode_header(records[0]._replace(payload=data), "file"),
         *on_text(parse_name),
     ]
     return Target(parsers, seeds, (Corrupt,))
@@ -207,32 +217,32 @@ def wal_segment(directory):
 
 @target
 def vault_objects(directory):
-    from rewinddb.backup.past.checkpoints import parse_name
+    from rewinddb.backup.recovery.checkpoints import parse_checkpoint_name
     from rewinddb.backup.vaults import manifest, sealing
-    from rewinddb.backup.vaults.fence import parse_sign
+    from rewinddb.backup.vaults.lease import parse_token
     from rewinddb.backup.vaults.vault import LABEL, Vault
 
     vault, keyring = Vault(f"file://{directory}"), sealing.Keyring([bytes(32)])
-    table = manifest.TableImage(1, "u", "d", "t", 1, 2, "", (manifest.Block("b", 1, 2, 3, "00"),))
+    table = manifest.TableImage(1, "u", "d", "t", 1, 2, "", (manifest.ImageBlock("b", 1, 2, 3, "00"),))
     image = manifest.ImageManifest("i", "c", 1, 1, 1, 1, 2, "v", (), ((10, "u", "d"),), (table,))
     name = manifest.SliceName(1, 1, 5, 5)
     seeds = [
         manifest.encode(image),
-        manifest.encode_slice(manifest.LogSlice("c", [(1, 1, 0, b"data")])),
+        manifest.encode_segment(manifest.ArchivedSegment("c", [(1, 1, 0, b"data")])),
         name.name.encode(),
         dumps({"format": 1, "id": "00", "cluster_id": "c", "created_ms": 1}),
         *(sealing.seal("o", b"content" * 9, keys).stored for keys in (keyring, sealing.Keyring())),
     ]
 
     def decode_named_slice(text):
-        if (named := manifest.parse_slice_name(text)) is not None:
-            manifest.decode_slice(seeds[1], named)
+        if (named := manifest.parse_segment_name(text)) is not None:
+            manifest.decode_segment(seeds[1], named)
 
     parsers = [
-        lambda data: manifest.as_plain(manifest.decode(data, "manifest")),
-        lambda data: manifest.decode_slice(data, name),
+        lambda data: manifest.summarize_image(manifest.decode(data, "manifest")),
+        lambda data: manifest.decode_segment(data, name),
         lambda data: sealing.unseal("o", data, keyring, is_known=True),
-        *on_text(decode_named_slice, parse_sign, parse_name),
+        *on_text(decode_named_slice, parse_token, parse_checkpoint_name),
         *on_file(directory / LABEL, lambda path: vault.claim("c", 0)),
     ]
     return Target(parsers, seeds, (UnfitArchive,))
@@ -240,8 +250,8 @@ def vault_objects(directory):
 
 @target
 def driver_frames(directory):
+    from rewinddb.migration.upstream.streams import QueryStream, ResponseStream
     from rewinddb.proxy import frames
-    from rewinddb.proxy.upstream.streams import AnswerStream, QueryStream
 
     def read_queries(data):
         reader = frames.FrameReader(1 << 20)
@@ -251,7 +261,7 @@ def driver_frames(directory):
                 frames.query_type(body)
 
     def relay(data):
-        for stream in (QueryStream(lambda token, body: token % 2 == 0, inspected_bytes=64), AnswerStream()):
+        for stream in (QueryStream(lambda token, body: token % 2 == 0, inspected_bytes=64), ResponseStream()):
             for part in halves(data):
                 stream.feed(part)
 
@@ -263,7 +273,7 @@ def driver_frames(directory):
 @target
 def handshake(directory):
     from rewinddb.proxy.auth import UserDirectory, make_credential
-    from rewinddb.proxy.handshake import CheckKey, Handshake, Ready, Refuse
+    from rewinddb.proxy.handshake import CheckKey, Handshake, HandshakeDone, HandshakeFailed
 
     users = {"admin": make_credential("", 1)}
 
@@ -274,7 +284,7 @@ def handshake(directory):
             events = handshake.receive(part)
             if any(isinstance(event, CheckKey) for event in events):
                 events = handshake.key_checked(True)
-            if any(isinstance(event, Ready | Refuse) for event in events):
+            if any(isinstance(event, HandshakeDone | HandshakeFailed) for event in events):
                 return
 
     first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": "n,,n=admin,r=abc"}
@@ -292,16 +302,16 @@ def query(directory):
     from rethinkdb import r
     from rethinkdb.ast import ReQLEncoder
 
-    from rewinddb.proxy.forward_terms import for_anybody, is_repair, may_write
     from rewinddb.proxy.frames import START, parse_query
+    from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
     from rewinddb.proxy.read_mode import accepts_outdated
-    from rewinddb.proxy.reql.compiler import Compiler
-    from rewinddb.proxy.reql.shapes import lift
+    from rewinddb.reql.compiler import Compiler
+    from rewinddb.reql.shapes import lift
 
     def compile_query(body):
         """Compiles but does not run it: what a query may compute is bounded by other limits."""
         if parse_query(body)[0] == START:
-            for route in (may_write, for_anybody, is_repair, accepts_outdated):
+            for route in (may_write, rewrite_for_any_member, is_emergency_repair, accepts_outdated):
                 route(body)
             lift(parse_query(body))
             Compiler().compile_query(parse_query(body)[1])
@@ -319,7 +329,7 @@ def query(directory):
 
 @target
 def reql_json(directory):
-    from rewinddb.model import rapidjson
+    from rewinddb.model.rethinkdb import rapidjson
 
     values = [
         ROW,
@@ -334,7 +344,7 @@ def reql_json(directory):
 @target
 def reql_strings(directory):
     from rewinddb.model import iso8601
-    from rewinddb.proxy.reql.feeds.resume import parse_position
+    from rewinddb.reql.feeds.resume import parse_position
 
     parsers = on_text(lambda text: iso8601.parse(text, "Z"), lambda text: parse_position(text, "00"))
     seeds = [b"2020-02-29T12:30:59.123+01:00", b"2020123T1230Z", b"2020-W05-3", b"00:1f-2"]
@@ -353,20 +363,20 @@ def row_keys(directory):
 @target
 def cluster_messages(directory):
     from rewinddb.consensus import messages
-    from rewinddb.consensus.links import Channel, Frames
-    from rewinddb.consensus.snapshot_transfer import Offer, decode_transfer_message, encode_transfer_message
+    from rewinddb.consensus.link_protocol import Channel, FrameCodec
+    from rewinddb.consensus.snapshot_transfer import SnapshotOffer, decode_transfer_message, encode_transfer_message
 
-    frame = Frames().pack(next(iter(Channel)), b"payload")
+    frame = FrameCodec().pack(next(iter(Channel)), b"payload")
     message = messages.Message(next(iter(messages.Kind)), 1, 2, 3, entries=[messages.Entry(1, 1, data=b"data")])
     seeds = [
         frame * 2,
         messages.encode_message(message),
         messages.encode_conf_state(messages.ConfState(voters=(1, 2))),
         messages.encode_conf_change(messages.ConfChange(context=b"a:1")),
-        encode_transfer_message(Offer(b"id", message, 5)),
+        encode_transfer_message(SnapshotOffer(b"id", message, 5)),
     ]
     parsers = [
-        lambda data: list(Frames().feed(data)),
+        lambda data: list(FrameCodec().feed(data)),
         messages.decode_message,
         messages.decode_conf_change,
         messages.decode_conf_state,
@@ -378,8 +388,8 @@ def cluster_messages(directory):
 @target
 def settings_files(directory):
     from rewinddb.backup.vaults.sealing import read_key_file
+    from rewinddb.cli.rethinkdb_options import read_conf
     from rewinddb.conf.settings import load
-    from rewinddb.server.commands.rethinkdb_options import read_conf
 
     seeds = [
         b"server: {name: a, readers: auto}\ndriver:\n  port: 0x10\nhttp:\n  hosts: [a.org]\n  path: /a\n",
@@ -392,19 +402,19 @@ def settings_files(directory):
 
 @target
 def arguments(directory):
-    from rewinddb.backup.following.address import parse_address
-    from rewinddb.backup.selection import Renames, parse_name
-    from rewinddb.backup.vaults.timeline import parse_moment
-    from rewinddb.model.origin import QueryName
-    from rewinddb.proxy.upstream.servers import parse_servers
-    from rewinddb.server.branches.preparing.statements import read_statements, steps_of
-    from rewinddb.server.membership.join_protocol import Invitation, decode_token, encode_token
+    from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+    from rewinddb.branches.prepare.statements import plan_steps, read_statements
+    from rewinddb.migration.replication.worker.address import parse_address
+    from rewinddb.migration.upstream.servers import parse_servers
+    from rewinddb.model.origin import QueryId
+    from rewinddb.model.selection import Renames, parse_name
+    from rewinddb.server.cluster.join_protocol import Invitation, decode_token, encode_token
 
     parsers = on_text(
-        lambda text: parse_moment(text, 1_700_000_000_000).lasting,
+        lambda text: parse_recovery_target(text, 1_700_000_000_000).absolute_text,
         lambda text: Renames.parse([text]),
-        lambda text: list(steps_of(read_statements(text))),
-        *(parse_name, parse_address, parse_servers, QueryName.parse, decode_token),
+        lambda text: list(plan_steps(read_statements(text))),
+        *(parse_name, parse_address, parse_servers, QueryId.parse, decode_token),
     )
     seeds = [
         *("index:12", "-1h30m", "before-drop:a.b@5", "2026-03-01 12:00 Europe/Berlin", "2026-03-01T12:00:00+01:00"),
@@ -418,8 +428,8 @@ def arguments(directory):
 @target
 def http_headers(directory):
     from rewinddb.proxy.auth import UserDirectory, make_credential
-    from rewinddb.proxy.web_login import Refused, WebLogin, WebRequest
-    from rewinddb.proxy.web_place import header
+    from rewinddb.proxy.request_origin import header
+    from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
 
     users = {"admin": make_credential("secret", 1)}
 
@@ -439,27 +449,27 @@ def http_headers(directory):
         login = UserDirectory(users.get, b"secret", lambda: 0.0)
         clients = SimpleNamespace(login=login, timers=None, random_bytes=bytes, seconds=float)
         gate = WebLogin(clients, frozenset({"db"}), True, frozenset({"*.example.org"}))
-        gate.user(WebRequest(gate.place(request), header(request, "authorization"), None, None, True))
+        gate.user(RequestCredentials(gate.origin(request), header(request, "authorization"), None, None, True))
 
     seeds = [
         b"host:[::1]:8080\norigin:http://[::1]:8080\nauthorization:Basic " + base64.b64encode(b"admin:secret"),
         b'host:db\norigin:https://a.example.org\nforwarded:for="[::1]";host=a;proto=https\nx-forwarded-for:1.2.3.4',
     ]
-    return Target([admit], seeds, (Refused,))
+    return Target([admit], seeds, (HttpError,))
 
 
 @target
 def http_responses(directory):
-    from rewinddb.proxy.reql.web import WebResponse
-    from rewinddb.proxy.reql.web_bodies import BadResponse, body_of, header_of
+    from rewinddb.reql.http_interface import HttpResponse
+    from rewinddb.reql.http_parsing import BadResponse, parse_body, parse_headers
 
     def response(data):
-        return WebResponse(200, [("Link", data.decode("latin-1"))], data, "text/javascript", [])
+        return HttpResponse(200, [("Link", data.decode("latin-1"))], data, "text/javascript", [])
 
     parsers = [
-        lambda data: header_of(response(data), needs_links=True),
-        lambda data: body_of(response(data), "jsonp", tuple),
-        lambda data: body_of(response(data), "auto", tuple),
+        lambda data: parse_headers(response(data), needs_links=True),
+        lambda data: parse_body(response(data), "jsonp", tuple),
+        lambda data: parse_body(response(data), "auto", tuple),
     ]
     seeds = [b'</a?page=2>; rel="next", </a?page=9>; rel="last"', b"a.b(%b);" % dumps(ROW), b'a["b"]([1])']
     return Target(parsers, seeds, (BadResponse,))
@@ -467,12 +477,12 @@ def http_responses(directory):
 
 @target
 def join_messages(directory):
-    from rewinddb.server.membership import join_protocol as join
+    from rewinddb.server.cluster import join_protocol as join
 
     request = join.JoinRequest.about(join.Invitation(("a:1",), "c", "i", b"secret"), "s", "n", "b:1", "0.1", ["f"])
-    key = join.key_of(b"secret")
+    key = join.invitation_key(b"secret")
     membership = join.Membership(2, "n", b"secret", {1: "a:1"})
-    welcome = join.JoinRequestMessage(b"", request.payload, b"").welcome(key, membership)
-    seeds = [request.payload, welcome[join.HEAD.size :], join.refusal("no")[join.HEAD.size :]]
-    parsers = [lambda data: join.JoinRequestMessage(b"", data, b"").is_proved(key), request.membership_in]
+    welcome = join.ReceivedJoinRequest(b"", request.payload, b"").welcome(key, membership)
+    seeds = [request.payload, welcome[join.HEAD.size :], join.encode_refusal("no")[join.HEAD.size :]]
+    parsers = [lambda data: join.ReceivedJoinRequest(b"", data, b"").is_authenticated(key), request.decode_response]
     return Target(parsers, seeds, (join.JoinRefused,))

@@ -9,23 +9,23 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 
-from rewinddb.backup.archives.row_text import RowCutter
-from rewinddb.backup.archives.tar_input import TarInput
 from rewinddb.backup.vaults import manifest
-from rewinddb.backup.vaults.timeline import parse_moment
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import LABEL, DamagedLabel, Vault
 from rewinddb.conf.settings import load
+from rewinddb.dump.json_splitter import JsonRowSplitter
+from rewinddb.dump.tar_reader import TarReader
 from rewinddb.model import effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlQueryLogicError, ReqlUserError, UnfitArchive
-from rewinddb.model.function_blob import FunctionBlob
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.old_term_tree import read_term
-from rewinddb.model.pretty_query import function_text
-from rewinddb.model.rdb_serial import string_bytes
+from rewinddb.model.rethinkdb.function_blob import FunctionBlob
+from rewinddb.model.rethinkdb.pretty_query import function_text
+from rewinddb.model.rethinkdb.protobuf_terms import read_term
+from rewinddb.model.rethinkdb.serialization import string_bytes
 from rewinddb.proxy.frames import error_frame
-from rewinddb.proxy.reql.ids import Term
-from rewinddb.proxy.reql.web import WebResponse
-from rewinddb.proxy.reql.web_bodies import header_of
+from rewinddb.reql.http_interface import HttpResponse
+from rewinddb.reql.http_parsing import parse_headers
+from rewinddb.reql.ids import Term
 
 LONG = "x" * 5_000_000
 
@@ -49,7 +49,7 @@ def test_pax_header_is_not_copied_for_each_record():
     data = stream.getvalue()
     stream = io.BytesIO(data[: data.index(b"path=last") + 4096])
     with at_most_bytes(1.5 * len(data)):
-        assert next(iter(TarInput(stream))).name == "last"
+        assert next(iter(TarReader(stream))).name == "last"
 
 
 def test_old_function_is_not_copied_at_each_level():
@@ -85,7 +85,7 @@ def test_function_with_unexpected_arguments_has_a_text(body):
 )
 def test_malformed_effect_is_corrupt(version, first):
     with pytest.raises(Corrupt):
-        effect.decode_of(msgspec.msgpack.encode([version, 0, [first]]), {1})
+        effect.decode_for_tables(msgspec.msgpack.encode([version, 0, [first]]), {1})
 
 
 @pytest.mark.parametrize("raw", [b"Sabc", b"A", b"N1", b"S\xff\0", b"A" * sys.getrecursionlimit()], ids=len)
@@ -103,18 +103,20 @@ def test_label_without_valid_fields_is_damaged(tmp_path, fields):
 
 def test_slice_name_that_claims_many_entries_allocates_nothing():
     with pytest.raises(UnfitArchive):
-        manifest.decode_slice(manifest.encode_slice(manifest.LogSlice("c", [])), manifest.SliceName(1, 1 << 60, 0, 0))
+        manifest.decode_segment(
+            manifest.encode_segment(manifest.ArchivedSegment("c", [])), manifest.SliceName(1, 1 << 60, 0, 0)
+        )
 
 
 def test_broken_escape_before_a_multibyte_character_is_reported():
     with pytest.raises(UnfitArchive):
-        RowCutter("t.json").feed('{"a":"\\ud83é"}\n'.encode())
+        JsonRowSplitter("t.json").feed('{"a":"\\ud83é"}\n'.encode())
 
 
 @pytest.mark.parametrize("text", ["index:" + "9" * 5000, "-" + "9" * 5000 + "m", "a" + " " * 50_000 + "!"], ids=len)
 def test_very_long_recovery_target_is_refused(text):
     with pytest.raises(BadSetting):
-        parse_moment(text, 0)
+        parse_recovery_target(text, 0)
 
 
 @pytest.mark.parametrize("value", ["0x" + "f" * 5000, "!!bool x", "!!int ''", "!!map x", "!!set x"], ids=len)
@@ -133,7 +135,7 @@ def test_link_header_is_encoded_once():
             return super().encode(*arguments)
 
     line = Counted(",".join(f'</é{number}>; rel="{number}"' for number in range(100)))
-    assert header_of(WebResponse(200, [("Link", line)], b"", "", []), True)["link"]['rel="99"'] == "/é99"
+    assert parse_headers(HttpResponse(200, [("Link", line)], b"", "", []), True)["link"]['rel="99"'] == "/é99"
     assert Counted.encodings == 1
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from rewinddb.model.datum import canonical, number
-from rewinddb.model.kinds import MAXVAL, MINVAL
+from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.pseudo_time import make_time
 

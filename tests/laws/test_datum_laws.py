@@ -23,8 +23,8 @@ from rewinddb.model.datum import (
     print_datum,
 )
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.grisu import digits_of
 from rewinddb.model.order import equal
+from rewinddb.model.rethinkdb.grisu import digits_of
 from tests.laws.data import data, numbers
 
 

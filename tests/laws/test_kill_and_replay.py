@@ -23,18 +23,18 @@ ENTRIES = 6_000
 
 def history(seed: int) -> list[tuple[int, bytes]]:
     """A log as any process would make it again from the same seed."""
-    dice = Random(seed)
+    rng = Random(seed)
     first: list[Effect] = [(Kind.CREATE_DATABASE, "db-1", "test"), new_table(1), new_table(2), new_index(1, 3, "n")]
     log = [(1, encode(first, 1))]
     for index in range(2, ENTRIES):
         effects: list[Effect] = []
-        for _ in range(dice.choice((1, 1, 1, 3, 40))):
-            table, key = dice.randint(1, 2), b"%05d" % dice.randrange(3000)
-            if dice.random() < 0.2:
+        for _ in range(rng.choice((1, 1, 1, 3, 40))):
+            table, key = rng.randint(1, 2), b"%05d" % rng.randrange(3000)
+            if rng.random() < 0.2:
                 effects.append(delete(table, key))
             else:
-                effects.append(put(table, key, id=key.decode(), n=dice.randrange(50), text="x" * dice.randrange(200)))
-        if dice.random() < 0.001:
+                effects.append(put(table, key, id=key.decode(), n=rng.randrange(50), text="x" * rng.randrange(200)))
+        if rng.random() < 0.001:
             effects += [(Kind.DROP_INDEX, 1, index - 1), (Kind.DROP_TABLE, 2), new_table(2)]
         log.append((index, encode(effects, index)))
     return log

@@ -10,8 +10,8 @@ from rethinkdb.ast import ReQLEncoder
 from twisted.internet import defer
 
 from rewinddb.proxy.connection import Connection
-from rewinddb.proxy.handshake import Ready
-from tests.steps import profile
+from rewinddb.proxy.handshake import HandshakeDone
+from tests.call_tracing import profile
 from tests.whole_server import whole_server
 
 MAX_CALLS = 24  # a signal handler may come in between
@@ -52,7 +52,7 @@ class Driver:
         self.wire = Wire()
         self.connection = Connection(assembly.clients)
         self.connection.connected(self.wire, ("127.0.0.1", 1))
-        self.connection._begin_session(Ready(user, False, b""))
+        self.connection._begin_session(HandshakeDone(user, False, b""))
 
     def answer(self):
         (data,) = self.wire.written

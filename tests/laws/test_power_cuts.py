@@ -15,15 +15,15 @@ from pathlib import Path
 import pytest
 
 from rewinddb import os_calls
-from rewinddb.backup.past.restore_plan import plan_from
-from rewinddb.backup.vaults.timeline import parse_moment
+from rewinddb.app.new_cluster.restore_directory import restore_to_directory
+from rewinddb.backup.recovery.restore_plan import plan_from_vault
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.messages import Snapshot
 from rewinddb.model.catalog import Catalog
-from rewinddb.server.membership.snapshot_files import Incoming, Outgoing, list_files
-from rewinddb.server.new_clusters.restored import restore_folder
-from rewinddb.storage.bulk import BulkLoad
-from tests.backup.past_history import History
+from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, list_files
+from rewinddb.storage.bulk_load import BulkLoad
+from tests.backup.random_history import History
 
 Names = dict[int, dict[str, int]]
 """By a folder's inode: what is in it, with the inodes."""
@@ -67,9 +67,9 @@ def bulk_load(top: Path, work: Path) -> None:
 
 def snapshot_of_another_server(top: Path, work: Path) -> None:
     (work / "rows").write_bytes(b"rows" * 1000)
-    outgoing = Outgoing(work, list_files(work))
+    outgoing = OutgoingSnapshot(work, list_files(work))
     source = outgoing.open()
-    incoming = Incoming(top / "in", Snapshot(5, 1, data=outgoing.data), outgoing.size)
+    incoming = IncomingSnapshot(top / "in", Snapshot(5, 1, data=outgoing.data), outgoing.size)
     while incoming.offset < outgoing.size:
         incoming.write(source.read(incoming.offset, 1 << 20))
     incoming.seal(top / "new")
@@ -84,7 +84,9 @@ def restore(top: Path, work: Path) -> None:
     history.write(*history.rows())
     history.ship(vault)
     history.close()
-    restore_folder(plan_from(vault, parse_moment("latest", 0)), top / "new", lambda *_: None, lambda: 0)
+    restore_to_directory(
+        plan_from_vault(vault, parse_recovery_target("latest", 0)), top / "new", lambda *_: None, lambda: 0
+    )
 
 
 def is_of_rocksdb(folder: Path, top: Path) -> bool:

@@ -11,13 +11,23 @@ from typing import Any
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import PUT_ROWS, Batch, Effect, Kind, decode, decode_stored, encode, unpacked, with_rows
+from rewinddb.model.effect import (
+    PUT_ROWS,
+    Batch,
+    Effect,
+    Kind,
+    decode,
+    decode_stored,
+    encode,
+    packed_contents,
+    with_rows,
+)
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.sindex import entry_keys
-from tests.effort import examples
+from tests.example_counts import examples
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
 from tests.storage.storage_log import (
@@ -189,7 +199,7 @@ def test_what_was_proposed_and_what_is_decoded_give_the_same_state(
     for index, (effects, fate) in enumerate(proposed, 2):
         payload = encode(effects, index)
         assert decode_stored(payload) == Batch(index, effects)
-        made = [with_rows(effect, *unpacked(effect)) if effect[0] == PUT_ROWS else effect for effect in effects]
+        made = [with_rows(effect, *packed_contents(effect)) if effect[0] == PUT_ROWS else effect for effect in effects]
         machine.note_proposed(index, payload, Batch(index, made))
         if fate == "was replaced":  # by another leader's entry, which this server may have proposed, too
             payload = encode([put(1, b"other", id="other", n=index)], 77)

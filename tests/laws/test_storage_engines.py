@@ -16,7 +16,7 @@ from rewinddb.storage import rocks, tombstone_ranges
 from rewinddb.storage.engine import Reader, View, WriteSet, scan
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
-from tests.effort import examples
+from tests.example_counts import examples
 from tests.memory_engine import MemoryEngine
 
 SCATTERED = st.binary(min_size=1, max_size=3).map(lambda tail: b"r" + tail)
@@ -191,7 +191,7 @@ class EnginesThatRememberGaps(Engines):
     def __init__(self) -> None:
         self._slowness = pytest.MonkeyPatch()
         self._slowness.setattr(tombstone_ranges, "SLOW_STEP_S", -1.0)
-        self._slowness.setattr(tombstone_ranges, "IN_VAIN", 1e9)
+        self._slowness.setattr(tombstone_ranges, "SEARCH_BUDGET_FRACTION", 1e9)
         for name in ("SLOW_SCAN_S", "SLOW_ROW_S"):
             self._slowness.setattr(rocks, name, -1.0)
         super().__init__()

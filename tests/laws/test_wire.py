@@ -10,9 +10,8 @@ from hypothesis import strategies as st
 from twisted.internet.task import Clock
 
 from rewinddb.model.errors import ReqlUserError
-from rewinddb.proxy.answers import Answer
 from rewinddb.proxy.auth import UserDirectory, passwordless_admin
-from rewinddb.proxy.clients import Clients, Limits
+from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.handshake import (
@@ -23,10 +22,11 @@ from rewinddb.proxy.handshake import (
     MAX_MESSAGE_BYTES,
     WIRE_JSON,
     Handshake,
-    Ready,
-    Refuse,
+    HandshakeDone,
+    HandshakeFailed,
 )
-from tests.effort import examples
+from rewinddb.reql.responses import Response
+from tests.example_counts import examples
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 MAX_QUERY_BYTES = 4096
@@ -38,7 +38,7 @@ class Stream:
 
     def next_batch(self):
         self.batches -= 1
-        return Answer("partial" if self.batches else "sequence", [b"1"], cursor=self if self.batches else None)
+        return Response("partial" if self.batches else "sequence", [b"1"], cursor=self if self.batches else None)
 
     def close(self):
         self.batches = 0
@@ -60,7 +60,7 @@ class Evaluator:
             return Stream(3).next_batch()
         if kind == 3:
             context.fibers.wait_for(lambda done: None)
-        return Answer("atom", [b"1"])
+        return Response("atom", [b"1"])
 
 
 class Wire:
@@ -89,7 +89,7 @@ def connect(log_in=b""):
     reactor = Clock()
     login = UserDirectory({"admin": passwordless_admin()}.get, b"secret", reactor.seconds)
     fibers = FiberPool(reactor, reactor.seconds)
-    limits = Limits(max_query_bytes=MAX_QUERY_BYTES, max_running=16)
+    limits = ClientLimits(max_query_bytes=MAX_QUERY_BYTES, max_running=16)
     clients = Clients(Evaluator(), login, fibers, reactor, "id", "name", limits, seconds=reactor.seconds)
     connection = Connection(clients)
     wire = Wire()
@@ -99,10 +99,10 @@ def connect(log_in=b""):
     return connection, wire, clients
 
 
-def feed(connection, wire, data, dice):
+def feed(connection, wire, data, rng):
     at = 0
     while at < len(data) and not wire.is_closed:
-        size = dice.choice((1, 3, 11, 12, 13, 100, 5000))
+        size = rng.choice((1, 3, 11, 12, 13, 100, 5000))
         connection.data_received(data[at : at + size])
         at += size
 
@@ -133,63 +133,63 @@ BODIES = [
 ]  # fmt: skip
 
 
-def query_stream(dice):
+def query_stream(rng):
     data = b""
-    for _ in range(dice.randrange(1, 25)):
-        body = dice.choice(BODIES)
-        size = len(body) if dice.random() < 0.97 else dice.choice((0, 1, MAX_QUERY_BYTES, 1 << 30, 0xFFFFFFFF))
-        data += struct.pack("<qI", dice.choice((1, 2, 3, -1, 1 << 62)), size) + body
+    for _ in range(rng.randrange(1, 25)):
+        body = rng.choice(BODIES)
+        size = len(body) if rng.random() < 0.97 else rng.choice((0, 1, MAX_QUERY_BYTES, 1 << 30, 0xFFFFFFFF))
+        data += struct.pack("<qI", rng.choice((1, 2, 3, -1, 1 << 62)), size) + body
     return data
 
 
-def mutated(data, dice):
+def mutated(data, rng):
     data = bytearray(data)
-    for _ in range(dice.choice((0, 0, 1, 2, 8))):
-        at = dice.randrange(len(data))
-        action = dice.randrange(4)
+    for _ in range(rng.choice((0, 0, 1, 2, 8))):
+        at = rng.randrange(len(data))
+        action = rng.randrange(4)
         if action == 0:
-            data[at] ^= 1 << dice.randrange(8)
+            data[at] ^= 1 << rng.randrange(8)
         elif action == 1:
-            del data[at : at + dice.randrange(1, 20)]
+            del data[at : at + rng.randrange(1, 20)]
         elif action == 2:
-            data[at:at] = bytes(dice.randrange(256) for _ in range(dice.randrange(1, 20)))
+            data[at:at] = bytes(rng.randrange(256) for _ in range(rng.randrange(1, 20)))
         else:
-            data[at:at] = data[: dice.randrange(1, 200)]
+            data[at:at] = data[: rng.randrange(1, 200)]
         data = data or bytearray(b"x")
     return bytes(data)
 
 
 @pytest.mark.parametrize("seed", range(150))
 def test_mutated_queries(seed):
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     connection, wire, clients = connect(LOG_IN)
     wire.written = b""
-    feed(connection, wire, mutated(query_stream(dice), dice), dice)
+    feed(connection, wire, mutated(query_stream(rng), rng), rng)
     check_responses(wire.written)
     check_end(connection, wire, clients)
 
 
-def handshake_stream(dice):
-    magic = dice.choice((MAGIC_V0_1, MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, MAGIC_V1_0, MAGIC_V1_0, 0))
+def handshake_stream(rng):
+    magic = rng.choice((MAGIC_V0_1, MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, MAGIC_V1_0, MAGIC_V1_0, 0))
     if magic in (MAGIC_V0_3, MAGIC_V0_4):
-        key = b"k" * dice.choice((0, 0, 1, 2048, 2049))
+        key = b"k" * rng.choice((0, 0, 1, 2048, 2049))
         return struct.pack("<II", magic, len(key)) + key + struct.pack("<I", WIRE_JSON)
     first = {
-        "protocol_version": dice.choice((0, 0, 0, 1, None, "0", 1e300)),
-        "authentication_method": dice.choice(("SCRAM-SHA-256", "SCRAM-SHA-256", "PLAIN", 5)),
-        "authentication": dice.choice(
+        "protocol_version": rng.choice((0, 0, 0, 1, None, "0", 1e300)),
+        "authentication_method": rng.choice(("SCRAM-SHA-256", "SCRAM-SHA-256", "PLAIN", 5)),
+        "authentication": rng.choice(
             ("n,,n=admin,r=abc", "n,,n=admin,r=abc", "n,,", "y,,", "n,,n==2C,r=", "n,,r=a,n=x,m=1", "", 7, "n" * 1500)
         ),
     }
-    final = {"authentication": dice.choice(("c=biws,r=abc,p=xx", "p=", "c=biws", "", None, "c=biws,r=a,p=" + "A" * 44))}
+    final = {"authentication": rng.choice(("c=biws,r=abc,p=xx", "p=", "c=biws", "", None, "c=biws,r=a,p=" + "A" * 44))}
     return struct.pack("<I", magic) + json.dumps(first).encode() + b"\0" + json.dumps(final).encode() + b"\0"
 
 
 @pytest.mark.parametrize("seed", range(150))
 def test_mutated_handshakes(seed):
-    dice = random.Random(1000 + seed)
+    rng = random.Random(1000 + seed)
     connection, wire, clients = connect()
-    feed(connection, wire, mutated(handshake_stream(dice) + query_stream(dice), dice), dice)
+    feed(connection, wire, mutated(handshake_stream(rng) + query_stream(rng), rng), rng)
     check_end(connection, wire, clients)
 
 
@@ -203,7 +203,7 @@ def test_a_handshake_takes_any_bytes_and_keeps_few(start, more):
         if ended:
             break
         events = talk.receive(data)
-        ended = any(isinstance(event, Ready | Refuse) for event in events)
+        ended = any(isinstance(event, HandshakeDone | HandshakeFailed) for event in events)
         assert len(talk._data) <= MAX_MESSAGE_BYTES
         for event in events:
             if isinstance(event, bytes):

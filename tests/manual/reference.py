@@ -12,7 +12,7 @@ from rethinkdb import RethinkDB
 from rethinkdb.ast import DB, Table
 
 from rewinddb import driver_methods
-from rewinddb.server.commands.main import main
+from rewinddb.cli.main import main
 from rewinddb.storage.rocks import PROPERTIES
 
 ROOT = Path(__file__).parents[2]
@@ -40,7 +40,11 @@ def described(section, names):
 
 def sources_with(text):
     """Yields the module name and syntax tree of each server source file that contains the text."""
-    for path in sorted([*(ROOT / "server").rglob("*.py"), *(ROOT / "proxy").glob("*.py")]):
+    for path in sorted(
+        path
+        for name in ("app", "migration", "branches", "backup", "server", "proxy")
+        for path in (ROOT / name).rglob("*.py")
+    ):
         source = path.read_text(encoding="utf-8")
         if text in source:
             yield ".".join(["rewinddb", *path.relative_to(ROOT).with_suffix("").parts]), ast.parse(source)

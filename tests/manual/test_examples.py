@@ -4,9 +4,9 @@ import re
 
 import click
 
-from rewinddb.backup.archives.commands import restore as restore_archive
-from rewinddb.server.commands.main import main
-from rewinddb.server.commands.restore import restore_moment
+from rewinddb.cli.dump import restore as restore_archive
+from rewinddb.cli.main import main
+from rewinddb.cli.restore import restore_point_in_time
 from tests.manual.reference import ROOT
 
 # From `rewinddb` or the deployment guide's `rdb` to the end of the code span, line or shell command.
@@ -21,7 +21,7 @@ def unknown_words(line):
         command = command.get_command(click.Context(command), "serve" if name == "rethinkdb" else name)
         if command is None:
             return [name]
-    commands = (restore_archive, restore_moment) if command.name == "restore" else (command,)
+    commands = (restore_archive, restore_point_in_time) if command.name == "restore" else (command,)
     known = {name for one in commands for option in one.params for name in (*option.opts, *option.secondary_opts)}
     return [word for word in words if re.match(r"--?[a-z]", word) and word.partition("=")[0] not in known]
 

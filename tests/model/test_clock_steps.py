@@ -5,14 +5,14 @@ from __future__ import annotations
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import (
     CLOCK_STEPS,
-    MOST_STEPS,
+    MAX_STEPS,
     ClockStep,
-    Wrong,
-    right_ms,
+    SkewedRange,
+    corrected_ms,
+    merge_steps,
+    parse_steps,
+    skewed_ranges,
     step_effects,
-    steps_in,
-    steps_told,
-    wrong_times,
 )
 from rewinddb.model.effect import Kind
 
@@ -21,31 +21,33 @@ DAY = 24 * HOUR
 
 
 def test_a_clock_that_was_ahead_and_set_right_was_ahead_all_the_time():
-    wrong = wrong_times([ClockStep(1, 40, 50, -HOUR)])
-    assert [right_ms(wrong, index, 5 * HOUR) for index in (1, 50, 51)] == [4 * HOUR, 4 * HOUR, 5 * HOUR]
+    wrong = skewed_ranges([ClockStep(1, 40, 50, -HOUR)])
+    assert [corrected_ms(wrong, index, 5 * HOUR) for index in (1, 50, 51)] == [4 * HOUR, 4 * HOUR, 5 * HOUR]
 
 
 def test_a_machine_that_stood_still_was_behind_only_after_that():
-    wrong = wrong_times([ClockStep(1, 40, 50, HOUR)])
-    assert [right_ms(wrong, index, HOUR) for index in (39, 40, 50, 51)] == [HOUR, 2 * HOUR, 2 * HOUR, HOUR]
+    wrong = skewed_ranges([ClockStep(1, 40, 50, HOUR)])
+    assert [corrected_ms(wrong, index, HOUR) for index in (39, 40, 50, 51)] == [HOUR, 2 * HOUR, 2 * HOUR, HOUR]
 
 
 def test_a_wrong_leap_that_was_believed_and_taken_back():
     for by_ms in (HOUR, -HOUR):
         steps = [ClockStep(1, 40, 50, by_ms), ClockStep(51, 60, 70, -by_ms + 900)]
-        assert wrong_times(steps) == [Wrong(51, 70, by_ms - 900), Wrong(1, 50, -900)]
+        assert skewed_ranges(steps) == [SkewedRange(51, 70, by_ms - 900), SkewedRange(1, 50, -900)]
 
 
 def test_several_wrong_clocks_until_the_first_one_was_right_after_all():
     steps = [ClockStep(1, 40, 50, -HOUR), ClockStep(51, 60, 70, DAY), ClockStep(71, 80, 90, HOUR - DAY)]
-    assert wrong_times(steps) == [Wrong(71, 90, DAY - HOUR), Wrong(51, 70, -HOUR), Wrong(1, 50, 0)]
+    assert skewed_ranges(steps) == [SkewedRange(71, 90, DAY - HOUR), SkewedRange(51, 70, -HOUR), SkewedRange(1, 50, 0)]
 
 
 def test_a_clock_that_was_ahead_and_set_right_in_two_steps():
     steps = [ClockStep(1, 40, 50, -DAY), ClockStep(51, 60, 70, -HOUR)]
-    assert wrong_times(steps) == [Wrong(51, 70, HOUR), Wrong(1, 50, DAY + HOUR)]
+    assert skewed_ranges(steps) == [SkewedRange(51, 70, HOUR), SkewedRange(1, 50, DAY + HOUR)]
     apart = [ClockStep(1, 40, 50, -DAY), ClockStep(55, 60, 70, -HOUR)]
-    assert wrong_times(apart) == [Wrong(55, 70, HOUR), Wrong(1, 50, DAY)], "the machine started anew in between"
+    assert skewed_ranges(apart) == [SkewedRange(55, 70, HOUR), SkewedRange(1, 50, DAY)], (
+        "the machine started anew in between"
+    )
 
 
 def test_the_catalog_tells_the_steps_again():
@@ -54,16 +56,18 @@ def test_the_catalog_tells_the_steps_again():
     for step in steps:
         effects += step_effects(catalog.documents(CLOCK_STEPS), step)
         catalog.apply(effects[-1])
-    assert steps_in(catalog.documents(CLOCK_STEPS).values()) == steps == steps_told(effects[1:], steps[:1])
+    assert parse_steps(catalog.documents(CLOCK_STEPS).values()) == steps == merge_steps(effects[1:], steps[:1])
 
 
 def test_only_the_newest_steps_are_kept():
-    known = {f"{index:016x}": {} for index in range(MOST_STEPS)}
+    known = {f"{index:016x}": {} for index in range(MAX_STEPS)}
     [gone, told] = step_effects(known, ClockStep(900, 900, 900, HOUR))
     assert gone == (Kind.DELETE_SYSTEM, CLOCK_STEPS, f"{0:016x}") and told[2] == f"{900:016x}"
 
 
 def test_documents_that_are_no_steps_are_left_out():
     right = {"first_index": 1, "doubted_index": 2, "last_index": 3, "by_ms": 4}
-    assert len(steps_in([right])) == 1
-    assert steps_in([{}, {**right, "first_index": "1"}, {**right, "last_index": 1}, {**right, "first_index": -5}]) == []
+    assert len(parse_steps([right])) == 1
+    assert (
+        parse_steps([{}, {**right, "first_index": "1"}, {**right, "last_index": 1}, {**right, "first_index": -5}]) == []
+    )

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from rewinddb.model.datum import canonical, checked_object, dumps, loads, merge, number, parse_json, to_int
+from rewinddb.model.datum_types import MAXVAL, MINVAL, expect, raw_type_name, type_name
 from rewinddb.model.errors import ReqlNonExistenceError, ReqlQueryLogicError
-from rewinddb.model.kinds import MAXVAL, MINVAL, expect, raw_type_name, type_name
 
 LITERAL = "$reql_type$"
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from rewinddb.model.effect import PUT_ROW, encode
-from rewinddb.model.exact_bytes import exact
-from rewinddb.proxy.reql.writing import stored_text
+from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.reql.row_writer import stored_text
 
 HEAD_BYTES = 64  # of a bytes object, with what the allocator rounds up
 SIZES = [1, 50, 300, 500, 700, 3000, 10_000]
@@ -48,6 +48,6 @@ def test_the_room_of_a_very_long_payload_is_not_kept() -> None:
 
 def test_the_copy_is_the_same_bytes_elsewhere() -> None:
     data = bytes(range(256))
-    assert exact(data) == data
-    assert exact(data) is not data
-    assert exact(b"") == b""
+    assert compact_copy(data) == data
+    assert compact_copy(data) is not data
+    assert compact_copy(b"") == b""

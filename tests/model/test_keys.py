@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
 from rewinddb.model.keys import bound_key, index_key_bytes, index_keys, key_from_bytes, key_range, primary_key_bytes
-from rewinddb.model.kinds import MAXVAL, MINVAL
 from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.pseudo_time import make_time
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 
-from rewinddb.model.kinds import MAXVAL, MINVAL
+from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.order import compare, equal, hashable_key
 from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.pseudo_time import make_time

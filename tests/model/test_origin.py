@@ -11,18 +11,18 @@ from hypothesis import strategies as st
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, encode
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.origin import (
-    CHAPTER_BYTES,
-    CHAPTER_ENTRIES,
     UNKNOWN,
+    WINDOW_BYTES,
+    WINDOW_ENTRIES,
     Origin,
     OriginMarks,
     OriginReader,
     QueryEffects,
-    QueryName,
+    QueryId,
     WritingQuery,
     catalog_mark,
     key_digest,
-    marked,
+    with_mark,
 )
 
 PUT, DELETE = (PUT_ROW, 7, b"k", b'{"id":1}'), (DELETE_ROW, 7, b"k")
@@ -48,13 +48,13 @@ class Log:
         expected = []
         for query, own, new in parts:
             place = len(effects)
-            name, origin = QueryName(log_index, place), UNKNOWN
+            name, origin = QueryId(log_index, place), UNKNOWN
             if query is None:
-                effects += [marked(own[0], 0), *own[1:]]
+                effects += [with_mark(own[0], 0), *own[1:]]
             else:
-                effects += [marked(own[0], self.marks.mark(query, new)), *own[1:]]
+                effects += [with_mark(own[0], self.marks.mark(query, new)), *own[1:]]
                 query.began(log_index, place)
-                name, origin = QueryName(query.entry, query.place), Origin(*query.client, query.text)
+                name, origin = QueryId(query.entry, query.position), Origin(*query.client, query.text)
             expected.append(QueryEffects(name, origin, new if query else 0, effects[place:]))
         payload = encode(effects, 1)
         self.marks.count_entry(len(payload))
@@ -88,7 +88,7 @@ def test_each_effect_is_read_as_its_querys(origins: list[Any], entries: list[Any
     chapters = [1]
     for parts, is_new_chapter in entries:
         if is_new_chapter:
-            log.marks.begin_chapter()
+            log.marks.begin_window()
             chapters.append(len(log.entries) + 1)
         log.write(*((None if at is None else queries[at], effects, new) for at, effects, new in parts))
     for first in chapters:
@@ -100,7 +100,7 @@ def test_a_reader_that_begins_amid_a_chapter_takes_nobody_for_another() -> None:
     first, second = (WritingQuery(*client, TEXTS[0]) for client in CLIENTS[:2])
     log.write((first, [PUT], 1))
     log.write((second, [PUT], 1))
-    log.marks.begin_chapter()
+    log.marks.begin_window()
     log.write((WritingQuery(*CLIENTS[1], TEXTS[1]), [DELETE], 0))
     log.write((WritingQuery(*CLIENTS[0], TEXTS[1]), [DELETE], 0))
     reader = OriginReader()
@@ -115,12 +115,12 @@ def test_a_chapter_ends_after_so_many_entries_or_bytes() -> None:
     marks, query = OriginMarks(), WritingQuery("anna", "::1", "text")
     described = marks.mark(query, 0)
     assert marks.mark(query, 0) == (1, 1) != described
-    for _ in range(CHAPTER_ENTRIES):
+    for _ in range(WINDOW_ENTRIES):
         marks.count_entry(0)
     assert marks.mark(query, 0) == (1, 1)
     marks.count_entry(0)
     assert marks.mark(query, 0) == described
-    marks.count_entry(CHAPTER_BYTES)
+    marks.count_entry(WINDOW_BYTES)
     assert marks.mark(query, 0) == described
 
 
@@ -136,9 +136,9 @@ def test_a_single_write_takes_few_bytes() -> None:
 
 def test_effects_without_marks_are_of_unknown_queries() -> None:
     """As older servers write them."""
-    assert OriginReader().read(5, [PUT, DELETE]) == [QueryEffects(QueryName(5), UNKNOWN, 0, [PUT, DELETE])]
+    assert OriginReader().read(5, [PUT, DELETE]) == [QueryEffects(QueryId(5), UNKNOWN, 0, [PUT, DELETE])]
     packed = (PUT_ROWS, 7, b"")
-    assert OriginReader().read(5, [packed]) == [QueryEffects(QueryName(5), UNKNOWN, 0, [packed])]
+    assert OriginReader().read(5, [packed]) == [QueryEffects(QueryId(5), UNKNOWN, 0, [packed])]
     assert OriginReader().read(5, []) == []
 
 
@@ -146,44 +146,44 @@ def test_changes_of_the_catalog_have_an_origin() -> None:
     query = WritingQuery("anna", "::1", 'r.table_drop("ü")')
     effects = decode_stored(encode([catalog_mark(query), DROP, DROP], 1)).effects
     origin = Origin("anna", "::1", 'r.table_drop("ü")')
-    assert OriginReader().read(5, effects) == [QueryEffects(QueryName(5), origin, 0, [DROP, DROP])]
+    assert OriginReader().read(5, effects) == [QueryEffects(QueryId(5), origin, 0, [DROP, DROP])]
     query.began(5, 0)
     effects = decode_stored(encode([catalog_mark(query), DROP], 1)).effects
-    assert OriginReader().read(9, effects) == [QueryEffects(QueryName(5), origin, 0, [DROP])]
+    assert OriginReader().read(9, effects) == [QueryEffects(QueryId(5), origin, 0, [DROP])]
 
 
 @pytest.mark.parametrize(
     ("text", "name"),
     [
-        ("48210", QueryName(48210)),
-        ("48210.3", QueryName(48210, 3)),
-        ("48210..51733", QueryName(48210, 0, 51733)),
-        ("48210.3..48210", QueryName(48210, 3, 48210)),
+        ("48210", QueryId(48210)),
+        ("48210.3", QueryId(48210, 3)),
+        ("48210..51733", QueryId(48210, 0, 51733)),
+        ("48210.3..48210", QueryId(48210, 3, 48210)),
     ],
 )
-def test_names_are_read_as_they_are_written(text: str, name: QueryName) -> None:
-    assert QueryName.parse(f" {text} ") == name
+def test_names_are_read_as_they_are_written(text: str, name: QueryId) -> None:
+    assert QueryId.parse(f" {text} ") == name
     assert str(name) == text
 
 
 @pytest.mark.parametrize("text", ["", "x", "-3", "4.", "4..", "4..3", "4.5.6", "4...5", "1" * 19, "٤"])
 def test_what_names_no_query_is_refused(text: str) -> None:
     with pytest.raises(BadSetting):
-        QueryName.parse(text)
+        QueryId.parse(text)
 
 
 def test_an_id_covers_its_query_and_a_range_those_up_to_its_last_entry() -> None:
-    assert QueryName(5, 2).covers(QueryName(5, 2)) and not QueryName(5, 2).covers(QueryName(5, 1))
+    assert QueryId(5, 2).covers(QueryId(5, 2)) and not QueryId(5, 2).covers(QueryId(5, 1))
     queries = [(entry, place) for entry in range(4, 11) for place in (1, 2)]
-    covered = [query for query in queries if QueryName(5, 2, 9).covers(QueryName(*query))]
+    covered = [query for query in queries if QueryId(5, 2, 9).covers(QueryId(*query))]
     assert covered == [(5, 2), *((entry, place) for entry in range(6, 10) for place in (1, 2))]
 
 
 def test_suffixes_limit_an_id_to_tables_a_row_and_entries() -> None:
     text = f"5.2..9:t3+4:k{key_digest(b'a')}:e6-8"
-    name = QueryName.parse(text)
+    name = QueryId.parse(text)
     assert str(name) == text and name.includes(6, 3, b"a") and name.includes(8, 4, b"a")
     assert not any(name.includes(*write) for write in ((5, 3, b"a"), (9, 3, b"a"), (6, 2, b"a"), (6, 3, b"b")))
     for bad in ("5:t", "5:k12", "5:e8-6", "5:e6-8:t3"):
         with pytest.raises(BadSetting):
-            QueryName.parse(bad)
+            QueryId.parse(bad)

@@ -4,16 +4,16 @@ import msgspec
 import pytest
 
 from rewinddb.backup.images.blocks import BlockContent
-from rewinddb.backup.vaults.manifest import Block, decode
-from rewinddb.consensus.links import LinkBroken
+from rewinddb.backup.vaults.manifest import ImageBlock, decode
+from rewinddb.consensus.link_protocol import LinkBroken
 from rewinddb.consensus.messages import BadMessage, Snapshot, decode_conf_change, decode_message
 from rewinddb.consensus.snapshot_transfer import decode_transfer_message
 from rewinddb.model.effect import decode as decode_batch
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.server.membership.join_protocol import JoinRefused, JoinRequestMessage
-from rewinddb.server.membership.snapshot_files import contents_of
+from rewinddb.server.cluster.join_protocol import JoinRefused, ReceivedJoinRequest
+from rewinddb.server.cluster.snapshot_files import decode_snapshot_header
 
 TEXT = b"\xa1\x80"  # a string of one byte that is no UTF-8
 DEEP = b"\x91" * 100_000
@@ -24,15 +24,15 @@ STRANGE = [TEXT, b"\x99" + TEXT * 9, b"\x99\x00" + TEXT * 8, b"\x93\x01\x01" + T
 @pytest.mark.parametrize(
     ("read", "error"),
     [
-        (lambda data: BlockContent(Block("block", 1, 1, 1, ""), None, data).rows(), UnfitArchive),
+        (lambda data: BlockContent(ImageBlock("block", 1, 1, 1, ""), None, data).rows(), UnfitArchive),
         (lambda data: decode(data, "manifest"), UnfitArchive),
         (decode_message, BadMessage),
         (lambda data: decode_conf_change(data + b"\xc1"), BadMessage),
         (decode_transfer_message, LinkBroken),
         (decode_batch, Corrupt),
         (lambda data: time_of(data + b"\xc1"), Corrupt),
-        (lambda data: JoinRequestMessage(b"", data, bytes(32)), JoinRefused),
-        (lambda data: contents_of(Snapshot(index=1, raft_term=1, data=data)), Corrupt),
+        (lambda data: ReceivedJoinRequest(b"", data, bytes(32)), JoinRefused),
+        (lambda data: decode_snapshot_header(Snapshot(index=1, raft_term=1, data=data)), Corrupt),
     ],
 )
 def test_strange_bytes_are_refused_by_name(read, error, data):

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from rewinddb.model import datum as d
 from rewinddb.model import field_changes
 from rewinddb.model.field_changes import MISSING
-from rewinddb.model.undo_rules import Conflict, HistoryBuilder, Undone, undo_row
+from rewinddb.model.undo_rules import FieldConflict, HistoryBuilder, UndoResult, undo_row
 from tests.laws.data import data
 
 
@@ -36,7 +36,7 @@ class RowLog:
         self.versions.append((text(row), reverted))
         return len(self.versions) - 1
 
-    def plan(self, *targets: int, **options: Any) -> Undone:
+    def plan(self, *targets: int, **options: Any) -> UndoResult:
         first = min(targets)
         builder = HistoryBuilder(self.versions[first - 1][0], [one for _, many in self.versions for one in many])
         for position, (row, reverted) in enumerate(self.versions[first:], first):
@@ -252,7 +252,7 @@ def test_overwrite_names_a_field_or_its_parent():
     assert RowLog(*rows).plan(1, overwrite=["a.b"]).row == text({"a": {"b": 1, "c": 3}, "e": 3})
     assert RowLog(*rows).plan(1, overwrite=["a"]).row == text({"a": {"b": 1, "c": 1}, "e": 3})
     deleted = RowLog(*rows[:2], None)
-    assert deleted.plan(1, overwrite=["a"])[:2] == (None, [Conflict((), *rows[:2], MISSING)])
+    assert deleted.plan(1, overwrite=["a"])[:2] == (None, [FieldConflict((), *rows[:2], MISSING)])
     assert deleted.plan(1, overwrite=["*"])[:2] == (text(rows[0]), [])
 
 
@@ -262,7 +262,7 @@ def test_older_writes_are_not_reverted_in_a_recreated_row():
 
 
 def test_a_conflict_shows_the_value_before_the_oldest_write():
-    assert log_of("a", 1, 2, 3, 4, 5).plan(1, 3).conflicts == [Conflict(("a",), 1, 4, 5)]
+    assert log_of("a", 1, 2, 3, 4, 5).plan(1, 3).conflicts == [FieldConflict(("a",), 1, 4, 5)]
     assert log_of("a", 1, 2, 3, 4, 1).plan(1, 3).conflicts == []
 
 

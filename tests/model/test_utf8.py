@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.model.utf8 import as_text
+from rewinddb.model.utf8 import decode_utf8
 
 
 @pytest.mark.parametrize(
@@ -24,18 +24,18 @@ from rewinddb.model.utf8 import as_text
 )
 def test_faults(raw, reason):
     with pytest.raises(ReqlQueryLogicError) as caught:
-        as_text(raw)
+        decode_utf8(raw)
     assert caught.value.message.endswith(f"(truncated) is not a UTF-8 string; {reason}")
 
 
 @given(st.text())
 def test_text_comes_back(text):
-    assert as_text(text.encode()) == text
+    assert decode_utf8(text.encode()) == text
 
 
 @given(st.binary(max_size=6))
 def test_all_bytes_are_either_text_or_refused(raw):
     try:
-        assert as_text(raw).encode() == raw
+        assert decode_utf8(raw).encode() == raw
     except ReqlQueryLogicError as error:
         assert "is not a UTF-8 string" in error.message

@@ -24,9 +24,9 @@ from tests.mutants.trials import Trials, trials
 
 TOP = Path(__file__).parents[2]
 KEPT = TOP / ".mutants"
-RIGHTS = ("proxy/auth.py", "proxy/handshake.py", "proxy/reql/permissions.py", "proxy/reql/terms/grant.py")
+RIGHTS = ("proxy/auth.py", "proxy/handshake.py", "reql/permissions.py", "reql/terms/grant.py")
 GROUPS = {"rights": (*RIGHTS, "server/system_tables")}
-CRITICAL = ("wal", "consensus", "storage", "backup", "server/backups", "rights")
+CRITICAL = ("wal", "consensus", "storage", "backup", "backup/service", "rights")
 """Where a mistake loses data, or shows them to the wrong user."""
 
 

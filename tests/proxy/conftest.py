@@ -13,13 +13,13 @@ import pytest_twisted
 from twisted.internet import defer
 
 from rewinddb.model.errors import ReqlUserError
-from rewinddb.proxy.answers import Answer
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
-from rewinddb.proxy.clients import Clients, Limits
+from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.connection import Connection
+from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
-from rewinddb.proxy.upstream.passed_login import NO_OTHER_SERVERS
+from rewinddb.reql.responses import Response
 
 MAKE_ARRAY, ERROR, SYNC, RANDOM, CHANGES, RANGE, WAIT = 2, 12, 138, 151, 152, 173, 177
 
@@ -35,8 +35,8 @@ class RangeCursor:
     def next_batch(self):
         items = [b"%d" % number for number in itertools.islice(self.numbers, self.size)]
         if len(items) < self.size:
-            return Answer("sequence", items)
-        return Answer("partial", items, cursor=self)
+            return Response("sequence", items)
+        return Response("partial", items, cursor=self)
 
     def close(self):
         self.closed += 1
@@ -51,7 +51,7 @@ class FeedCursor:
         self.closed = 0
 
     def next_batch(self):
-        return Answer("partial", [self.evaluator.wait(self.fibers)], [1], cursor=self)
+        return Response("partial", [self.evaluator.wait(self.fibers)], [1], cursor=self)
 
     def close(self):
         self.closed += 1
@@ -80,23 +80,23 @@ class FakeEvaluator:
         self.contexts.append(context)
         term = json.loads(body)[1]
         if not isinstance(term, list):
-            return Answer("atom", [json.dumps(term).encode()])
+            return Response("atom", [json.dumps(term).encode()])
         kind, args = term[0], term[1] if len(term) > 1 else []
         if kind == MAKE_ARRAY:
-            return Answer("atom", [json.dumps(args).encode()])
+            return Response("atom", [json.dumps(args).encode()])
         if kind == ERROR:
             raise ReqlUserError(args[0], (0,))
         if kind == RANDOM:
             return 1 / 0
         if kind == WAIT:
-            return Answer("atom", [self.wait(context.fibers)])
+            return Response("atom", [self.wait(context.fibers)])
         if kind == SYNC:
             while True:
                 self.spin()
                 context.fibers.maybe_yield()
         if kind == CHANGES:
             self.cursors.append(FeedCursor(self, context.fibers))
-            return Answer("partial", [], [1], cursor=self.cursors[-1])
+            return Response("partial", [], [1], cursor=self.cursors[-1])
         self.cursors.append(RangeCursor(range(args[0])))
         return self.cursors[-1].next_batch()
 
@@ -104,14 +104,14 @@ class FakeEvaluator:
 class Server:
     """A listener with a fake evaluator behind it."""
 
-    def __init__(self, limits=None, tls=None, other_servers=NO_OTHER_SERVERS):
+    def __init__(self, limits=None, tls=None, other_servers=NO_AUTH_SERVERS):
         from twisted.internet import reactor  # only here: pytest-twisted is to install it
 
         self.users = {"admin": passwordless_admin(), "bob": make_credential("secret")}
         self.evaluator = FakeEvaluator()
         self.fibers = FiberPool(reactor)
         login = UserDirectory(self.users.get, b"a secret of this server")
-        about = ("an id", "a_name", limits or Limits())
+        about = ("an id", "a_name", limits or ClientLimits())
         self.clients = Clients(self.evaluator, login, self.fibers, reactor, *about, other_servers=other_servers)
         self.listener = DriverListener(lambda: Connection(self.clients), reactor, "127.0.0.1", 0, tls)
 

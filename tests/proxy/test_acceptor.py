@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from rewinddb.proxy import acceptor as module
-from rewinddb.proxy.acceptor import PLACES_EVERY, Acceptor
+from rewinddb.proxy.acceptor import FD_CHECK_EVERY, Acceptor
 from tests.whole_server import in_thread
 
 
@@ -43,8 +43,8 @@ class Port:
         self.loop.call_soon(done.set_result, None)
         self.run(done)
 
-    def leave_to_loop(self, is_wanted):
-        self.acceptor.leave_to_loop(is_wanted)
+    def use_loop_server(self, is_wanted):
+        self.acceptor.use_loop_server(is_wanted)
         self.turn()
 
     def call(self):
@@ -70,26 +70,26 @@ def test_the_loop_accepts_while_it_is_wanted():
     with Port() as port:
         assert port.call() == "one by one"
         for _ in range(2):
-            port.leave_to_loop(True)
+            port.use_loop_server(True)
             assert port.call() == port.call() == "by the loop"
-            port.leave_to_loop(False)
+            port.use_loop_server(False)
             assert port.call() == "one by one"
 
 
 @in_thread
 def test_the_loop_is_looked_after_once_however_often_it_is_asked():
     with Port() as port:
-        port.leave_to_loop(True)
-        first = port.acceptor._next_look
-        port.leave_to_loop(False)
-        port.leave_to_loop(True)
-        assert first.cancelled() and not port.acceptor._next_look.cancelled()
+        port.use_loop_server(True)
+        first = port.acceptor._stall_check_timer
+        port.use_loop_server(False)
+        port.use_loop_server(True)
+        assert first.cancelled() and not port.acceptor._stall_check_timer.cancelled()
 
 
 @in_thread
 def test_a_socket_that_comes_later_is_left_to_the_loop_too():
     with Port() as port:
-        port.leave_to_loop(True)
+        port.use_loop_server(True)
         second = socket.create_server(("127.0.0.1", 0))
         second.setblocking(False)
         port.address = second.getsockname()
@@ -101,15 +101,15 @@ def test_a_socket_that_comes_later_is_left_to_the_loop_too():
 @in_thread
 def test_a_loop_that_has_given_up_is_noticed(caplog):
     with Port() as port:
-        port.leave_to_loop(True)
-        port.acceptor._look()
+        port.use_loop_server(True)
+        port.acceptor._check_for_stall()
         [server] = port.acceptor._servers.values()
         server.close()  # as it does itself after an error
         port.turn()
         waiting = socket.create_connection(port.address)
-        port.acceptor._look()
+        port.acceptor._check_for_stall()
         assert not caplog.records, "a connection may have come just now"
-        port.acceptor._look()
+        port.acceptor._check_for_stall()
         assert "goes on without it" in caplog.text
         assert port.call() == "one by one"
         assert waiting.recv(100) == b"one by one"
@@ -120,10 +120,10 @@ def test_a_loop_that_has_given_up_is_noticed(caplog):
 @in_thread
 def test_who_finds_no_place_is_told_so_until_there_is_one(monkeypatch, is_by_loop):
     with Port() as port:
-        port.leave_to_loop(is_by_loop)
+        port.use_loop_server(is_by_loop)
         served = port.call()
-        monkeypatch.setattr(module.PLACES, "refusal", lambda number=None: "Too many connections.")
-        heard = {port.call() for _ in range(2 * PLACES_EVERY)}
+        monkeypatch.setattr(module.DESCRIPTORS, "refusal", lambda number=None: "Too many connections.")
+        heard = {port.call() for _ in range(2 * FD_CHECK_EVERY)}
         assert heard - {served} == {"ERROR: Too many connections.\n\0"}
         assert port.call() != served
         monkeypatch.undo()
@@ -133,7 +133,7 @@ def test_who_finds_no_place_is_told_so_until_there_is_one(monkeypatch, is_by_loo
 @in_thread
 def test_a_port_that_is_closed_takes_no_connection():
     with Port() as port:
-        port.leave_to_loop(True)
+        port.use_loop_server(True)
         port.acceptor.stop()
         port.turn()
         with pytest.raises(ConnectionRefusedError):

@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 
 from rewinddb.proxy.auth import (
     LOCKED,
-    Backoff,
     Credential,
-    Credentials,
+    CredentialCache,
+    LoginThrottle,
     UserDirectory,
     make_credential,
     passwordless_admin,
 )
-from tests.effort import examples
+from tests.example_counts import examples
 
 
 class Clock:
@@ -69,7 +69,7 @@ def test_the_form_of_an_earlier_password_does_not_fit():
     left = {**old.to_document(), **new.to_document()}
     assert "latin1" in left
     assert not Credential.from_document(left).fits("für".encode("latin-1"))
-    assert new.put_into(left) == new.to_document()
+    assert new.applied_to(left) == new.to_document()
 
 
 def test_a_credential_shows_no_keys():
@@ -95,11 +95,11 @@ def test_a_stranger_is_shown_the_same_salt_each_time_and_no_password_fits():
 def test_keys_of_old_protocols():
     users = directory(admin=make_credential("hunter2", 10))
     for _ in range(2):  # what was found out the first time is remembered
-        assert users.key_fits("admin", b"hunter2")
-        assert not users.key_fits("admin", b"")
-        assert not users.key_fits("nobody", b"hunter2")
-    assert users.key_is_cheap("admin")
-    assert not directory(admin=make_credential("x", 20_000)).key_is_cheap("admin")
+        assert users.verify_key("admin", b"hunter2")
+        assert not users.verify_key("admin", b"")
+        assert not users.verify_key("nobody", b"hunter2")
+    assert users.is_cheap_to_verify("admin")
+    assert not directory(admin=make_credential("x", 20_000)).is_cheap_to_verify("admin")
 
 
 def test_a_right_key_is_worked_out_once_however_often_it_is_given(monkeypatch):
@@ -107,18 +107,18 @@ def test_a_right_key_is_worked_out_once_however_often_it_is_given(monkeypatch):
     work_out = hashlib.pbkdf2_hmac
     monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *wanted: worked_out.append(wanted) or work_out(*wanted))
     for _ in range(5):
-        assert users.key_fits("admin", b"hunter2")
+        assert users.verify_key("admin", b"hunter2")
     assert len(worked_out) == 1
 
 
 def test_a_changed_password_is_not_remembered():
     users = {"admin": make_credential("old", 1)}
     known = UserDirectory(users.get, b"secret", Clock())
-    assert known.key_fits("admin", b"old")
+    assert known.verify_key("admin", b"old")
     assert known.needs_password()
     users["admin"] = make_credential("", 1)
-    assert not known.key_fits("admin", b"old")
-    assert known.key_fits("admin", b"")
+    assert not known.verify_key("admin", b"old")
+    assert known.verify_key("admin", b"")
     assert not known.needs_password()
     assert not known.needs_password("nobody")
 
@@ -126,144 +126,144 @@ def test_a_changed_password_is_not_remembered():
 def test_a_document_is_read_once_and_a_new_one_anew():
     first, second = make_credential("a", 1), make_credential("b", 1)
     documents = {"bob": first.to_document()}
-    credentials = Credentials(lambda: documents)
-    assert credentials.of("bob") == first
-    assert credentials.of("bob") is credentials.of("bob")
+    credentials = CredentialCache(lambda: documents)
+    assert credentials.lookup("bob") == first
+    assert credentials.lookup("bob") is credentials.lookup("bob")
     documents["bob"] = second.to_document()
-    assert credentials.of("bob") == second
+    assert credentials.lookup("bob") == second
     del documents["bob"]
-    assert credentials.of("bob") is None
+    assert credentials.lookup("bob") is None
 
 
 def test_some_failures_are_free_then_the_wait_doubles():
     clock = Clock()
-    backoff = Backoff(clock)
+    backoff = LoginThrottle(clock)
     waits = []
     for _ in range(20):
-        backoff.note("10.0.0.1", "admin", False)
+        backoff.record_attempt("10.0.0.1", "admin", False)
         waits.append(backoff.wait_s("10.0.0.1", "admin"))
     assert waits[:4] == [0.0] * 4
     assert waits[4:7] == [0.25, 0.5, 1.0]
     assert max(waits) == 60.0
     clock.now += 60.0
     assert backoff.wait_s("10.0.0.1", "admin") == 0.0
-    clock.now += 20 * Backoff.PAIR[2]
-    backoff.note("10.0.0.1", "admin", False)
+    clock.now += 20 * LoginThrottle.PAIR[2]
+    backoff.record_attempt("10.0.0.1", "admin", False)
     assert backoff.wait_s("10.0.0.1", "admin") == 0.0
 
 
 def test_time_forgives_each_failure_once():
     """Else whoever guesses for long enough would not be slowed down any more."""
     clock = Clock()
-    backoff = Backoff(clock)
+    backoff = LoginThrottle(clock)
     for _ in range(500):
-        backoff.note("10.0.0.1", "admin", False)
-        clock.now += Backoff.PAIR[2] / 2
-    assert backoff.wait_s("10.0.0.1", "admin") == Backoff.PAIR[1] - Backoff.PAIR[2] / 2
+        backoff.record_attempt("10.0.0.1", "admin", False)
+        clock.now += LoginThrottle.PAIR[2] / 2
+    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.PAIR[1] - LoginThrottle.PAIR[2] / 2
 
 
 def test_those_who_wait_stand_in_line():
     clock = Clock()
-    backoff = Backoff(clock)
-    assert backoff.join_queue("10.0.0.1", "admin") == 0.0
+    backoff = LoginThrottle(clock)
+    assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
     for _ in range(5):
-        backoff.note("10.0.0.1", "admin", False)
-    assert [backoff.join_queue("10.0.0.1", "admin") for _ in range(3)] == [0.25, 0.5, 0.75]
-    assert backoff.join_queue("10.0.0.1", "other") == 0.0
+        backoff.record_attempt("10.0.0.1", "admin", False)
+    assert [backoff.queue_attempt("10.0.0.1", "admin") for _ in range(3)] == [0.25, 0.5, 0.75]
+    assert backoff.queue_attempt("10.0.0.1", "other") == 0.0
     clock.now += 1.0
-    assert backoff.join_queue("10.0.0.1", "admin") == 0.0
+    assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
 
 
 def test_an_address_that_many_share_is_not_kept_waiting_for_failures_of_long_ago():
     clock = Clock()
-    backoff = Backoff(clock)
+    backoff = LoginThrottle(clock)
     for number in range(1000):
-        backoff.note("10.0.0.1", f"user{number % 300}", False)
+        backoff.record_attempt("10.0.0.1", f"user{number % 300}", False)
         clock.now += 6.0
     assert backoff.wait_s("10.0.0.1", "somebody else") == 0.0
 
 
 def test_logins_that_succeed_slow_nobody_down():
-    backoff = Backoff(Clock())
+    backoff = LoginThrottle(Clock())
     for _ in range(200):
-        backoff.note("10.0.0.1", "admin", True)
+        backoff.record_attempt("10.0.0.1", "admin", True)
     assert [backoff.wait_s(address, "admin") for address in ("10.0.0.1", "10.0.0.2")] == [0.0, 0.0]
 
 
 def test_success_clears_a_users_own_failures():
-    backoff = Backoff(Clock())
+    backoff = LoginThrottle(Clock())
     for _ in range(4):
-        backoff.note("10.0.0.1", "admin", False)
-    backoff.note("10.0.0.1", "admin", True)
-    backoff.note("10.0.0.1", "admin", False)
+        backoff.record_attempt("10.0.0.1", "admin", False)
+    backoff.record_attempt("10.0.0.1", "admin", True)
+    backoff.record_attempt("10.0.0.1", "admin", False)
     assert backoff.wait_s("10.0.0.1", "admin") == 0.0
 
 
 def test_an_address_that_tries_many_names_waits_with_those_that_fail_and_nobody_waits_for_neighbours():
-    backoff = Backoff(Clock())
+    backoff = LoginThrottle(Clock())
     for number in range(40):
-        backoff.note("10.0.0.1", f"user{number % 10}", False)
-        backoff.note("10.0.0.1", "mallory", True)
+        backoff.record_attempt("10.0.0.1", f"user{number % 10}", False)
+        backoff.record_attempt("10.0.0.1", "mallory", True)
     assert backoff.wait_s("10.0.0.1", "user3") > 0
     assert [backoff.wait_s("10.0.0.1", user) for user in ("mallory", "good", "admin")] == [0.0] * 3
-    for _ in range(Backoff.MISTAKES):
+    for _ in range(LoginThrottle.FAILURES_BEFORE_ADDRESS_DELAY):
         assert backoff.wait_s("10.0.0.1", "good") == 0.0
-        backoff.note("10.0.0.1", "good", False)
+        backoff.record_attempt("10.0.0.1", "good", False)
     assert backoff.wait_s("10.0.0.1", "good") > 0
     assert backoff.wait_s("10.0.0.2", "user3") == 0.0
 
 
 def test_a_place_that_is_in_use_stays_trusted_however_many_others_there_are(monkeypatch):
-    monkeypatch.setattr(Backoff, "MAX_ENTRIES", 50)
-    backoff = Backoff(Clock())
+    monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
+    backoff = LoginThrottle(Clock())
     for number in range(200):
-        backoff.note("10.0.0.1", "app", True)
-        backoff.note(f"10.0.1.{number}", "app", True)
+        backoff.record_attempt("10.0.0.1", "app", True)
+        backoff.record_attempt(f"10.0.1.{number}", "app", True)
     for _ in range(100):
-        backoff.note("10.0.0.2", "app", False)
+        backoff.record_attempt("10.0.0.2", "app", False)
     assert backoff.wait_s("10.0.0.1", "app") == 0.0
 
 
 def test_an_old_password_does_not_lock_out_the_new_one_where_the_user_was_before():
     clock = Clock()
-    backoff = Backoff(clock)
-    backoff.note("10.0.0.1", "app", True)
+    backoff = LoginThrottle(clock)
+    backoff.record_attempt("10.0.0.1", "app", True)
     for _ in range(1000):
-        backoff.note("10.0.0.1", "app", False)
+        backoff.record_attempt("10.0.0.1", "app", False)
         assert backoff.wait_s("10.0.0.1", "app") <= 0.5
         clock.now += 0.2
-    assert sum(backoff.join_queue("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
+    assert sum(backoff.queue_attempt("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
 
 
 def test_made_up_names_do_not_push_out_the_one_that_is_guessed_at(monkeypatch):
-    monkeypatch.setattr(Backoff, "MAX_ENTRIES", 100)
-    backoff = Backoff(Clock())
+    monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 100)
+    backoff = LoginThrottle(Clock())
     for _ in range(8):
-        backoff.note("10.0.0.1", "admin", False)
+        backoff.record_attempt("10.0.0.1", "admin", False)
     for number in range(1000):
-        backoff.note("10.0.0.1", f"none{number}", False)
+        backoff.record_attempt("10.0.0.1", f"none{number}", False)
     assert backoff.wait_s("10.0.0.1", "admin") > 1.0
 
 
 def test_strangers_cannot_lock_a_user_out_of_an_address_that_knows_the_password():
-    backoff = Backoff(Clock())
-    backoff.note("10.0.0.9", "admin", True)
+    backoff = LoginThrottle(Clock())
+    backoff.record_attempt("10.0.0.9", "admin", True)
     for number in range(60):
-        backoff.note(f"10.0.1.{number}", "admin", False)
+        backoff.record_attempt(f"10.0.1.{number}", "admin", False)
     assert backoff.wait_s("10.0.0.9", "admin") == 0.0
     assert 0.0 < backoff.wait_s("10.0.0.8", "admin") <= 2.0
 
 
 def test_the_memory_of_failures_is_bounded(monkeypatch):
-    monkeypatch.setattr(Backoff, "MAX_ENTRIES", 50)
-    backoff = Backoff(Clock())
+    monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
+    backoff = LoginThrottle(Clock())
     for number in range(500):
-        backoff.note(f"a{number}", "x", False)
-        backoff.note(f"a{number}", "y", True)
+        backoff.record_attempt(f"a{number}", "x", False)
+        backoff.record_attempt(f"a{number}", "y", True)
     assert len(backoff._failures) == 50
     assert len(backoff._trusted) == 50
     for _ in range(100):
-        backoff.note("a", "y", False)
+        backoff.record_attempt("a", "y", False)
     assert backoff.wait_s("a499", "y") == 0.0, "where a user was last is known"
     assert backoff.wait_s("a0", "y") > 0.0
 
@@ -272,18 +272,18 @@ def test_the_memory_of_failures_is_bounded(monkeypatch):
 def test_the_directory_refuses_in_words(failures, refused):
     users = directory()
     for _ in range(failures):
-        users.note("a", "admin", False)
+        users.record_attempt("a", "admin", False)
     assert (users.refusal("a", "admin") is not None) == refused
     if refused:
         assert users.refusal("a", "admin") == "Too many failed logins; try again in 0.2 seconds."
-        assert users.refusal("a", "admin", patience_s=0.25) is None
-        assert users.join_queue("a", "admin") == 0.25
-        assert users.refusal("a", "admin", patience_s=0.25)
+        assert users.refusal("a", "admin", max_delay_s=0.25) is None
+        assert users.queue_attempt("a", "admin") == 0.25
+        assert users.refusal("a", "admin", max_delay_s=0.25)
 
 
 def test_a_new_credential_ends_a_lock_and_keeps_the_rest_of_a_document():
     new = make_credential("new", 1)
-    assert new.put_into({LOCKED: True, "permissions": {"global": {}}}) == {
+    assert new.applied_to({LOCKED: True, "permissions": {"global": {}}}) == {
         "permissions": {"global": {}},
         **new.to_document(),
     }
@@ -306,31 +306,31 @@ def test_whether_a_password_is_needed_is_worked_out_once(monkeypatch):
 @pytest.mark.parametrize(("passed_s", "wait_s"), [(59.0, 0.25), (60.0, 0.0)])
 def test_a_failure_is_forgiven_after_its_time_and_not_before(passed_s, wait_s):
     clock = Clock()
-    backoff = Backoff(clock)
+    backoff = LoginThrottle(clock)
     for _ in range(4):
-        backoff.note("10.0.0.1", "admin", False)
+        backoff.record_attempt("10.0.0.1", "admin", False)
     clock.now += passed_s
-    backoff.note("10.0.0.1", "admin", False)
+    backoff.record_attempt("10.0.0.1", "admin", False)
     assert backoff.wait_s("10.0.0.1", "admin") == wait_s
 
 
 def test_a_long_rest_earns_no_more_free_failures_than_there_are_at_first():
     clock = Clock()
-    backoff = Backoff(clock)
-    backoff.note("10.0.0.1", "admin", False)
-    clock.now += 100 * Backoff.PAIR[2]
-    for _ in range(Backoff.PAIR[0]):
+    backoff = LoginThrottle(clock)
+    backoff.record_attempt("10.0.0.1", "admin", False)
+    clock.now += 100 * LoginThrottle.PAIR[2]
+    for _ in range(LoginThrottle.PAIR[0]):
         assert backoff.wait_s("10.0.0.1", "admin") == 0.0
-        backoff.note("10.0.0.1", "admin", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == Backoff.FIRST_WAIT_S
+        backoff.record_attempt("10.0.0.1", "admin", False)
+    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
 
 
 def test_guesses_that_go_on_are_remembered_however_many_names_were_guessed_at_more_often_before(monkeypatch):
-    monkeypatch.setattr(Backoff, "MAX_ENTRIES", 12)
-    monkeypatch.setattr(Backoff, "COMPARED", 2)
-    backoff = Backoff(Clock())
-    for number in range(Backoff.PAIR[0]):
-        backoff.note("10.0.0.1", "admin", False)
+    monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 12)
+    monkeypatch.setattr(LoginThrottle, "COMPARED", 2)
+    backoff = LoginThrottle(Clock())
+    for number in range(LoginThrottle.PAIR[0]):
+        backoff.record_attempt("10.0.0.1", "admin", False)
         for _ in range(10):
-            backoff.note(f"10.0.1.{number}", f"user{number}", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == Backoff.FIRST_WAIT_S
+            backoff.record_attempt(f"10.0.1.{number}", f"user{number}", False)
+    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S

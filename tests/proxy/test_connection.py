@@ -8,17 +8,17 @@ from twisted.internet import defer
 from twisted.internet.task import Clock
 
 from rewinddb.model.errors import LeadershipLost
-from rewinddb.proxy.answers import Answer, Promised
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
-from rewinddb.proxy.clients import Clients, Limits
-from rewinddb.proxy.connection import Connection, LoggedIn
+from rewinddb.proxy.clients import ClientLimits, Clients
+from rewinddb.proxy.connection import Connection, HandoffState
+from rewinddb.proxy.connection_scheduler import ITERATION_BUDGET_S
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.frames import answer_frame
 from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
-from rewinddb.proxy.pacing import LONG_RESPONSES, REST_S
 from rewinddb.proxy.query_log import QueryLog
-from rewinddb.proxy.turns import TURN_S
+from rewinddb.proxy.scan_throttle import LONG_READ_RESPONSES, PAUSE_S
 from rewinddb.proxy.user_connections import MAX_CONNECTIONS, MAX_QUERY_SECONDS, no_limits
+from rewinddb.reql.responses import DeferredResponse, Response
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 WAIT, CHANGES, RANGE, SYNC = 177, 152, 173, 138
@@ -76,7 +76,7 @@ class World:
             self.reactor,
             "id",
             "name",
-            Limits(**limits),
+            ClientLimits(**limits),
             seconds=self.clock,
             limits_of=limits_of,
         )
@@ -126,8 +126,8 @@ def test_a_query_that_took_long_is_in_the_log_however_it_was_answered(world, fra
         w.seconds += took.pop(0)
         if way == "inline":
             return b"5"
-        answer = Answer("atom", [b"5"])
-        return answer if way == "fiber" else Promised(answer, lambda done: done(None))
+        answer = Response("atom", [b"5"])
+        return answer if way == "fiber" else DeferredResponse(answer, lambda done: done(None))
 
     setattr(w.evaluator, "start" if way == "fiber" else "try_inline", work)
     while took:
@@ -204,7 +204,7 @@ def test_a_flood_of_queries_gives_others_a_turn(world, frame):
 
     def start(body, context):
         w.seconds += 0.0005
-        return Answer("atom", [b"1"])
+        return Response("atom", [b"1"])
 
     w.evaluator.start = start
     connection, wire = w.connect()
@@ -223,12 +223,12 @@ def test_a_flood_from_many_connections_takes_one_turn_of_time_in_a_pass(world, f
 
     def start(body, context):
         w.seconds += 0.0005
-        return Answer("atom", [b"1"])
+        return Response("atom", [b"1"])
 
     w.evaluator.start = start
     clients = [w.connect() for _ in range(10)]
     soon = []
-    w.clients.turns._timers = type("Passes", (), {"callLater": lambda self, delay, call: soon.append(call)})()
+    w.clients.scheduler._timers = type("Passes", (), {"callLater": lambda self, delay, call: soon.append(call)})()
     flood = b"".join(frame(token, b"[1,5]") for token in range(20))
     for connection, _ in clients:
         connection.data_received(flood)
@@ -239,7 +239,7 @@ def test_a_flood_from_many_connections_takes_one_turn_of_time_in_a_pass(world, f
         for call in due:
             call()
         passes += 1
-        assert w.seconds - began <= TURN_S + 0.002
+        assert w.seconds - began <= ITERATION_BUDGET_S + 0.002
     assert 15 < passes < 30
     for _, wire in clients:
         assert [token for token, _ in w.heard(wire)] == list(range(20))
@@ -251,7 +251,7 @@ def crowd(w, frame, count=12):
 
     def start(body, context):
         w.seconds += 0.0005
-        return Answer("atom", [json.dumps(json.loads(body)[1]).encode()])
+        return Response("atom", [json.dumps(json.loads(body)[1]).encode()])
 
     w.evaluator.start = start
     clients = [w.connect() for _ in range(count)]
@@ -291,7 +291,7 @@ def test_who_comes_while_others_wait_in_line_is_behind_them(world, frame):
     assert w.heard(wire) == []
     w.reactor.advance(0)
     assert w.heard(clients[9][1]) != []
-    while w.clients.turns.has_queue:
+    while w.clients.scheduler.has_queue:
         w.reactor.advance(0)
     assert w.heard(wire) == [(77, {"t": 1, "r": [5]})]
 
@@ -334,7 +334,7 @@ def test_a_handshake_that_takes_too_long(world):
 def test_after_failures_the_next_attempt_waits_and_is_not_read_from(world):
     w = world()
     for _ in range(5):
-        w.clients.login.note("10.0.0.7", "admin", False)
+        w.clients.login.record_attempt("10.0.0.7", "admin", False)
     held, wire = w.connect(log_in=b"")
     gone, _ = w.connect(log_in=b"")
     for connection in (held, gone):
@@ -388,7 +388,7 @@ def test_a_greedy_user_leaves_connections_to_others_and_admin(world):
 def test_a_user_may_have_fewer_connections(world):
     limits = {"bob": {MAX_CONNECTIONS: 1}}
     w = world(limits_of=lambda user: limits.get(user, {}))
-    connection = Connection(w.clients, LoggedIn("bob", False))
+    connection = Connection(w.clients, HandoffState("bob", False))
     connection.connected(Wire(), ("10.0.0.7", 4711))
     assert "has 1 connections already" in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
@@ -414,10 +414,10 @@ def test_queries_may_take_as_long_as_their_user_has(world, frame):
     w.seconds = 4.0
     connection.data_received(frame(3, [1, [WAIT, []]]))
     w.seconds = 8.0
-    w.clients.users.end_long_queries()
+    w.clients.users.cancel_overdue_queries()
     assert w.heard(wire) == []
     w.seconds = 9.0
-    w.clients.users.end_long_queries()
+    w.clients.users.cancel_overdue_queries()
     [(token, response)] = w.heard(wire)
     assert (token, response["t"]) == (3, 18)
     assert "ended after 5 seconds, the most that queries of the user `admin` may take" in response["r"][0]
@@ -437,9 +437,9 @@ def test_connections_are_listed_closed_and_end_with_their_user(world, frame):
     assert not w.clients.users.close("another")
     assert w.clients.users.close(row.connection_id)
     assert wire.is_closed
-    bob, bobs = Connection(w.clients, LoggedIn("bob", False)), Wire()
+    bob, bobs = Connection(w.clients, HandoffState("bob", False)), Wire()
     bob.connected(bobs, ("10.0.0.7", 4711))
-    w.clients.users.end_of("ann")
+    w.clients.users.close_user_connections("ann")
     assert not bobs.is_closed
     w.clients.users.keep_only({"admin": {}})
     assert bobs.is_closed
@@ -657,8 +657,8 @@ def test_large_answers_are_not_kept_back_for_others(world, frame):
 def test_a_large_answer_is_sent_in_pieces(world, frame):
     w = world()
     items = [b'"%09d%b"' % (number, b"x" * 6000) for number in range(3000)]
-    w.evaluator.start = lambda body, context: Answer("array", list(items))
-    expected = answer_frame(7, Answer("array", items))
+    w.evaluator.start = lambda body, context: Response("array", list(items))
+    expected = answer_frame(7, Response("array", items))
     connection, wire = w.connect()
     before = wire.writes
     connection.data_received(frame(1, b"[1,5]") + frame(7, b"[1,5]"))
@@ -729,9 +729,9 @@ def promising(world, request):
     """A world whose queries all promise something, a connection in it, and the promises' `done`s."""
     w = world()
     begun = []
-    w.evaluator.start = lambda body, context: Promised(Answer("atom", [body]), begun.append)
+    w.evaluator.start = lambda body, context: DeferredResponse(Response("atom", [body]), begun.append)
     if request.param == "at a glance":
-        w.evaluator.try_inline = lambda body, context: Promised(Answer("atom", [body]), begun.append)
+        w.evaluator.try_inline = lambda body, context: DeferredResponse(Response("atom", [body]), begun.append)
     return (w, *w.connect(), begun)
 
 
@@ -808,19 +808,19 @@ def test_what_is_promised_by_a_query_that_waited_before_is_waited_for_too(promis
 
 def test_long_reads_give_way_to_others_where_they_share_a_machine(world, frame):
     w = world()
-    w.clients.pacer.gives_way = lambda: True
-    for reached, is_near in (("10.0.0.7", True), ("10.0.0.1", False)):
+    w.clients.throttle.is_throttling = lambda: True
+    for reached, is_local_client in (("10.0.0.7", True), ("10.0.0.1", False)):
         connection, wire = w.connect(reached=reached)
         connection.data_received(frame(1, [1, [RANGE, [2000]]]))
-        for _ in range(LONG_RESPONSES):
+        for _ in range(LONG_READ_RESPONSES):
             connection.data_received(frame(1, [2]))
-        assert len(w.heard(wire)) == 1 + LONG_RESPONSES
+        assert len(w.heard(wire)) == 1 + LONG_READ_RESPONSES
         connection.data_received(frame(1, [2]))
-        assert w.heard(wire) == [] if is_near else w.heard(wire) != []
-        w.reactor.advance(REST_S)
+        assert w.heard(wire) == [] if is_local_client else w.heard(wire) != []
+        w.reactor.advance(PAUSE_S)
         connection.data_received(frame(1, [3]))
         answers = w.heard(wire)
-        assert [body["t"] for _, body in answers] == ([3, 2] if is_near else [2])
+        assert [body["t"] for _, body in answers] == ([3, 2] if is_local_client else [2])
         assert w.evaluator.cursors[-1].closed == 1
 
 
@@ -872,7 +872,7 @@ def test_a_connection_goes_on_in_another_process(movable, world, frame):
     w, connection, wire, send, sent = movable
     connection.data_received(frame(1, b"[1,5]"))
     assert connection.move(send)
-    assert sent == [(7, LoggedIn("admin", False))]
+    assert sent == [(7, HandoffState("admin", False))]
     assert (wire.is_aborted, w.clients.connections) == (True, {})
     other = world()
     goes_on, same_wire = Connection(other.clients, sent[0][1]), Wire()
@@ -915,6 +915,6 @@ def test_a_connection_without_a_login_stays(world, movable):
 def test_a_connection_that_comes_to_a_server_that_stops_is_closed(world):
     w = world()
     w.clients.drain(10.0)
-    connection, wire = Connection(w.clients, LoggedIn("admin", False)), Wire()
+    connection, wire = Connection(w.clients, HandoffState("admin", False)), Wire()
     connection.connected(wire, ("10.0.0.7", 4711))
     assert wire.is_closed

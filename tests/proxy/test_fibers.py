@@ -22,8 +22,8 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     SyncFailed,
 )
-from rewinddb.proxy.answers import Answer, Ended, Interrupted, Promised, WaitTimeout
-from rewinddb.proxy.fibers import LATE_SLICES, SLICE_S, FiberPool
+from rewinddb.proxy.fibers import OVERRUN_SLICES, SLICE_S, FiberPool
+from rewinddb.reql.responses import DeferredResponse, Interrupted, QueryAborted, Response, WaitTimeout
 
 
 class Item:
@@ -162,7 +162,7 @@ def test_long_runs_take_turns_one_slice_per_pass(bench):
     bench.run(lambda: work("a", 3))
     bench.run(lambda: work("b", 2))
     assert trace == [("a", 0), ("b", 0)]
-    assert bench.pool.waiting_for_a_turn == 2
+    assert bench.pool.run_queue_length == 2
     bench.pass_once()
     assert trace[2:] == [("a", 1)]
     bench.run(lambda: "point get")
@@ -190,7 +190,7 @@ def test_a_short_run_breathes_without_giving_way(bench):
 def test_who_breathes_late_is_told_so(bench):
     def work():
         told = []
-        for slices in (2, 2 * LATE_SLICES):
+        for slices in (2, 2 * OVERRUN_SLICES):
             bench.spin(slices * SLICE_S)
             told.append(bench.pool.maybe_yield())
         return told
@@ -401,7 +401,7 @@ def test_what_a_run_held_is_free_once_it_has_failed(bench, end, caplog):
         if end == "interrupted":
             bench.pool.interrupt(item, "enough")
         elif end == "ended":
-            item.fiber.interrupt(Ended(ReqlResourceLimitError("too much")))
+            item.fiber.interrupt(QueryAborted(ReqlResourceLimitError("too much")))
         elif end == "failed waiting":
             deferred.errback(ReqlQueryLogicError("no", ()))
         bench.reactor.advance(2)
@@ -449,7 +449,7 @@ def test_errands_of_the_server(bench):
 def promise(bench):
     """What is asked of a pool once a query has promised something: (item, answer, the promise's `done`)."""
     begun = []
-    item, answer = Item(), Promised(Answer("atom", [b"5"]), begun.append)
+    item, answer = Item(), DeferredResponse(Response("atom", [b"5"]), begun.append)
     bench.pool.promise(item, answer, bench.done)
     assert bench.ended == []
     return item, answer, begun[0]
@@ -490,7 +490,7 @@ def test_a_promise_kept_inside_a_fiber_is_told_outside(bench):
 
 def test_a_promise_that_cannot_be_told_is_logged(bench, caplog):
     begun = []
-    bench.pool.promise(Item(), Promised(Answer("atom", [b"5"]), begun.append), lambda *outcome: 1 / 0)
+    bench.pool.promise(Item(), DeferredResponse(Response("atom", [b"5"]), begun.append), lambda *outcome: 1 / 0)
     begun[0](None)
     assert "the end of a query could not be told" in caplog.text
 

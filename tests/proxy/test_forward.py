@@ -15,9 +15,9 @@ from rewinddb.model.errors import (
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
-from rewinddb.proxy.answers import ATOM, PARTIAL, SEQUENCE, Answer, Promised, QueryContext
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.forward import SILENCE_MS, Forwarder
+from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
+from rewinddb.reql.responses import ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
 
 READ = b'[1,[15,["t"]],{}]'
 WRITE = b'[1,[56,[[15,["t"]],{}]],{}]'
@@ -31,11 +31,11 @@ class Stream:
         self.left = 2
         self.is_closed = False
 
-    def next_batch(self) -> Answer:
+    def next_batch(self) -> Response:
         self.left -= 1
         if self.left:
-            return Answer(PARTIAL, [b"%d" % self.left], [1], cursor=self)
-        return Answer(SEQUENCE, [b"0"], [1])
+            return Response(PARTIAL, [b"%d" % self.left], [1], cursor=self)
+        return Response(SEQUENCE, [b"0"], [1])
 
     def close(self) -> None:
         self.is_closed = True
@@ -46,13 +46,13 @@ class Local:
 
     def __init__(self) -> None:
         self.leads = False
-        self.answer: Callable[[], Answer] = lambda: Answer(ATOM, [b"1"])
+        self.answer: Callable[[], Response] = lambda: Response(ATOM, [b"1"])
         self.users: list[str] = []
 
-    def try_inline(self, body: bytes, context: Any) -> bytes | Promised | None:
+    def try_inline(self, body: bytes, context: Any) -> bytes | DeferredResponse | None:
         return None
 
-    def start(self, body: bytes, context: QueryContext) -> Answer:
+    def start(self, body: bytes, context: QueryContext) -> Response:
         if not self.leads:
             raise NotLeader("this server does not lead")
         self.users.append(context.user)
@@ -120,7 +120,7 @@ def test_an_answer_comes_back_and_the_leader_knows_who_asks(pair: Pair) -> None:
 
 
 def test_errors_keep_class_message_and_path(pair: Pair) -> None:
-    def fail() -> Answer:
+    def fail() -> Response:
         raise ReqlNonExistenceError("No attribute `a` in object.", (0, "index", 1))
 
     pair.locals[2].answer = fail
@@ -135,7 +135,7 @@ def test_errors_of_a_room_of_their_own_come_back_as_what_drivers_know(pair: Pair
     class Absent(ReqlNonExistenceError):
         """A class that only the leader's evaluator knows."""
 
-    def fail() -> Answer:
+    def fail() -> Response:
         raise Absent("No attribute `a` in object.", (0,))
 
     pair.locals[2].answer = fail
@@ -146,7 +146,7 @@ def test_errors_of_a_room_of_their_own_come_back_as_what_drivers_know(pair: Pair
 
 def test_a_stream_goes_on_and_ends(pair: Pair) -> None:
     stream = Stream()
-    pair.locals[2].answer = lambda: Answer(PARTIAL, [b"2"], [1], cursor=stream)
+    pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], [1], cursor=stream)
     first = pair.start(READ)
     pair.deliver()
     cursor = first[0].cursor
@@ -164,7 +164,7 @@ def test_a_stream_goes_on_and_ends(pair: Pair) -> None:
 
 def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
     stream = Stream()
-    pair.locals[2].answer = lambda: Answer(PARTIAL, [b"2"], cursor=stream)
+    pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], cursor=stream)
     first = pair.start(READ)
     pair.deliver()
     first[0].cursor.close()
@@ -216,18 +216,18 @@ def test_without_a_leader_the_query_fails_in_the_end(pair: Pair) -> None:
 def test_who_asks_how_things_are_is_told_by_any_server_once_a_leader_is_gone_for_long(pair: Pair) -> None:
     asked = []
 
-    def start(body: bytes, context: QueryContext) -> Answer:
+    def start(body: bytes, context: QueryContext) -> Response:
         if b"outdated" not in body:
             raise NotLeader("this server does not lead")
         asked.append(body)
-        return Answer(ATOM, [b"1"])
+        return Response(ATOM, [b"1"])
 
     pair.locals[1].start = start  # type: ignore[method-assign]
     pair.leader = None
     out = pair.start(STATUS), pair.start(READ)
     pair.clock.advance(0.05)
     assert not any(out)
-    pair.silent_ms = SILENCE_MS + 1
+    pair.silent_ms = LEADERLESS_AFTER_MS + 1
     pair.clock.advance(0.05)
     assert out[0][0].items == [b"1"]
     assert not out[1]
@@ -236,7 +236,7 @@ def test_who_asks_how_things_are_is_told_by_any_server_once_a_leader_is_gone_for
 
 def test_an_open_stream_fails_when_its_server_is_lost(pair: Pair) -> None:
     stream = Stream()
-    pair.locals[2].answer = lambda: Answer(PARTIAL, [b"2"], cursor=stream)
+    pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], cursor=stream)
     first = pair.start(READ)
     pair.deliver()
     batch = pair.run(first[0].cursor.next_batch)
@@ -248,7 +248,7 @@ def test_an_open_stream_fails_when_its_server_is_lost(pair: Pair) -> None:
 
 def test_what_runs_for_another_server_is_shown_and_can_be_ended(pair: Pair) -> None:
     stream = Stream()
-    pair.locals[2].answer = lambda: Answer(PARTIAL, [b"2"], cursor=stream)
+    pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], cursor=stream)
     first = pair.start(READ)
     pair.deliver()
     pair.clock.advance(3)
@@ -265,7 +265,7 @@ def test_what_runs_for_another_server_is_shown_and_can_be_ended(pair: Pair) -> N
 
 
 def test_a_query_is_ended_while_it_runs_for_another_server(pair: Pair) -> None:
-    def wait_long() -> Answer:
+    def wait_long() -> Response:
         pair.pool.wait_for(lambda done: None)
         raise AssertionError("nobody ended it")
 
@@ -304,7 +304,7 @@ def test_an_answer_for_a_server_whose_link_broke_is_let_go(pair: Pair) -> None:
 
 
 def test_an_answer_above_what_links_carry_is_an_error_and_not_a_wait_without_end(pair: Pair) -> None:
-    pair.locals[2].answer = lambda: Answer(ATOM, [b"x" * 2000])
+    pair.locals[2].answer = lambda: Response(ATOM, [b"x" * 2000])
     out = pair.start(READ)
     pair.deliver()
     assert type(out[0]) is ReqlResourceLimitError
@@ -313,7 +313,7 @@ def test_an_answer_above_what_links_carry_is_an_error_and_not_a_wait_without_end
 
 
 def test_who_asks_for_an_emergency_repair_hears_what_to_do(pair: Pair) -> None:
-    pair.leader, pair.silent_ms = None, SILENCE_MS + 1
+    pair.leader, pair.silent_ms = None, LEADERLESS_AFTER_MS + 1
     [error] = pair.start(b'[1,[176,[[15,["t"]]],{"emergency_repair":"unsafe_rollback"}],{}]')
     assert isinstance(error, ReqlOpFailedError) and "--as-new-cluster" in error.message
 
@@ -335,7 +335,7 @@ def test_a_write_waits_on_the_leader_without_a_fiber_and_moves_on_if_it_was_refu
     leader, begun = pair.locals[2], list[Any]()
 
     def promise(*_: Any) -> Any:
-        return Promised(Answer(ATOM, [b"2"]), begun.append)
+        return DeferredResponse(Response(ATOM, [b"2"]), begun.append)
 
     setattr(leader, "try_inline" if is_inline else "start", promise)
     out = pair.start(WRITE), pair.start(WRITE)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlClientError, ReqlNonExistenceError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.proxy import frames
-from rewinddb.proxy.answers import ARRAY, Answer
+from rewinddb.reql.responses import ARRAY, Response
 
 TOKENS = st.integers(-(2**63), 2**63 - 1)
 BODIES = st.one_of(st.binary(max_size=60), st.integers(4000, 70_000).map(lambda size: b"x" * size))
@@ -164,15 +164,15 @@ def test_noreply_is_read_from_the_global_options_only(body, is_noreply):
 @given(TOKENS, st.sampled_from(["sequence", "partial"]), st.lists(st.integers()), st.lists(st.integers(1, 5)))
 def test_stream_responses(token, kind, values, notes):
     items = [json.dumps(value).encode() for value in values]
-    got = parsed(frames.answer_frame(token, Answer(kind, items, notes)))
+    got = parsed(frames.answer_frame(token, Response(kind, items, notes)))
     assert got == (token, {"t": 2 if kind == "sequence" else 3, "r": values, "n": notes})
 
 
 def test_atoms_have_no_notes_and_the_fields_come_in_rethinkdbs_order():
-    assert frames.answer_frame(5, Answer("atom", [b'{"a":1}']))[12:] == b'{"t":1,"r":[{"a":1}]}'
-    profiled = frames.answer_frame(5, Answer("atom", [b"1"], profile=b'[{"duration(ms)":1}]'))
+    assert frames.answer_frame(5, Response("atom", [b'{"a":1}']))[12:] == b'{"t":1,"r":[{"a":1}]}'
+    profiled = frames.answer_frame(5, Response("atom", [b"1"], profile=b'[{"duration(ms)":1}]'))
     assert profiled[12:] == b'{"t":1,"r":[1],"p":[{"duration(ms)":1}]}'
-    profiled = frames.answer_frame(5, Answer("sequence", [b"1", b"2"], [1, 5], b"[]"))
+    profiled = frames.answer_frame(5, Response("sequence", [b"1", b"2"], [1, 5], b"[]"))
     assert profiled[12:] == b'{"t":2,"r":[1,2],"p":[],"n":[1,5]}'
 
 
@@ -194,7 +194,7 @@ def test_errors_carry_their_type_and_path():
 
 def test_a_response_longer_than_a_length_can_say_becomes_an_error(monkeypatch):
     monkeypatch.setattr(frames, "MAX_RESPONSE_BYTES", 100)
-    for answer in (Answer("atom", [b"1" * 100]), Answer("sequence", [b"1" * 60, b"2" * 60])):
+    for answer in (Response("atom", [b"1" * 100]), Response("sequence", [b"1" * 60, b"2" * 60])):
         _, response = parsed(frames.answer_frame(1, answer))
         assert (response["t"], response["e"]) == (18, 2000000)
         assert "greater than maximum (99)" in response["r"][0]
@@ -203,7 +203,7 @@ def test_a_response_longer_than_a_length_can_say_becomes_an_error(monkeypatch):
 @pytest.mark.parametrize("items", [[], [b"1"], [b"1", b'{"a":[2]}', b"[]"]])
 @pytest.mark.parametrize("profile", [None, b"[]"])
 def test_an_array_is_sent_as_the_atom_that_it_is(items, profile):
-    answer = Answer(ARRAY, items, profile=profile)
+    answer = Response(ARRAY, items, profile=profile)
     assert frames.answer_frame(7, answer) == frames.answer_frame(7, frames.as_atom(answer))
     body = json.loads(frames.answer_frame(7, answer)[frames.HEADER_BYTES :])
     assert (body["t"], body["r"]) == (1, [[json.loads(item) for item in items]])
@@ -211,7 +211,7 @@ def test_an_array_is_sent_as_the_atom_that_it_is(items, profile):
 
 
 def test_other_answers_are_left_as_they_are():
-    answer = Answer("sequence", [b"1"])
+    answer = Response("sequence", [b"1"])
     assert frames.as_atom(answer) is answer
 
 
@@ -219,19 +219,19 @@ def test_other_answers_are_left_as_they_are():
 @pytest.mark.parametrize("profile", [None, b"[]"])
 @pytest.mark.parametrize("count", [257, 511, 512, 513, 1025])
 def test_a_large_answer_in_pieces_is_its_frame(kind, profile, count):
-    items = [b'"%d%b"' % (number, b"x" * (frames.LARGE_BYTES // 250)) for number in range(count)]
-    answer = Answer(kind, list(items), [1], profile)
+    items = [b'"%d%b"' % (number, b"x" * (frames.MIN_CHUNKED_BYTES // 250)) for number in range(count)]
+    answer = Response(kind, list(items), [1], profile)
     expected = frames.answer_frame(7, answer)
-    pieces = frames.answer_pieces(7, answer)
+    pieces = frames.chunked_answer_frame(7, answer)
     assert pieces.size == len(expected) - frames.HEADER_BYTES
     found = list(pieces)
     assert b"".join(found) == expected
-    assert len(found) == 1 + -(-count // frames.PIECE_ITEMS)
+    assert len(found) == 1 + -(-count // frames.CHUNK_ITEMS)
     assert answer.items == []
 
 
-@pytest.mark.parametrize("count", [1, frames.PIECE_ITEMS])
+@pytest.mark.parametrize("count", [1, frames.CHUNK_ITEMS])
 def test_few_items_are_one_frame_however_large(count):
-    answer = Answer("partial", [b"x" * frames.LARGE_BYTES] * count)
-    assert frames.answer_pieces(7, answer) is None
-    assert frames.answer_pieces(7, Answer("partial", [b"1"] * 10_000)) is None
+    answer = Response("partial", [b"x" * frames.MIN_CHUNKED_BYTES] * count)
+    assert frames.chunked_answer_frame(7, answer) is None
+    assert frames.chunked_answer_frame(7, Response("partial", [b"1"] * 10_000)) is None

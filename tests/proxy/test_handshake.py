@@ -21,13 +21,13 @@ from rewinddb.proxy.handshake import (
     WIRE_JSON,
     WIRE_PROTOBUF,
     CheckKey,
-    Elsewhere,
+    DelayLogin,
+    DelegateLogin,
     Handshake,
-    Hold,
-    Ready,
-    Refuse,
+    HandshakeDone,
+    HandshakeFailed,
 )
-from tests.effort import examples
+from tests.example_counts import examples
 
 USERS = {
     "admin": passwordless_admin(),
@@ -120,14 +120,14 @@ def test_attributes_in_another_order_than_drivers_write_them(password, code):
 def test_scram_with_the_right_password(user, password, wire_name):
     events, expected, _ = log_in(user, password, wire_name)
     assert sent_json(events[0]) == {"authentication": expected, "success": True}
-    assert events[1:] == [Ready(user, False, b"rest")]
+    assert events[1:] == [HandshakeDone(user, False, b"rest")]
 
 
 @pytest.mark.parametrize(("user", "password"), [("admin", "x"), ("bob", "Secret"), ("nobody", ""), ("nobody", "x")])
 def test_a_wrong_password_and_an_unknown_user_look_the_same(user, password):
     events, _, _ = log_in(user, password)
     assert said(events) == b'{"error":"Wrong password","error_code":12,"success":false}\0'
-    assert events[1:] == [Refuse("Wrong password")]
+    assert events[1:] == [HandshakeFailed("Wrong password")]
 
 
 @pytest.mark.parametrize("order", ["c=biws,r={}", "r={},c=biws"])
@@ -135,7 +135,7 @@ def test_after_a_wrong_password_a_connection_has_no_further_try(order):
     talk, _ = handshake()
     server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
     wrong, right = (final(server_first, "bob", password, order=order)[0] for password in ("wrong", "secret"))
-    assert isinstance(talk.receive(message(authentication=wrong))[-1], Refuse)
+    assert isinstance(talk.receive(message(authentication=wrong))[-1], HandshakeFailed)
     assert talk.receive(message(authentication=right)) == []
 
 
@@ -206,7 +206,7 @@ def test_refusals_of_the_first_message(code, words, data):
     events = talk.receive(number(MAGIC_V1_0) + data)
     assert events[0] == GREETING
     assert sent_json(events[1]) == {"error": words, "error_code": code, "success": False}
-    assert events[2:] == [Refuse(words)]
+    assert events[2:] == [HandshakeFailed(words)]
     assert talk.receive(b"more") == []
 
 
@@ -257,14 +257,14 @@ def test_keys(magic, one_at_a_time):
         talk, _ = handshake()
         events = talk.receive(data[:cut]) + talk.receive(data[cut:])
         assert events == [CheckKey("admin", b"key")]
-        assert talk.key_checked(True) == [b"SUCCESS\0", Ready("admin", one_at_a_time, b"rest")]
+        assert talk.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
 
 
 def test_a_wrong_key():
     talk, _ = handshake()
     talk.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
     events = talk.key_checked(False)
-    assert events == [b"ERROR: Incorrect authorization key.\n\0", Refuse("Incorrect authorization key.")]
+    assert events == [b"ERROR: Incorrect authorization key.\n\0", HandshakeFailed("Incorrect authorization key.")]
 
 
 @pytest.mark.parametrize(
@@ -288,7 +288,7 @@ def test_refusals_of_old_protocols(data, words):
     talk, _ = handshake()
     events = talk.receive(data)
     assert events[0] == words
-    assert isinstance(events[1], Refuse)
+    assert isinstance(events[1], HandshakeFailed)
 
 
 @pytest.mark.parametrize(
@@ -308,15 +308,15 @@ def test_refusals_of_wire_protocols(protocol, words):
 def after_failures(count, user="bob"):
     directory = UserDirectory(USERS.get, b"x", lambda: 0.0)
     for _ in range(count):
-        directory.note("127.0.0.1", user, False)
+        directory.record_attempt("127.0.0.1", user, False)
     return Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
 
 
 @pytest.mark.parametrize(("password", "success"), [("secret", True), ("wrong", False)])
 def test_after_some_failures_an_attempt_is_held_before_it_is_looked_at(password, success):
     talk = after_failures(5)
-    assert talk.receive(number(MAGIC_V1_0) + first("bob")) == [GREETING, Hold(0.25)]
-    (reply,) = talk.held()
+    assert talk.receive(number(MAGIC_V1_0) + first("bob")) == [GREETING, DelayLogin(0.25)]
+    (reply,) = talk.resume_after_delay()
     proof, expected = final(sent_json(reply)["authentication"], "bob", password)
     answer = sent_json(talk.receive(message(authentication=proof))[0])
     assert answer == (
@@ -328,8 +328,8 @@ def test_after_some_failures_an_attempt_is_held_before_it_is_looked_at(password,
 
 def test_a_held_key_is_checked_later():
     talk = after_failures(5, "admin")
-    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [Hold(0.25)]
-    assert talk.held() == [CheckKey("admin", b"k")]
+    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [DelayLogin(0.25)]
+    assert talk.resume_after_delay() == [CheckKey("admin", b"k")]
     assert said(talk.key_checked(True)) == b"SUCCESS\0"
 
 
@@ -345,7 +345,7 @@ def test_after_many_failures_an_attempt_is_not_looked_at():
 def test_failures_are_noted():
     _, _, directory = log_in("bob", "wrong")
     for _ in range(4):
-        directory.note("127.0.0.1", "bob", False)
+        directory.record_attempt("127.0.0.1", "bob", False)
     assert directory.refusal("127.0.0.1", "bob")
 
 
@@ -378,7 +378,7 @@ def test_who_may_not_connect_is_told_so_with_the_right_password_only():
 
 def test_who_belongs_to_another_server_is_passed_on_with_all_that_was_said():
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_elsewhere=lambda user: user == "bob")
+    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: user == "bob")
     greeting, passed = talk.receive(number(MAGIC_V1_0) + first("bob") + b"rest")
     assert greeting == GREETING
     assert (passed.user, json.loads(passed.message[:-1]), passed.rest) == (
@@ -391,7 +391,7 @@ def test_who_belongs_to_another_server_is_passed_on_with_all_that_was_said():
 @pytest.mark.parametrize("said_first", ["n,,n=a=2Cb=3Dc,r=abc", "n,,r=abc,n=bob", "n,a=eve,n=bob,r=abc"])
 def test_what_another_server_may_read_in_another_way_is_not_passed_on(said_first):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_elsewhere=lambda user: True)
+    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
     _, challenge = talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))
     assert sent_json(challenge)["authentication"].startswith("r=abc")
 
@@ -402,8 +402,8 @@ def test_wrong_keys_of_old_drivers_count_as_wrong_passwords_do():
     for _ in range(9):
         talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
         [event] = talk.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
-        if isinstance(event, Hold):
-            assert talk.held() == [CheckKey("admin", b"x")]
+        if isinstance(event, DelayLogin):
+            assert talk.resume_after_delay() == [CheckKey("admin", b"x")]
         talk.key_checked(False)
     talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
     assert b"Too many failed logins" in said(talk.receive(number(MAGIC_V0_4) + number(1) + b"x"))
@@ -417,7 +417,7 @@ def test_the_challenge_has_the_clients_nonce_and_random_bytes_and_all_that_was_s
     assert server_first == f"r=abc{base64.b64encode(b'n' * 18).decode()},s={salt},i=2"
     proof, expected = final(server_first, password="secret", first_bare=said_first.split(",", 2)[2])
     reply, ready = talk.receive(message(authentication=proof))
-    assert (sent_json(reply)["authentication"], ready) == (expected, Ready("bob", False, b""))
+    assert (sent_json(reply)["authentication"], ready) == (expected, HandshakeDone("bob", False, b""))
     assert talk.receive(message(authentication=proof)) == [], "the handshake is over"
 
 
@@ -432,32 +432,34 @@ def test_the_longest_key_and_the_longest_message_are_taken():
 
 def test_nothing_that_comes_meanwhile_ends_a_wait_or_passes_for_a_checked_key():
     talk = after_failures(5, "admin")
-    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k") == [Hold(0.25)]
+    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k") == [DelayLogin(0.25)]
     assert talk.receive(number(WIRE_JSON)) == []
-    assert talk.held() == [CheckKey("admin", b"k")]
+    assert talk.resume_after_delay() == [CheckKey("admin", b"k")]
     assert talk.receive(b"rest") == []
-    assert talk.key_checked(True) == [b"SUCCESS\0", Ready("admin", False, b"rest")]
+    assert talk.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", False, b"rest")]
 
 
-@pytest.mark.parametrize(("failures", "kinds"), [(0, [Elsewhere]), (5, [Hold, Elsewhere]), (9, [bytes, Refuse])])
+@pytest.mark.parametrize(
+    ("failures", "kinds"), [(0, [DelegateLogin]), (5, [DelayLogin, DelegateLogin]), (9, [bytes, HandshakeFailed])]
+)
 def test_who_belongs_to_another_server_waits_for_failures_as_others_do_and_is_passed_on_once(failures, kinds):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(failures):
-        directory.note("127.0.0.1", "bob", False)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_elsewhere=lambda user: True)
+        directory.record_attempt("127.0.0.1", "bob", False)
+    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
     _, *events = talk.receive(number(MAGIC_V1_0) + first("bob") + first("bob"))
-    if isinstance(events[0], Hold):
-        events += talk.held()
+    if isinstance(events[0], DelayLogin):
+        events += talk.resume_after_delay()
     assert [type(event) for event in events + talk.receive(first("bob"))] == kinds
 
 
 def test_a_login_that_succeeds_clears_the_failures_before_it():
     talk, directory = handshake()
     for _ in range(4):
-        directory.note("127.0.0.1", "bob", False)
+        directory.record_attempt("127.0.0.1", "bob", False)
     server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
     talk.receive(message(authentication=final(server_first, "bob", "secret")[0]))
-    directory.note("127.0.0.1", "bob", False)
+    directory.record_attempt("127.0.0.1", "bob", False)
     assert directory.refusal("127.0.0.1", "bob") is None
 
 

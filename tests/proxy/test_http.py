@@ -16,15 +16,15 @@ from twisted.internet import defer, threads
 from twisted.internet.task import Clock, deferLater
 
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
-from rewinddb.proxy.clients import Clients, Limits
+from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.http import HttpListener
 from rewinddb.proxy.http_reql import MAX_CONNECTIONS, TIMEOUT_S, HttpConnection, HttpConnections
 from rewinddb.proxy.metrics import ClientsCollector
-from rewinddb.proxy.pages import Pages
-from rewinddb.proxy.server_state import State
-from rewinddb.proxy.web_login import IDLE_S, MAX_SESSIONS, WebLogin, WebRequest
-from rewinddb.proxy.web_place import Place
+from rewinddb.proxy.pages import HttpContent
+from rewinddb.proxy.request_origin import RequestOrigin
+from rewinddb.proxy.server_state import ServerState
+from rewinddb.proxy.web_login import MAX_SESSIONS, SESSION_IDLE_TIMEOUT_S, RequestCredentials, WebLogin
 
 in_thread = threads.deferToThread
 WAIT, CHANGES, RANGE = 177, 152, 173
@@ -39,15 +39,15 @@ def web(serving):
     async def start(is_public=False, path="", **limits):
         from twisted.internet import reactor
 
-        server = await serving(limits=Limits(**limits))
+        server = await serving(limits=ClientLimits(**limits))
         registry = CollectorRegistry()
         registry.register(ClientsCollector(server.clients))
         rows = Gauge("rows", "Rows.", ["db", "table"], registry=registry)
         rows.labels("a", "open").set(1)
         rows.labels("a", "closed").set(2)
-        server.state = State.READY
+        server.state = ServerState.READY
         may_read = lambda user, database, table: table == "open"  # noqa: E731
-        pages = Pages("A <server>", registry, may_read, "staging", lambda: server.state)
+        pages = HttpContent("A <server>", registry, may_read, "staging", lambda: server.state)
         address = "0.0.0.0" if is_public else "127.0.0.1"
         port = HttpListener(server.clients, pages, reactor, address, 0, hosts=["Db.Example"], path=path)
         await port.start()
@@ -316,15 +316,20 @@ async def test_probes_are_answered_without_a_login_whatever_the_server_does(web)
     by_number = {"host": "10.1.2.3"}
 
     def session():
-        for state, ready in ((State.STARTING, 503), (State.WAITING, 503), (State.READY, 200), (State.STOPPING, 503)):
+        for state, ready in (
+            (ServerState.STARTING, 503),
+            (ServerState.WAITING, 503),
+            (ServerState.READY, 200),
+            (ServerState.STOPPING, 503),
+        ):
             server.state = state
             for path in ("/health", "/db/health"):
                 answers = [get(f"{server.url}{path}/{kind}", headers=by_number) for kind in ("live", "ready")]
                 assert [answer.status_code for answer in answers] == [200, ready]
                 assert {answer.text for answer in answers} == {f"{state.value}\n"}
-        server.state = State.STARTING
+        server.state = ServerState.STARTING
         assert get(f"{server.url}/metrics").status_code == 503
-        server.state = State.READY
+        server.state = ServerState.READY
         assert get(f"{server.url}/metrics").status_code == 401
 
     await in_thread(session)
@@ -588,7 +593,7 @@ def gate(**users):
     return WebLogin(clients, frozenset({"db"}), False)
 
 
-NEAR = Place(has_own_name=True, is_passed_on=False, is_direct=True, is_secure=False, address="127.0.0.1")
+NEAR = RequestOrigin(has_own_name=True, is_proxied=False, is_direct=True, is_secure=False, address="127.0.0.1")
 
 
 def test_the_gate_needs_a_login_only_where_it_has_to():
@@ -600,7 +605,7 @@ def test_the_gate_needs_a_login_only_where_it_has_to():
 
 
 def asking(authorization=None, session_key=None, token=None, may_change=False):
-    return WebRequest(NEAR, authorization, session_key, token, may_change)
+    return RequestCredentials(NEAR, authorization, session_key, token, may_change)
 
 
 def test_sessions_end_when_they_are_not_used_and_there_are_not_too_many():
@@ -610,7 +615,7 @@ def test_sessions_end_when_they_are_not_used_and_there_are_not_too_many():
         Clients(None, login, FiberPool(clock), clock, "id", "name", seconds=clock.seconds), frozenset(), True
     ).sessions
     first, second = sessions.open("bob"), sessions.open("bob")
-    clock.advance(IDLE_S - 1)
+    clock.advance(SESSION_IDLE_TIMEOUT_S - 1)
     assert sessions.find(first).user == "bob"
     clock.advance(2)
     assert sessions.find(first).user == "bob"

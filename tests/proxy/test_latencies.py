@@ -1,13 +1,13 @@
 """The histogram of how long queries took."""
 
-from rewinddb.proxy.latencies import BOUNDS_S, Latencies
+from rewinddb.proxy.latencies import BOUNDS_S, LatencyHistogram
 
 
 def test_each_bucket_holds_what_took_at_most_so_long():
-    latencies = Latencies()
+    latencies = LatencyHistogram()
     latencies.inline += 1
     for seconds in (0.001, 0.0011, 3.0, 99.0):
-        latencies.note(seconds)
+        latencies.observe(seconds)
     buckets = dict(latencies.buckets())
     assert [buckets[bound] for bound in ("0.0001", "0.001", "0.0025", "2.5", "5.0", "10.0", "+Inf")] == [
         1, 2, 3, 3, 4, 4, 5,
@@ -17,9 +17,9 @@ def test_each_bucket_holds_what_took_at_most_so_long():
 
 
 def test_what_another_process_noted_is_added_once():
-    ours, theirs = Latencies(), Latencies()
-    ours.note(3.0)
-    theirs.note(0.001)
+    ours, theirs = LatencyHistogram(), LatencyHistogram()
+    ours.observe(3.0)
+    theirs.observe(0.001)
     theirs.inline += 2
     ours.add(*theirs.take())
     ours.add(*theirs.take())

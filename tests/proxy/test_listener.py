@@ -17,7 +17,7 @@ from twisted.internet import defer, threads
 from twisted.internet import ssl as twisted_ssl
 from twisted.internet.task import deferLater
 
-from rewinddb.proxy.clients import Limits
+from rewinddb.proxy.clients import ClientLimits
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
 
@@ -182,7 +182,7 @@ async def test_a_web_browser_is_told_that_it_is_wrong(serving):
 
 @pytest_twisted.ensureDeferred
 async def test_strangers_are_cut_after_a_while(serving):
-    server = await serving(limits=Limits(handshake_timeout_s=0.2))
+    server = await serving(limits=ClientLimits(handshake_timeout_s=0.2))
     sock = await in_thread(dial, server.port, struct.pack("<I", MAGIC_V1_0))
     answer = await in_thread(receive_all, sock)
     assert answer.endswith(b"}\0")
@@ -223,7 +223,7 @@ async def test_a_client_that_only_stops_sending_is_gone(serving, frame):
 
 @pytest_twisted.ensureDeferred
 async def test_memory_is_bounded_by_a_client_that_does_not_read(serving, frame):
-    server = await serving(limits=Limits(write_high_bytes=200_000))
+    server = await serving(limits=ClientLimits(write_high_bytes=200_000))
     text = "x" * 100_000
     sock = await in_thread(log_in, server.port)
     sock.setblocking(False)
@@ -369,7 +369,7 @@ def send_to(taker):
 @pytest_twisted.ensureDeferred
 async def test_a_connection_goes_where_its_changefeed_is_to_be_open(serving, frame):
     server, other = await serving(), await serving()
-    server.clients.feeds_go = lambda: send_to(other)
+    server.clients.feed_target = lambda: send_to(other)
 
     def ask(sock, token, query):
         sock.sendall(frame(token, query))

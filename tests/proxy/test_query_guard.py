@@ -13,12 +13,12 @@ from twisted.internet.task import Clock
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlOpIndeterminateError, ReqlResourceLimitError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.query_guard import EVERY_S, MAX_STEP_S, MIN_BYTES, QueryGuard
-from rewinddb.proxy.reql import evaluator
+from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, QueryGuard
+from rewinddb.reql import evaluator
 
 
 class Memory:
-    most_bytes = 100 * MIN_BYTES
+    max_bytes = 100 * MIN_VICTIM_BYTES
 
     def __init__(self) -> None:
         self.used = 0
@@ -46,10 +46,10 @@ class Bench:
         self.guard = QueryGuard(self.pool, self.memory, lambda item: item.name, lambda: self.thread_s)
         self.ended: list[tuple[str | None, Exception | None]] = []
 
-    def look(self, after_s: float = EVERY_S) -> None:
+    def check(self, after_s: float = CHECK_INTERVAL_S) -> None:
         """As the signal does, once a call into a library has ended that took so much processor time."""
         self.thread_s += after_s
-        self.guard.look(0, sys._getframe())
+        self.guard.check(0, sys._getframe())
 
     def run(self, work: Any, name: str | None = "a query") -> Item:
         item = Item(name)
@@ -70,15 +70,15 @@ def evaluating(call: Any) -> Any:
 @pytest.fixture
 def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     """Frames of this test count as evaluation."""
-    monkeypatch.setattr("rewinddb.proxy.query_guard._PURE", frozenset({__name__}))
+    monkeypatch.setattr("rewinddb.proxy.query_guard._PURE_MODULES", frozenset({__name__}))
     return Bench()
 
 
-LOOKS = int(MAX_STEP_S / EVERY_S) + 1
+LOOKS = int(MAX_STEP_S / CHECK_INTERVAL_S) + 1
 
 
 def test_a_step_that_takes_too_long_is_ended(bench: Bench) -> None:
-    bench.run(evaluating(lambda: [bench.look() for _ in range(LOOKS + 1)]))
+    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
     ((_, error),) = bench.ended
     assert isinstance(error, ReqlResourceLimitError)
     assert error.message == "One step of the query took 1 s of processor time."
@@ -90,7 +90,7 @@ def test_a_step_of_few_long_calls_is_ended_as_soon(bench: Bench) -> None:
     def work() -> None:
         for number in range(10):
             calls.append(number)
-            bench.look(MAX_STEP_S / 2)
+            bench.check(MAX_STEP_S / 2)
 
     bench.run(evaluating(work))
     ((_, error),) = bench.ended
@@ -104,7 +104,7 @@ def test_a_query_that_takes_any_error_for_a_rows_own_is_ended_at_once(bench: Ben
     def work() -> None:
         for row in range(3 * LOOKS):
             try:
-                bench.look()
+                bench.check()
             except ReqlError:  # and tries another way
                 continue
             rows.append(row)
@@ -118,7 +118,7 @@ def test_a_query_that_takes_any_error_for_a_rows_own_is_ended_at_once(bench: Ben
 def test_a_query_that_lets_others_have_turns_may_take_as_long_as_it_needs(bench: Bench) -> None:
     def work() -> None:
         for _ in range(3 * LOOKS):
-            bench.look()
+            bench.check()
             bench.now_s += 1
             bench.pool.maybe_yield()
 
@@ -128,15 +128,15 @@ def test_a_query_that_lets_others_have_turns_may_take_as_long_as_it_needs(bench:
 
 
 def test_the_servers_own_work_is_not_ended(bench: Bench) -> None:
-    bench.run(evaluating(lambda: [bench.look() for _ in range(LOOKS + 1)]), name=None)
+    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]), name=None)
     assert bench.ended == [(None, None)]
 
 
 def test_what_is_being_written_is_finished_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "rewinddb.proxy.query_guard._PURE", frozenset()
+        "rewinddb.proxy.query_guard._PURE_MODULES", frozenset()
     )  # frames of this test are those of another folder
-    bench.run(evaluating(lambda: [bench.look() for _ in range(LOOKS + 1)]))
+    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
     assert bench.ended == [("a query", None)]
 
 
@@ -144,8 +144,8 @@ def test_the_query_that_took_most_memory_is_ended(bench: Bench, caplog: pytest.L
     def take(share: int) -> Any:
         def work() -> None:
             for _ in range(4):
-                bench.memory.used += share * MIN_BYTES
-                bench.look()
+                bench.memory.used += share * MIN_VICTIM_BYTES
+                bench.check()
                 bench.now_s += 1
                 bench.pool.maybe_yield()
 
@@ -165,7 +165,7 @@ def test_the_query_that_took_most_memory_is_ended(bench: Bench, caplog: pytest.L
 
 
 def test_queries_that_have_ended_are_forgotten(bench: Bench) -> None:
-    item = bench.run(evaluating(bench.look))
+    item = bench.run(evaluating(bench.check))
     is_there = weakref.ref(item)
     del item
     assert is_there() is None
@@ -175,13 +175,13 @@ def test_a_write_that_waits_for_its_commit_is_finished(bench: Bench, caplog: pyt
     commits: list[Any] = []
 
     def insert() -> None:
-        bench.memory.used += 60 * MIN_BYTES
-        bench.look()
+        bench.memory.used += 60 * MIN_VICTIM_BYTES
+        bench.check()
         bench.pool.wait_for(commits.append)  # it is in the log by now
 
     bench.run(evaluating(insert), "insert")
-    bench.memory.used += 60 * MIN_BYTES
-    bench.look()
+    bench.memory.used += 60 * MIN_VICTIM_BYTES
+    bench.check()
     commits[0](None)
     bench.clock.pump([0] * 5)
     assert bench.ended == [("insert", None)]
@@ -194,12 +194,12 @@ def test_a_query_that_has_written_is_told_that_this_stays(bench: Bench) -> None:
     )
 
     def take() -> None:
-        bench.memory.used += 120 * MIN_BYTES
-        bench.look()
+        bench.memory.used += 120 * MIN_VICTIM_BYTES
+        bench.check()
 
     bench.run(evaluating(take), "memory")
     bench.memory.used = 0
-    bench.run(evaluating(lambda: [bench.look() for _ in range(LOOKS + 1)]), "time")
+    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]), "time")
     assert [(name, type(error)) for name, error in bench.ended] == [
         ("memory", ReqlOpIndeterminateError),
         ("time", ReqlOpIndeterminateError),
@@ -207,14 +207,14 @@ def test_a_query_that_has_written_is_told_that_this_stays(bench: Bench) -> None:
 
 
 def test_memory_that_no_query_took_ends_none(bench: Bench) -> None:
-    bench.memory.used = 1000 * MIN_BYTES
-    bench.look()
-    bench.run(evaluating(bench.look))
+    bench.memory.used = 1000 * MIN_VICTIM_BYTES
+    bench.check()
+    bench.run(evaluating(bench.check))
     assert bench.ended == [("a query", None)]
 
 
 def test_outside_of_queries_nothing_is_raised(bench: Bench) -> None:
     frame: FrameType | None = sys._getframe()
     for _ in range(LOOKS * 2):
-        bench.guard.look(0, frame)
+        bench.guard.check(0, frame)
     assert bench.ended == []

@@ -8,7 +8,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder, Table
 
-from rewinddb.proxy.query_log import MAX_CHARACTERS, MAX_QUERY_BYTES, QueryLog
+from rewinddb.proxy.query_log import MAX_CHARACTERS, MAX_LOGGED_QUERY_BYTES, QueryLog
 
 
 def body_of(query: Any, **options: Any) -> bytes:
@@ -77,7 +77,7 @@ def test_escapes_hide_no_names() -> None:
 def test_what_cannot_be_shown_is_told_by_its_size() -> None:
     log = QueryLog()
     assert log.text(b"[1,[999,[]]]") == "a malformed query of 12 bytes"
-    assert log.text(b"x" * (MAX_QUERY_BYTES + 1)) == f"a query of {MAX_QUERY_BYTES + 1} bytes"
+    assert log.text(b"x" * (MAX_LOGGED_QUERY_BYTES + 1)) == f"a query of {MAX_LOGGED_QUERY_BYTES + 1} bytes"
     assert len(log.text(body_of(r.add(*[r.table("t" * 90).count()] * 30)))) == MAX_CHARACTERS + 3
 
 

@@ -7,11 +7,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlUserError
-from rewinddb.proxy.answers import Answer, Interrupted, QueryContext
 from rewinddb.proxy.session import KILLED, Close, Disconnect, Interrupt, Query, Session, Start
-from tests.effort import examples
+from rewinddb.reql.responses import Interrupted, QueryContext, Response
+from tests.example_counts import examples
 
-ATOM = Answer("atom", [b"1"])
+ATOM = Response("atom", [b"1"])
 END = {"t": 2, "r": [], "n": []}
 INFO = b'{"id":"an id","name":"a name","proxy":false}'
 
@@ -22,7 +22,7 @@ class Cursor:
 
 
 def stream(*items, notes=()):
-    return Answer("partial", list(items), list(notes), cursor=Cursor())
+    return Response("partial", list(items), list(notes), cursor=Cursor())
 
 
 class Driver:
@@ -98,8 +98,8 @@ def test_a_query_and_its_answer(driver):
     assert [query.body for query in d.runs] == [b"[1, 5]"]
     d.say(8, b"[1,6]")
     assert d.runs[1].body == b"[1,6]"
-    d.finish(d.runs[1], Answer("atom", [b"6"]))
-    d.finish(d.runs[0], Answer("atom", [b"5"]))
+    d.finish(d.runs[1], Response("atom", [b"6"]))
+    d.finish(d.runs[0], Response("atom", [b"5"]))
     assert d.heard() == [(8, {"t": 1, "r": [6]}), (7, {"t": 1, "r": [5]})]
     assert d.session.queries == {}
 
@@ -158,7 +158,7 @@ def test_a_stream_is_continued_to_its_end(driver):
     d.finish(query, stream(b"1", b"2"))
     d.say(5, [2])
     assert d.runs == [query, query]
-    d.finish(query, Answer("sequence", [b"3"]))
+    d.finish(query, Response("sequence", [b"3"]))
     assert d.heard() == [(5, {"t": 3, "r": [1, 2], "n": []}), (5, {"t": 2, "r": [3], "n": []})]
     d.say(5, [2])
     assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
@@ -219,7 +219,7 @@ def test_a_continue_that_comes_early_waits_for_its_turn(driver):
     d.say(5, [2])
     d.finish(d.runs[0], stream(b"1"))
     assert len(d.runs) == 2
-    d.finish(d.runs[1], Answer("sequence", [b"2"]))
+    d.finish(d.runs[1], Response("sequence", [b"2"]))
     assert d.heard() == [(5, {"t": 3, "r": [1], "n": []}), (5, {"t": 2, "r": [2], "n": []})]
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
-from rewinddb.proxy.answers import ATOM, Answer, Promised
+from rewinddb.reql.responses import ATOM, DeferredResponse, Response
 from tests.sim.linearizability import Act, Operation, Value
 from tests.sim.server import SimServer
 
@@ -34,7 +34,7 @@ class Request:
         self.mode = mode
         self.fiber: object = None
 
-    def perform(self) -> Value | bool | Promised:
+    def perform(self) -> Value | bool | DeferredResponse:
         """The query, as a driver's would run: synchronous code in a fiber of the server.
 
         What is one write leaves its waiting to a promise, as such queries do; what looks first waits in its fiber.
@@ -52,7 +52,7 @@ class Request:
         if act is Act.WRITE:
             begin = replica.promise(effects, "hard")
             assert begin is not None
-            return Promised(Answer(ATOM, [b"true"]), begin)
+            return DeferredResponse(Response(ATOM, [b"true"]), begin)
         replica.commit(effects, "hard")
         return True
 
@@ -85,25 +85,25 @@ class Client:
         self._world = simulation.world
         self.name = name
         self._believed_leader = 0
-        self._loyalty = self._world.dice.choice([0.3, 0.6, 0.95])
+        self._loyalty = self._world.rng.choice([0.3, 0.6, 0.95])
 
     def work(self) -> None:
         """Do one operation, then the next, until the busy time is over."""
         simulation, world = self._simulation, self._world
         if not simulation.is_busy:
             return
-        dice = world.dice
-        key = dice.randrange(simulation.plan.keys)
-        act = dice.choice([Act.READ, Act.READ, Act.WRITE, Act.CAS])
+        rng = world.rng
+        key = rng.randrange(simulation.plan.keys)
+        act = rng.choice([Act.READ, Act.READ, Act.WRITE, Act.CAS])
         operation = Operation(act, 0.0, client=self.name)
         if act is not Act.READ:
             operation.value = simulation.new_value()
         if act is Act.CAS:
-            operation.expected = dice.choice(simulation.recent_values(key))
+            operation.expected = rng.choice(simulation.recent_values(key))
         self.send(operation, key, self._work_later)
 
     def _work_later(self) -> None:
-        self._world.after(self._world.dice.expovariate(25.0), self.work)
+        self._world.after(self._world.rng.expovariate(25.0), self.work)
 
     def look_around(self, key: int) -> None:
         """Ask every server right after a write: what is acknowledged must be seen, whoever answers."""
@@ -115,7 +115,7 @@ class Client:
         believed = [server for server in servers if server.id == self._believed_leader]
         if believed and self._world.chance(self._loyalty):
             return believed[0]
-        return self._world.dice.choice(servers) if servers else None
+        return self._world.rng.choice(servers) if servers else None
 
     def send(
         self,
@@ -132,11 +132,11 @@ class Client:
             world.after(0.2, then)
             return
         modes = ["majority", "single", "follower"] if simulation.plan.follower_reads else ["majority", "single"]
-        mode = mode or world.dice.choice(modes)
+        mode = mode or world.rng.choice(modes)
         operation.called = world.now
         call = _Call(simulation, self, operation, key, then)
         request = Request(server, operation, b"r%d" % key, mode)
-        world.after(world.dice.uniform(0.0002, 0.004), call.reach, request)
+        world.after(world.rng.uniform(0.0002, 0.004), call.reach, request)
         world.after(PATIENCE_S, call.give_up)
 
     def learn(self, server: SimServer, has_failed: bool) -> None:
@@ -179,7 +179,7 @@ class _Call:
         request.server.fibers.run(Request.perform, request, self._begun)
 
     def _begun(self, request: Request, result: Any, error: BaseException | None) -> None:
-        if type(result) is Promised:
+        if type(result) is DeferredResponse:
             request.server.fibers.promise(
                 request,
                 result,
@@ -192,7 +192,7 @@ class _Call:
         world = self._simulation.world
         if error is not None and not isinstance(error, ReqlOpFailedError | ReqlOpIndeterminateError):
             world.fail(f"an operation ends with {error!r}", error if isinstance(error, Exception) else None)
-        world.after(world.dice.uniform(0.0002, 0.004), self._hear, server, result, error)
+        world.after(world.rng.uniform(0.0002, 0.004), self._hear, server, result, error)
 
     def _hear(self, server: SimServer, result: Value | bool, error: BaseException | None) -> None:
         if self._then is None:

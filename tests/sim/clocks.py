@@ -14,9 +14,9 @@ from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clock_steps import CLOCK_STEPS, right_ms, steps_in, wrong_times
+from rewinddb.model.clock_steps import CLOCK_STEPS, corrected_ms, parse_steps, skewed_ranges
 from rewinddb.model.effect import Effect, encode
-from rewinddb.model.log_clock import CLOSE, MS, SECOND
+from rewinddb.model.log_clock import MS, SECOND, TOLERANCE
 from rewinddb.server.host.log_time import LogTime
 
 BEGAN_MS = 1_800_000_000_000
@@ -175,8 +175,8 @@ class Cluster:
 
     def right_times(self) -> list[int]:
         """The time of each entry, with what the log tells of its clocks."""
-        wrong = wrong_times(steps_in(self.catalog.documents(CLOCK_STEPS).values()))
-        return [right_ms(wrong, index, time_ms) for index, (_, time_ms) in enumerate(self.times, 1)]
+        wrong = skewed_ranges(parse_steps(self.catalog.documents(CLOCK_STEPS).values()))
+        return [corrected_ms(wrong, index, time_ms) for index, (_, time_ms) in enumerate(self.times, 1)]
 
     def wrong_entries(self) -> list[float]:
         """How wrong these are, in seconds."""
@@ -185,21 +185,21 @@ class Cluster:
     def goes_back(self) -> list[int]:
         """The entries that are older than the one before, by these."""
         times = self.right_times()
-        return [at + 1 for at in range(1, len(times)) if times[at] < times[at - 1] - CLOSE // MS]
+        return [at + 1 for at in range(1, len(times)) if times[at] < times[at - 1] - TOLERANCE // MS]
 
 
-def happen(cluster: Cluster, dice: Random) -> None:
+def happen(cluster: Cluster, rng: Random) -> None:
     """Something befalls a clock, or all of them."""
-    members = cluster.members if dice.random() < 0.3 else [dice.choice(cluster.members)]
-    leap_s = dice.choice([2.0, -2.0, 600.0, -600.0, DAY_S, -DAY_S, 30.0 * DAY_S, -3e8, dice.uniform(-1e5, 1e5)])
-    kind = dice.choice(["leap", "leap", "right", "right", "drift", "boot", "restart", "pause", "lead"])
+    members = cluster.members if rng.random() < 0.3 else [rng.choice(cluster.members)]
+    leap_s = rng.choice([2.0, -2.0, 600.0, -600.0, DAY_S, -DAY_S, 30.0 * DAY_S, -3e8, rng.uniform(-1e5, 1e5)])
+    kind = rng.choice(["leap", "leap", "right", "right", "drift", "boot", "restart", "pause", "lead"])
     for member in members:
         if kind == "leap":
             member.apart_s = leap_s
         elif kind == "right":
             member.apart_s = 0.0
         elif kind == "drift":
-            member.rate = dice.uniform(0.9999, 1.0001)
+            member.rate = rng.uniform(0.9999, 1.0001)
         elif kind == "boot" and abs(cluster.wrong_s) < 1:  # else another clock at a boot looks like a long stop
             member.boot()
         elif kind == "restart":
@@ -207,7 +207,7 @@ def happen(cluster: Cluster, dice: Random) -> None:
         elif kind == "pause":
             member.is_paused = True
     if kind == "lead":
-        cluster.lead(dice.choice(cluster.members))
-    cluster.run(dice.choice([3, 30, 300]))
+        cluster.lead(rng.choice(cluster.members))
+    cluster.run(rng.choice([3, 30, 300]))
     for member in members:
         member.is_paused = False

@@ -46,8 +46,8 @@ class _File:
 class Disk:
     """One machine's disk; implements `wal.files.Files`."""
 
-    def __init__(self, dice: Random) -> None:
-        self._dice = dice
+    def __init__(self, rng: Random) -> None:
+        self._dice = rng
         self._names: dict[Path, _File] = {}
         self._durable_names: dict[Path, _File] = {}
         self._name_changes: list[dict[Path, _File]] = []
@@ -61,11 +61,11 @@ class Disk:
 
     # -- wal.files.Files
 
-    def names(self, folder: Path) -> list[str]:
+    def names(self, directory: Path) -> list[str]:
         """The names in a folder."""
-        return sorted(path.name for path in self._names if path.parent == folder)
+        return sorted(path.name for path in self._names if path.parent == directory)
 
-    def make_folder(self, folder: Path) -> None:
+    def make_directory(self, directory: Path) -> None:
         """Folders are always there."""
 
     def open(self, path: Path, *, writable: bool, create: bool = False) -> int:
@@ -91,7 +91,7 @@ class Disk:
         """All files are the originals: nobody copies any."""
         return 1
 
-    def changed_ns(self, handle: int) -> int:
+    def modified_ns(self, handle: int) -> int:
         """Nobody asks for the time of an original."""
         return 0
 
@@ -140,7 +140,7 @@ class Disk:
         del self._names[path]
         self._name_changes.append(dict(self._names))
 
-    def sync_folder(self, folder: Path) -> None:
+    def sync_directory(self, directory: Path) -> None:
         """Make the names durable."""
         self._count_down()
         self._durable_names = dict(self._names)
@@ -184,9 +184,9 @@ class Disk:
         self._handles.clear()
         for path in sorted(self._names):
             file = self._names[path]
-            dice = Random(len(file.lost))  # of its own: histories without such sectors stay what they are
-            if file.lost and dice.random() < 0.5:
-                for sector in dice.sample(sorted(file.lost), len(file.lost) // 2):
+            rng = Random(len(file.lost))  # of its own: histories without such sectors stay what they are
+            if file.lost and rng.random() < 0.5:
+                for sector in rng.sample(sorted(file.lost), len(file.lost) // 2):
                     file.forget(sector)
         self.cut_after = None
         self.fails_sync = False

@@ -9,9 +9,9 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from rewinddb.consensus.messages import Change, ChangeKind, ConfChange, Transition
+from rewinddb.consensus.messages import ChangeKind, ConfChange, MemberChange, Transition
 from rewinddb.model.errors import NotLeader, Overloaded
-from tests.sim.network import Weather
+from tests.sim.network import NetworkConditions
 from tests.sim.server import SimServer
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class Faults:
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._world = simulation.world
-        self._dice = simulation.world.dice
+        self._dice = simulation.world.rng
         self._impatience = random.Random(simulation.world.seed)
         self._aftermath = random.Random(simulation.world.seed)
         self._clocks = random.Random(simulation.world.seed)
@@ -61,9 +61,9 @@ class Faults:
     def weather(self) -> bool:
         """Lose, repeat, delay and reorder for a while."""
         network = self._simulation.network
-        if network.weather != Weather():
+        if network.weather != NetworkConditions():
             return False
-        network.weather = Weather(
+        network.weather = NetworkConditions(
             loss=self._dice.choice([0.0, 0.05, 0.3]),
             repeat=self._dice.choice([0.0, 0.1]),
             delay_max=self._dice.choice([0.005, 0.05, 0.3]),
@@ -74,7 +74,7 @@ class Faults:
         return True
 
     def _clear_up(self) -> None:
-        self._simulation.network.weather = Weather()
+        self._simulation.network.weather = NetworkConditions()
 
     def _heal_later(self, longest: float = 5.0) -> None:
         self._world.after(self._some_time(longest), self._simulation.network.heal)
@@ -252,29 +252,29 @@ class Faults:
         return True
 
     def _choose_change(self, leader: SimServer) -> ConfChange | None:
-        simulation, dice = self._simulation, self._dice
+        simulation, rng = self._simulation, self._dice
         membership = leader.node.core.tracker.membership
         if membership.is_joint:
             return None if membership.auto_leave else ConfChange()
         voters, learners = sorted(membership.voters), sorted(membership.learners)
         broken = [member for member in voters + learners if simulation.servers[member].is_broken]
         if broken:
-            return ConfChange((Change(REMOVE, broken[0]),))
+            return ConfChange((MemberChange(REMOVE, broken[0]),))
         fresh = [member for member in learners if simulation.servers[member].is_running]
-        choices: list[tuple[Change, ...]] = []
+        choices: list[tuple[MemberChange, ...]] = []
         if len(simulation.alive()) < MAX_SERVERS:
-            choices.append((Change(LEARN, 0),))
+            choices.append((MemberChange(LEARN, 0),))
         if fresh:
-            choices.append((Change(ADD, dice.choice(fresh)),))
+            choices.append((MemberChange(ADD, rng.choice(fresh)),))
         if len(voters) > 3:
-            choices += [(Change(REMOVE, dice.choice(voters)),), (Change(LEARN, dice.choice(voters)),)]
+            choices += [(MemberChange(REMOVE, rng.choice(voters)),), (MemberChange(LEARN, rng.choice(voters)),)]
         if fresh and len(voters) >= 3:
-            choices.append((Change(ADD, dice.choice(fresh)), Change(REMOVE, dice.choice(voters))))
-            choices.append((Change(ADD, dice.choice(fresh)), Change(LEARN, dice.choice(voters))))
+            choices.append((MemberChange(ADD, rng.choice(fresh)), MemberChange(REMOVE, rng.choice(voters))))
+            choices.append((MemberChange(ADD, rng.choice(fresh)), MemberChange(LEARN, rng.choice(voters))))
         if not choices:
             return None
-        changes = dice.choice(choices)
-        if changes == (Change(LEARN, 0),):
-            changes = (Change(LEARN, simulation.add_server().id),)
-        transition = dice.choice(list(Transition)) if len(changes) > 1 else Transition.AUTO
+        changes = rng.choice(choices)
+        if changes == (MemberChange(LEARN, 0),):
+            changes = (MemberChange(LEARN, simulation.add_server().id),)
+        transition = rng.choice(list(Transition)) if len(changes) > 1 else Transition.AUTO
         return ConfChange(changes, transition)

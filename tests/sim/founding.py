@@ -16,20 +16,20 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, ensureDeferred
 
-from rewinddb.server.membership.first_members import (
-    Answer,
-    Enter,
-    Entered,
-    FirstCluster,
-    NotEntered,
-    Question,
-    Standing,
-    Vote,
-    decode_answer,
-    decode_question,
-    encode,
+from rewinddb.server.cluster.discovery_protocol import (
+    AcceptorState,
+    AdmissionRefused,
+    AdmissionRequest,
+    Admitted,
+    ClusterProposal,
+    PeerRequest,
+    PeerResponse,
+    PeerState,
+    decode_peer_request,
+    decode_peer_response,
+    encode_peer_message,
 )
-from rewinddb.server.membership.peer_search import PeerSearch
+from rewinddb.server.cluster.discovery_search import PeerSearch
 from tests.sim.world import World
 
 START_S = 2.0  # all servers start within it
@@ -44,8 +44,8 @@ class Disk:
     """What a server finds again when it starts."""
 
     server_id: str
-    vote: Vote = field(default_factory=Vote)
-    entered: Entered | None = None
+    vote: AcceptorState = field(default_factory=AcceptorState)
+    entered: Admitted | None = None
 
 
 class Process:
@@ -56,11 +56,11 @@ class Process:
         self.is_alive = True
         self.search: PeerSearch | None = None
         if disk.entered is None:
-            standing = Standing(disk.server_id, "", world.names, vote=disk.vote)
+            standing = PeerState(disk.server_id, "", world.names, vote=disk.vote)
             self.search = PeerSearch(standing, self, "1", ())
             ensureDeferred(self.search.run()).addCallbacks(self._entered, world.broken)
 
-    def _entered(self, entered: Entered) -> None:
+    def _entered(self, entered: Admitted) -> None:
         self.world.world.log(f"{self.disk.server_id} is member {entered.member_id} of {entered.cluster_id}")
         assert self.search is not None
         first = self.search.standing.vote.accepted
@@ -70,17 +70,17 @@ class Process:
 
     # -- what the search needs
 
-    def ask(self, name: str, question: Question) -> Deferred[Answer | None]:
-        done: Deferred[Answer | None] = Deferred()
-        self.world.carry(self, name, encode(question), done)
+    def ask(self, name: str, question: PeerRequest) -> Deferred[PeerResponse | None]:
+        done: Deferred[PeerResponse | None] = Deferred()
+        self.world.carry(self, name, encode_peer_message(question), done)
         return done
 
-    def keep(self, vote: Vote) -> None:
+    def keep(self, vote: AcceptorState) -> None:
         self.disk.vote = vote
 
     def rest(self) -> Deferred[None]:
         done: Deferred[None] = Deferred()
-        self.world.later(self, self.world.world.dice.uniform(0.2, 1.0), done.callback, None)
+        self.world.later(self, self.world.world.rng.uniform(0.2, 1.0), done.callback, None)
         return done
 
     def say(self, text: str) -> None:
@@ -89,13 +89,13 @@ class Process:
     def new_cluster(self) -> tuple[str, bytes]:
         return f"cluster {next(self.world.numbers)}", b"secret"
 
-    def answer(self, question: Question) -> Answer:
+    def answer(self, question: PeerRequest) -> PeerResponse:
         if self.search is not None:
             return self.search.answer(question)
         assert self.disk.entered is not None
-        if isinstance(question, Enter):
+        if isinstance(question, AdmissionRequest):
             return self.world.let_in(self, question)
-        return Standing(self.disk.server_id, "", self.world.names, self.disk.entered.cluster_id)
+        return PeerState(self.disk.server_id, "", self.world.names, self.disk.entered.cluster_id)
 
 
 @dataclass
@@ -106,7 +106,7 @@ class Voters:
     next_id: int
 
     @classmethod
-    def of(cls, first: FirstCluster) -> Voters:
+    def of(cls, first: ClusterProposal) -> Voters:
         members = {number: (one.server_id, one.address) for number, one in enumerate(first.members, 1)}
         return cls(members, len(members) + 1)
 
@@ -124,11 +124,11 @@ class Founding:
         self.cut: set[str] = set()
         """Server ids that nothing reaches."""
         self.is_quiet = False
-        self.survivor = self.world.dice.choice(self.names)
+        self.survivor = self.world.rng.choice(self.names)
         """Whose disk stays: if all are lost or replaced at once, nothing is left that knows of a cluster."""
         self.world.after_event = lambda _owner: self.check()
         for name in self.names:
-            self.world.after(self.world.dice.uniform(0, START_S), self.start, name, self.new_disk())
+            self.world.after(self.world.rng.uniform(0, START_S), self.start, name, self.new_disk())
 
     def broken(self, failure: Any) -> None:
         self.world.fail(f"a search ended: {failure.getTraceback()}", failure.value)
@@ -147,8 +147,8 @@ class Founding:
     def later(self, process: Process, delay: float, call: Any, *arguments: Any) -> None:
         self.world.after(delay, lambda: call(*arguments) if process.is_alive else None)
 
-    def carry(self, caller: Process, name: str, question: bytes, done: Deferred[Answer | None]) -> None:
-        def end(answer: Answer | None) -> None:
+    def carry(self, caller: Process, name: str, question: bytes, done: Deferred[PeerResponse | None]) -> None:
+        def end(answer: PeerResponse | None) -> None:
             if not done.called:
                 done.callback(answer)
 
@@ -156,9 +156,9 @@ class Founding:
             called = self.at.get(name)
             if called is None or not called.is_alive or self.is_cut(called, caller):
                 return
-            answer = encode(called.answer(decode_question(question)))
+            answer = encode_peer_message(called.answer(decode_peer_request(question)))
             if not self.is_lost():
-                self.later(caller, self.delay(), lambda: end(decode_answer(answer)))
+                self.later(caller, self.delay(), lambda: end(decode_peer_response(answer)))
 
         self.later(caller, GIVE_UP_S, end, None)
         if not self.is_lost():
@@ -173,7 +173,7 @@ class Founding:
     def delay(self) -> float:
         """Most of it is fast; some arrives after who asked has given up."""
         is_late = not self.is_quiet and self.world.chance(0.1)
-        return self.world.dice.uniform(0, LATE_S) if is_late else self.world.dice.uniform(0, 0.3)
+        return self.world.rng.uniform(0, LATE_S) if is_late else self.world.rng.uniform(0, 0.3)
 
     # -- clusters
 
@@ -185,14 +185,14 @@ class Founding:
     def could_serve(self, cluster_id: str) -> bool:
         return len(self.running(cluster_id)) * 2 > len(self.clusters[cluster_id].members)
 
-    def let_in(self, member: Process, ask: Enter) -> Answer:
+    def let_in(self, member: Process, ask: AdmissionRequest) -> PeerResponse:
         """As a cluster does: whoever is at the address now takes the place of who was there."""
         assert member.disk.entered is not None
         cluster_id = member.disk.entered.cluster_id
         voters = self.clusters[cluster_id]
         reached = [one for one in self.running(cluster_id) if not self.is_cut(one, member)]
         if len(reached) * 2 <= len(voters.members):
-            return NotEntered("nobody leads")
+            return AdmissionRefused("nobody leads")
         known = next((number for number, (server, _) in voters.members.items() if server == ask.server_id), 0)
         if not known:
             gone = [number for number, (_, address) in voters.members.items() if address == ask.address]
@@ -201,7 +201,7 @@ class Founding:
             known, voters.next_id = voters.next_id, voters.next_id + 1
             voters.members[known] = (ask.server_id, ask.address)
         others = {number: address for number, (_, address) in voters.members.items() if number != known}
-        return Entered(cluster_id, known, ask.name, b"secret", others)
+        return Admitted(cluster_id, known, ask.name, b"secret", others)
 
     def check(self) -> None:
         serving = [cluster_id for cluster_id in self.clusters if self.could_serve(cluster_id)]
@@ -211,23 +211,23 @@ class Founding:
     # -- what goes wrong
 
     def fault(self) -> None:
-        dice = self.world.dice
-        name = dice.choice(self.names)
+        rng = self.world.rng
+        name = rng.choice(self.names)
         process = self.at.get(name)
         if process is None:
             return
-        kind = dice.choice(["crash", "crash", "cut", "lose the disk", "replace"])
+        kind = rng.choice(["crash", "crash", "cut", "lose the disk", "replace"])
         if kind in ("lose the disk", "replace") and name == self.survivor:
             return
         self.world.log(f"fault: {kind} {process.disk.server_id}")
         if kind == "cut":
             self.cut.add(process.disk.server_id)
-            self.world.after(dice.uniform(1, 10), self.cut.discard, process.disk.server_id)
+            self.world.after(rng.uniform(1, 10), self.cut.discard, process.disk.server_id)
             return
         process.is_alive = process.is_alive and kind == "replace"
         disk = process.disk if kind == "crash" else self.new_disk()
         del self.at[name]
-        self.world.after(dice.uniform(0, 1), self.start_if_free, name, disk)
+        self.world.after(rng.uniform(0, 1), self.start_if_free, name, disk)
 
     def start_if_free(self, name: str, disk: Disk) -> None:
         if name not in self.at:
@@ -236,7 +236,7 @@ class Founding:
     def run(self, faults: int) -> None:
         """Lets things go wrong for a while, then gives the servers time to become one cluster. Raises Violation."""
         for _ in range(faults):
-            self.world.after(self.world.dice.uniform(0, FAULTS_S), self.fault)
+            self.world.after(self.world.rng.uniform(0, FAULTS_S), self.fault)
         self.world.run(FAULTS_S + LATE_S + 10)
         self.is_quiet = True
         self.cut.clear()

@@ -20,8 +20,8 @@ from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.write_batch import WriteBatch
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.wal import reader as log_reader
-from rewinddb.wal.commands import Group
-from rewinddb.wal.record import Decoded
+from rewinddb.wal.commands import WrittenGroup
+from rewinddb.wal.record import DecodedSegment
 from rewinddb.wal.writer import LogWriter
 
 
@@ -90,7 +90,7 @@ def rule_mutation(text: str, *places: tuple[Role, Kind]) -> Callable[[Callable[.
     """Register the decorated function as the core's rule for these roles and kinds."""
 
     def register(value: Callable[..., Any]) -> Callable[..., Any]:
-        rules = [list(row) for row in core.RULES]
+        rules = [list(row) for row in core.HANDLERS]
         for role, kind in places:
             rules[role][kind] = value
         MUTATIONS.append(Mutation(value.__name__, text, ((core, "RULES", rules),)))
@@ -255,7 +255,7 @@ def never_ending_lease(raft: RaftState) -> None:
 
 @mutation("reads are answered without asking the others", (leader, "_confirm_read"))
 def reads_without_quorum(raft: RaftState, message: Message) -> None:
-    leader.answer_read(raft, message, raft.log.committed)
+    leader.respond_to_read(raft, message, raft.log.committed)
 
 
 def reads_too_early(_raft: RaftState) -> bool:
@@ -275,14 +275,14 @@ MUTATIONS.append(
 
 
 @mutation("a sync that the kernel could not make counts as made", (LogWriter, "_short_synced"))
-def trusts_a_failed_sync(writer: LogWriter, group: Group, _error: OSError | None) -> None:
+def trusts_a_failed_sync(writer: LogWriter, group: WrittenGroup, _error: OSError | None) -> None:
     _short_synced(writer, group, None)
 
 
 @mutation("a short group is told as synced once it is written", (LogWriter, "_write_short"))
 def tells_before_the_sync(writer: LogWriter, items: Any) -> bool:
     is_written = _write_short(writer, items)
-    group = writer._under_way
+    group = writer._in_flight
     if is_written and group is not None:
         callbacks, group.callbacks = group.callbacks, []
         for done in callbacks:
@@ -291,7 +291,7 @@ def tells_before_the_sync(writer: LogWriter, items: Any) -> bool:
 
 
 @mutation("the end of the log is believed as it is read after a failed sync", (log_reader, "_read_last"))
-def believes_the_page_cache(*segment: Any) -> Decoded:
+def believes_the_page_cache(*segment: Any) -> DecodedSegment:
     return log_reader.decode_file(*segment)
 
 

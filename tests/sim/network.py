@@ -10,7 +10,7 @@ from tests.sim.world import World
 
 
 @dataclass(slots=True)
-class Weather:
+class NetworkConditions:
     """How bad the network is at the moment. Delays are in seconds."""
 
     loss: float = 0.0
@@ -27,7 +27,7 @@ class Network:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self.weather = Weather()
+        self.weather = NetworkConditions()
         self.cut: set[tuple[int, int]] = set()
         """(from, to) pairs between which nothing arrives."""
         self.deliver: Callable[[int, Message], None] = lambda _to, _message: None
@@ -45,9 +45,9 @@ class Network:
         data = encode_message(message)
         for _ in range(2 if world.chance(weather.repeat) else 1):
             if world.chance(weather.late):
-                delay = world.dice.uniform(0, weather.late_max)
+                delay = world.rng.uniform(0, weather.late_max)
             else:
-                delay = world.dice.uniform(weather.delay_min, weather.delay_max)
+                delay = world.rng.uniform(weather.delay_min, weather.delay_max)
             world.after(delay, self._arrive, message.sender, message.to, data)
 
     def _arrive(self, sender: int, to: int, data: bytes) -> None:

@@ -81,37 +81,37 @@ HANDING_OVER = ("kill", "transfer", "transfer", "slow_disk")
 
 def plan_of(seed: int) -> Plan:
     """The plan of a seed: everything at once, a few faults alone, or what tempts to one kind of mistake."""
-    dice = Random(seed ^ 0x5EED)
-    is_tight = dice.random() < 0.5
-    kind = dice.random()
-    faults = tuple(sorted(dice.sample(EVERY_FAULT, 5)))
+    rng = Random(seed ^ 0x5EED)
+    is_tight = rng.random() < 0.5
+    kind = rng.random()
+    faults = tuple(sorted(rng.sample(EVERY_FAULT, 5)))
     for share, profile in ((0.4, EVERY_FAULT), (0.6, STALE_READS), (0.75, COMING_AND_GOING), (0.87, HANDING_OVER)):
         if kind < share:
             faults = profile
             break
     is_about_reads = faults in (STALE_READS, HANDING_OVER)
     return Plan(
-        servers=dice.choice([1, 3, 3, 3, 3, 5, 5]) if not is_about_reads else dice.choice([3, 5]),
-        clients=dice.choice([2, 4, 8]) if not is_about_reads else 8,
-        keys=dice.choice([1, 3, 6]) if not is_about_reads else 1,
-        heartbeat_ticks=dice.choice([1, 1, 3]),
-        segment_bytes=dice.choice([8, 16, 64]) << 10,
-        cache_bytes=dice.choice([1 << 10, 1 << 20]),
-        flush_bytes=dice.choice([2 << 10, 1 << 20]),
-        flush_s=dice.choice([1.0, 5.0]),
-        keep_entries=dice.choice([5, 50, 1000]),
-        max_message_bytes=dice.choice([64, 512]) if is_tight else 1 << 20,
-        max_committed_bytes=dice.choice([100, 1000]) if is_tight else 1 << 20,
-        max_uncommitted_bytes=dice.choice([300, 1000]) if is_tight else 1 << 20,
-        max_inflight_messages=dice.choice([1, 3, 64]) if is_tight else 64,
-        check_quorum=(checks := dice.random() < 0.85),
+        servers=rng.choice([1, 3, 3, 3, 3, 5, 5]) if not is_about_reads else rng.choice([3, 5]),
+        clients=rng.choice([2, 4, 8]) if not is_about_reads else 8,
+        keys=rng.choice([1, 3, 6]) if not is_about_reads else 1,
+        heartbeat_ticks=rng.choice([1, 1, 3]),
+        segment_bytes=rng.choice([8, 16, 64]) << 10,
+        cache_bytes=rng.choice([1 << 10, 1 << 20]),
+        flush_bytes=rng.choice([2 << 10, 1 << 20]),
+        flush_s=rng.choice([1.0, 5.0]),
+        keep_entries=rng.choice([5, 50, 1000]),
+        max_message_bytes=rng.choice([64, 512]) if is_tight else 1 << 20,
+        max_committed_bytes=rng.choice([100, 1000]) if is_tight else 1 << 20,
+        max_uncommitted_bytes=rng.choice([300, 1000]) if is_tight else 1 << 20,
+        max_inflight_messages=rng.choice([1, 3, 64]) if is_tight else 64,
+        check_quorum=(checks := rng.random() < 0.85),
         # Without either, a member that missed its own readmission campaigns for ever among those that it knows.
-        pre_vote=dice.random() < 0.8 or not checks,
-        group_sends=dice.random() < 0.8,
-        follower_reads=dice.random() < 0.5 or faults is HANDING_OVER,
-        cut_in_write=dice.choice([0.0, 0.0005, 0.003]) if not is_about_reads else 0.0,
-        fault_every_s=dice.choice([0.4, 1.0, 2.5]),
+        pre_vote=rng.random() < 0.8 or not checks,
+        group_sends=rng.random() < 0.8,
+        follower_reads=rng.random() < 0.5 or faults is HANDING_OVER,
+        cut_in_write=rng.choice([0.0, 0.0005, 0.003]) if not is_about_reads else 0.0,
+        fault_every_s=rng.choice([0.4, 1.0, 2.5]),
         faults=faults,
-        kernel_syncs=dice.random() < 0.5,
-        turn_s=dice.choice([0.0, 0.0, 0.004]),
+        kernel_syncs=rng.random() < 0.5,
+        turn_s=rng.choice([0.0, 0.0, 0.004]),
     )

@@ -17,8 +17,8 @@ from greenlet import GreenletExit
 from twisted.internet.defer import Deferred
 
 import rewinddb.consensus.logstore as logstore_module
-from rewinddb.consensus.core import Config
-from rewinddb.consensus.flushing import FlushPolicy
+from rewinddb.consensus.core import RaftConfig
+from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Message, Snapshot
 from rewinddb.consensus.node import Node
@@ -31,7 +31,7 @@ from rewinddb.server.host.log_time import LogTime
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
-from rewinddb.wal.commands import Close, Item
+from rewinddb.wal.commands import Close, QueueItem
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record
 from rewinddb.wal.writer import LogWriter
 from tests.memory_engine import MemoryEngine
@@ -55,15 +55,15 @@ class SteppedWriter(LogWriter):
     def start(self) -> None:
         """There is no thread to start."""
 
-    def _hand_to_thread(self, item: Item) -> None:
+    def _enqueue(self, item: QueueItem) -> None:
         """Queue a command, and plan its execution."""
-        super()._hand_to_thread(item)
+        super()._enqueue(item)
         if not isinstance(item, Close):
             self.owner.wake_writer()
 
     def close(self, wait: bool = True) -> None:
         """Write what is queued, now."""
-        self._hand_over()
+        self._enqueue_held()
         super().close(wait=False)
         self.step()
 
@@ -79,35 +79,35 @@ class SteppedWriter(LogWriter):
         self._written = records
         return super()._write(records)
 
-    def _settle(self, end: int, notes: list[tuple[int, int]]) -> None:
-        super()._settle(end, notes)
+    def _mark_synced(self, end: int, notes: list[tuple[int, int]]) -> None:
+        super()._mark_synced(end, notes)
         self.owner.note_durable(self._written)
 
 
-class SimKernel:
+class SimSyncer:
     """Syncs beside the server's thread; implements `wal.syncs.Syncs`."""
 
     def __init__(self, owner: SimServer, clock: ServerClock) -> None:
         self._owner = owner
         self._clock = clock
-        self._under_way: tuple[int, Callable[[OSError | None], None]] | None = None
+        self._in_flight: tuple[int, Callable[[OSError | None], None]] | None = None
 
     def begin(self, handle: int, ended: Callable[[OSError | None], None]) -> bool:
         """Plan a sync; now and then the kernel has no place for it."""
         if self._owner.world.chance(NO_ROOM):
             return False
-        self._under_way = handle, ended
+        self._in_flight = handle, ended
         self._clock.callLater(self._owner.disk_delay(), self._end)
         return True
 
     def wait(self) -> None:
         """Make what is under way now."""
-        if self._under_way is not None:
-            (handle, ended), self._under_way = self._under_way, None
+        if self._in_flight is not None:
+            (handle, ended), self._in_flight = self._in_flight, None
             ended(self._sync(handle))
 
     @property
-    def is_here(self) -> bool:
+    def is_completion_thread(self) -> bool:
         """There is one thread."""
         return True
 
@@ -116,7 +116,7 @@ class SimKernel:
         return self._clock.callLater(0, call)
 
     def _end(self) -> None:
-        if self._under_way is not None:
+        if self._in_flight is not None:
             self._owner.at_risk(self.wait)
 
     def _sync(self, handle: int) -> OSError | None:
@@ -155,7 +155,7 @@ class SimServer:
         self.plan = plan
         self.id = member_id
         self.initial = initial
-        self.disk = Disk(world.dice)
+        self.disk = Disk(world.rng)
         self._space = Random(world.seed * 100 + member_id)
         self.engine = MemoryEngine()
         self.installed: Snapshot | None = None
@@ -183,9 +183,9 @@ class SimServer:
     def start(self) -> None:
         """Begin a run from what is on the disk. A damaged disk breaks the server for good."""
         world, plan = self.world, self.plan
-        self.clock = ServerClock(world, world.dice.uniform(1 - plan.drift, 1 + plan.drift), self)
+        self.clock = ServerClock(world, world.rng.uniform(1 - plan.drift, 1 + plan.drift), self)
         self._writer_due = False
-        self.kernel = SimKernel(self, self.clock)
+        self.kernel = SimSyncer(self, self.clock)
         writer = type("Writer", (SteppedWriter,), {"owner": self})
         try:
             self._build_state()
@@ -241,9 +241,9 @@ class SimServer:
         world.log(f"server {self.id} starts: log to {self.store.last_index()}, applied {self.machine.applied_index}")
         self.node.start()
 
-    def _config(self) -> Config:
+    def _config(self) -> RaftConfig:
         plan, clock = self.plan, self.clock
-        return Config(
+        return RaftConfig(
             self.id,
             election_ticks=10,
             heartbeat_ticks=plan.heartbeat_ticks,
@@ -255,7 +255,7 @@ class SimServer:
             pre_vote=plan.pre_vote,
             lease_reads=plan.lease_reads,
             group_sends=plan.group_sends,
-            dice=self.world.dice.randrange,
+            rng=self.world.rng.randrange,
             clock=lambda: int(clock.seconds() * 1000),
             lease=int(plan.tick_s * 7000),
         )
@@ -359,7 +359,7 @@ class SimServer:
 
     def disk_delay(self) -> float:
         """How long the disk takes this time, in seconds."""
-        return self.world.dice.uniform(0.5, 1.5) * self.sync_delay
+        return self.world.rng.uniform(0.5, 1.5) * self.sync_delay
 
     def _write(self) -> None:
         self._writer_due = False
@@ -370,7 +370,7 @@ class SimServer:
     def at_risk(self, call: Callable[[], None]) -> None:
         """Do what the disk takes part in; the power may fail in the middle."""
         if self.world.chance(self.plan.cut_in_write):
-            self.disk.cut_after = self.world.dice.randrange(3)
+            self.disk.cut_after = self.world.rng.randrange(3)
         try:
             call()
         except PowerCut:
@@ -429,7 +429,7 @@ class SimServer:
 
     def install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
         """See `consensus.ports.Snapshots`."""
-        self.clock.callLater(self.world.dice.uniform(0.001, 0.2), self._install, snapshot, done)
+        self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done)
 
     def _install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
         if self._space.random() < self.plan.failed_installs:
@@ -459,7 +459,7 @@ class SimServer:
             else:
                 result.callback(value)
 
-        self.clock.callLater(self.world.dice.uniform(0.001, 0.05), run)
+        self.clock.callLater(self.world.rng.uniform(0.001, 0.05), run)
         return result
 
     # -- what the server does about the node's news

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from functools import partial
 
 from rewinddb.consensus.messages import ConfState, EntryKind, Kind, Message
-from rewinddb.model.clock_steps import CLOCK_STEPS, steps_in
+from rewinddb.model.clock_steps import CLOCK_STEPS, parse_steps
 from rewinddb.model.effect import encode, time_of
 from tests.sim.checkers import Checkers
 from tests.sim.clients import SET_UP, Client
 from tests.sim.faults import Faults
 from tests.sim.linearizability import Act, Operation, Value, check
-from tests.sim.network import Network, Weather
+from tests.sim.network import Network, NetworkConditions
 from tests.sim.plan import Plan, plan_of
 from tests.sim.server import SimServer
 from tests.sim.world import Violation, World
@@ -89,7 +89,7 @@ class Simulation:
 
     def any_server(self) -> SimServer:
         """Some server."""
-        return self.world.dice.choice(list(self.servers.values()))
+        return self.world.rng.choice(list(self.servers.values()))
 
     def leader(self) -> SimServer | None:
         """The leader of the newest term, if one runs."""
@@ -97,7 +97,7 @@ class Simulation:
         return max(leaders, key=lambda server: int(server.node.core.raft_term), default=None)
 
     def _revive_later(self, server: SimServer) -> None:
-        self.world.after(self.world.dice.uniform(0.05, 4.0), self.revive, server)
+        self.world.after(self.world.rng.uniform(0.05, 4.0), self.revive, server)
 
     def revive(self, server: SimServer) -> None:
         """Start a server that is down, unless its disk is lost."""
@@ -125,7 +125,7 @@ class Simulation:
             self._report_snapshot(message, False)
         elif message.kind is Kind.APPEND and self.world.chance(0.2):
             sender = self.servers[message.sender]
-            sender.clock.callLater(self.world.dice.uniform(0, 0.1), self._report_unreachable, sender, message.to)
+            sender.clock.callLater(self.world.rng.uniform(0, 0.1), self._report_unreachable, sender, message.to)
 
     def _report_unreachable(self, sender: SimServer, member: int) -> None:
         if sender.is_running:
@@ -134,7 +134,7 @@ class Simulation:
     def _report_snapshot(self, message: Message, delivered: bool) -> None:
         sender = self.servers[message.sender]
         if sender.is_running:
-            delay = self.world.dice.uniform(0, 0.3)
+            delay = self.world.rng.uniform(0, 0.3)
             sender.clock.callLater(delay, sender.node.report_snapshot, message.to, delivered)
 
     # -- what clients know
@@ -190,8 +190,8 @@ class Simulation:
             raise Violation("no leader within 30 s of the start")
         clients = [Client(self, f"client {number}") for number in range(plan.clients)]
         for client in clients:
-            world.after(world.dice.random(), client.work)
-        world.after(world.dice.random(), self.faults.work)
+            world.after(world.rng.random(), client.work)
+        world.after(world.rng.random(), self.faults.work)
         world.run(world.now + plan.busy_s)
         self.is_busy = False
         self._repair()
@@ -210,7 +210,7 @@ class Simulation:
         if leader is None:
             return
         store, newest_ms = leader.store, 0
-        told = {step.last_index for step in steps_in(leader.machine.catalog.documents(CLOCK_STEPS).values())}
+        told = {step.last_index for step in parse_steps(leader.machine.catalog.documents(CLOCK_STEPS).values())}
         for entry in store.entries(store.first_index(), store.last_index() + 1, 1 << 30):
             time_ms = time_of(entry.data) if entry.kind is EntryKind.NORMAL and entry.data else 0
             if 0 < time_ms < newest_ms and entry.index - 1 not in told:
@@ -233,7 +233,7 @@ class Simulation:
         """End all faults; from now on everything is reliable."""
         self.world.log("everything is repaired")
         self.network.heal()
-        self.network.weather = Weather()
+        self.network.weather = NetworkConditions()
         for server in self.servers.values():
             server.sync_delay = 0.001
             server.disk.fails_sync = server.disk.is_full = False

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from rewinddb.backup.vaults.timeline import format_time
+from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.log_clock import AGREED_S, PATIENCE_S
+from rewinddb.model.log_clock import AGREED_S, UNAGREED_S
 from tests.sim.clocks import DAY_S, Cluster, happen
 
 HOUR_S = 3600
@@ -32,13 +32,13 @@ def test_a_leap_for_a_moment_leaves_no_trace(members, leap_s):
 def test_a_leap_that_lasts_is_reported_by_the_member_that_has_it():
     cluster = Cluster(3)
     cluster.members[1].apart_s = HOUR_S
-    cluster.run(2 * PATIENCE_S)
+    cluster.run(2 * UNAGREED_S)
     assert abs(cluster.wrong_s) < 0.1
     told = [[issue.info for issue in member.time.issues()] for member in cluster.members]
     assert told == [[], [{"ahead": pytest.approx(HOUR_S, abs=0.2)}], []]
 
 
-@pytest.mark.parametrize(("members", "patience_s"), [(1, PATIENCE_S), (3, AGREED_S)])
+@pytest.mark.parametrize(("members", "patience_s"), [(1, UNAGREED_S), (3, AGREED_S)])
 def test_a_clock_that_was_ahead_for_a_week_is_set_right_and_the_log_tells_it(members, patience_s):
     cluster = Cluster(members, apart_s=7 * DAY_S)
     cluster.run(100)
@@ -57,7 +57,7 @@ def test_a_wrong_clock_that_was_believed_and_set_right():
     cluster.run(50)
     for apart_s in (DAY_S, 0):
         cluster.members[0].apart_s = apart_s
-        cluster.run(PATIENCE_S + 50)
+        cluster.run(UNAGREED_S + 50)
     assert max(map(abs, cluster.wrong_entries())) < 0.01
 
 
@@ -98,14 +98,14 @@ def test_a_paused_leader_goes_on_with_the_time_of_the_others():
 @pytest.mark.parametrize("seed", range(60))
 def test_whatever_befalls_the_clocks(seed):
     """The log's time goes back only where the log says so, nothing grows old by a leap, and in the end it is right."""
-    dice = Random(seed)
-    cluster = Cluster(dice.choice([1, 2, 3, 5]))
+    rng = Random(seed)
+    cluster = Cluster(rng.choice([1, 2, 3, 5]))
     for _ in range(12):
-        happen(cluster, dice)
-        assert all(member.time.aged_ms() / 1000 < cluster.true_s + 3 for member in cluster.members)
+        happen(cluster, rng)
+        assert all(member.time.retention_ms() / 1000 < cluster.true_s + 3 for member in cluster.members)
     for member in cluster.members:
         member.apart_s = 0.0
-    cluster.run(PATIENCE_S + 10)
+    cluster.run(UNAGREED_S + 10)
     assert abs(cluster.wrong_s) < 2.1
     assert cluster.goes_back() == []
 
@@ -122,5 +122,5 @@ def test_a_time_that_was_shown_twice_is_refused_until_it_is_known_which_one_is_r
     assert format_time(set_ms + 50_000) in str(refused.value)
     for asked_ms in (set_ms - 700_000, set_ms - 400_000, set_ms, set_ms + 50_000):
         machine.time.check(asked_ms)
-    cluster.run(PATIENCE_S)
+    cluster.run(UNAGREED_S)
     machine.time.check(set_ms - 550_000)

@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from rewinddb.server.membership import peer_search
-from rewinddb.server.membership.first_members import (
+from rewinddb.server.cluster import discovery_search
+from rewinddb.server.cluster.discovery_protocol import (
+    AcceptorState,
     Ballot,
-    Begin,
-    FirstCluster,
-    FirstMember,
-    Standings,
-    Vote,
+    ClusterProposal,
+    FoundingMember,
+    PeerStates,
+    StartAsFounder,
     Wait,
-    name_for,
+    choose_proposal,
+    default_name,
     next_step,
-    proposal,
 )
 from tests.sim.founding import Founding, Process
 from tests.sim.world import Violation
@@ -44,13 +44,13 @@ def test_servers_that_know_each_other_become_one_cluster() -> None:
     assert sum(ended) > 0.8 * len(ended)
 
 
-def proposes_with_a_majority(ballot: Ballot, answers: Standings, *new: Any) -> FirstCluster | None:
+def proposes_with_a_majority(ballot: Ballot, answers: PeerStates, *new: Any) -> ClusterProposal | None:
     """Those that do not answer may have a cluster."""
     there = {name: one for name, one in answers.items() if one is not None}
-    return proposal(ballot, there if len(there) * 2 > len(answers) else answers, *new)
+    return choose_proposal(ballot, there if len(there) * 2 > len(answers) else answers, *new)
 
 
-def begins_with_a_majority(server_id: str, names: tuple[str, ...], standings: Standings) -> Any:
+def begins_with_a_majority(server_id: str, names: tuple[str, ...], standings: PeerStates) -> Any:
     """As above, from the first look on."""
     there = {name: one for name, one in standings.items() if one is not None}
     is_enough = len(there) * 2 > len(names)
@@ -58,22 +58,26 @@ def begins_with_a_majority(server_id: str, names: tuple[str, ...], standings: St
     return Wait("") if isinstance(step, Wait) else step
 
 
-def begins_before_all_have_accepted(server_id: str, names: tuple[str, ...], standings: Standings) -> Any:
+def begins_before_all_have_accepted(server_id: str, names: tuple[str, ...], standings: PeerStates) -> Any:
     own = next((one for one in standings.values() if one is not None and one.server_id == server_id), None)
     first = None if own is None else own.vote.accepted
-    return Begin(first) if first is not None and first.id_of(server_id) else next_step(server_id, names, standings)
-
-
-def forgets_what_was_accepted(ballot: Ballot, answers: Standings, cluster_id: str, secret: bytes) -> Any:
-    if proposal(ballot, answers, cluster_id, secret) is None:
-        return None
-    there = [(name, one) for name, one in sorted(answers.items()) if one is not None]
-    return FirstCluster(
-        cluster_id, secret, tuple(FirstMember(one.server_id, name_for("", at), at) for at, one in there)
+    return (
+        StartAsFounder(first)
+        if first is not None and first.id_of(server_id)
+        else next_step(server_id, names, standings)
     )
 
 
-def does_not_write_its_vote(process: Process, vote: Vote) -> None:
+def forgets_what_was_accepted(ballot: Ballot, answers: PeerStates, cluster_id: str, secret: bytes) -> Any:
+    if choose_proposal(ballot, answers, cluster_id, secret) is None:
+        return None
+    there = [(name, one) for name, one in sorted(answers.items()) if one is not None]
+    return ClusterProposal(
+        cluster_id, secret, tuple(FoundingMember(one.server_id, default_name("", at), at) for at, one in there)
+    )
+
+
+def does_not_write_its_vote(process: Process, vote: AcceptorState) -> None:
     pass
 
 
@@ -83,10 +87,13 @@ def does_not_write_its_vote(process: Process, vote: Vote) -> None:
     [
         (
             508,
-            [(peer_search, "next_step", begins_with_a_majority), (peer_search, "proposal", proposes_with_a_majority)],
+            [
+                (discovery_search, "next_step", begins_with_a_majority),
+                (discovery_search, "proposal", proposes_with_a_majority),
+            ],
         ),
-        (84, [(peer_search, "next_step", begins_before_all_have_accepted)]),
-        (13, [(peer_search, "proposal", forgets_what_was_accepted)]),
+        (84, [(discovery_search, "next_step", begins_before_all_have_accepted)]),
+        (13, [(discovery_search, "proposal", forgets_what_was_accepted)]),
         (13, [(Process, "keep", does_not_write_its_vote)]),
     ],
     ids=lambda value: value[0][2].__name__ if isinstance(value, list) else "",

@@ -54,7 +54,7 @@ class World:
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
-        self.dice = Random(seed)
+        self.rng = Random(seed)
         self.now = 0.0
         self.after_event: Callable[[object], None] = lambda _owner: None
         self.lines: list[str] = []
@@ -118,7 +118,7 @@ class World:
 
     def chance(self, probability: float) -> bool:
         """Whether something of that probability happens now."""
-        return self.dice.random() < probability
+        return self.rng.random() < probability
 
 
 class _OnServer(Planned):
@@ -193,5 +193,5 @@ class ServerClock:
         delays: dict[str, float] = {}
         for planned in missed:
             if planned.source not in delays:
-                delays[planned.source] = self._world.dice.uniform(0, 0.01)
+                delays[planned.source] = self._world.rng.uniform(0, 0.01)
             self._world.plan(delays[planned.source], planned)

@@ -111,11 +111,11 @@ def _number(text: bytes, at: int) -> tuple[int, int]:
             return value, at
 
 
-def traces_of(word: bytes, folder: Path) -> list[str]:
+def traces_of(word: bytes, directory: Path) -> list[str]:
     """The files in a folder that have a word anywhere, packed or not."""
     found = []
-    for path in sorted(path for path in folder.rglob("*") if path.is_file()):
+    for path in sorted(path for path in directory.rglob("*") if path.is_file()):
         parts = values_in(path) if path.suffix == ".sst" else [path.read_bytes()]
         if any(word in part for part in parts):
-            found.append(str(path.relative_to(folder)))
+            found.append(str(path.relative_to(directory)))
     return found

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.storage.changed_fields import can_be_compared, differing, union
+from rewinddb.storage.changed_fields import can_be_compared, field_comparer, union
 
 NAMES = ["a", "b", "id", "a b", "A", "a.b", "field0"]
 VALUES = st.recursive(
@@ -20,14 +20,14 @@ ROWS = st.dictionaries(st.sampled_from([*NAMES, "ä", 'quo"te', "back\\slash"]),
 
 @given(ROWS, ROWS, st.sets(st.sampled_from(NAMES)))
 def test_fields_that_are_not_named_have_equal_texts(old: dict, new: dict, fields: set[str]) -> None:
-    found = differing(frozenset(fields))(orjson.dumps(old), orjson.dumps(new))
+    found = field_comparer(frozenset(fields))(orjson.dumps(old), orjson.dumps(new))
     texts = [{name: orjson.dumps(row[name]) for name in fields if name in row} for row in (old, new)]
     assert set(found) == {name for name in fields if texts[0].get(name) != texts[1].get(name)}
 
 
 def test_equal_numbers_of_other_kinds_differ() -> None:
     """True and 1 are equal in Python, and not the same key."""
-    look = differing(frozenset(["n"]))
+    look = field_comparer(frozenset(["n"]))
     assert list(look(b'{"n":1}', b'{"n":true}')) == ["n"]
     assert list(look(b'{"n":1}', b'{"n":1.0}')) == ["n"]
     assert list(look(b'{"n":1}', b'{"n":1,"m":2}')) == []
@@ -36,7 +36,7 @@ def test_equal_numbers_of_other_kinds_differ() -> None:
 
 @pytest.mark.parametrize("text", [b"", b"[1]", b"{", b'{"n":\xff}'])
 def test_what_cannot_be_read_may_differ_in_all(text: bytes) -> None:
-    assert set(differing(frozenset(["n", "m"]))(b'{"n":1,"m":1}', text)) == {"n", "m"}
+    assert set(field_comparer(frozenset(["n", "m"]))(b'{"n":1,"m":1}', text)) == {"n", "m"}
 
 
 def test_names_that_would_be_written_in_another_way_are_not_compared() -> None:
@@ -45,7 +45,7 @@ def test_names_that_would_be_written_in_another_way_are_not_compared() -> None:
         assert not can_be_compared(frozenset(["a", name])), name
     plain = frozenset(chr(code) for code in range(32, 127) if chr(code) not in '"\\')
     row = orjson.dumps(dict.fromkeys(plain, 1))
-    assert can_be_compared(plain) and set(differing(plain)(row, b"{}")) == plain
+    assert can_be_compared(plain) and set(field_comparer(plain)(row, b"{}")) == plain
 
 
 def test_union() -> None:

@@ -23,7 +23,7 @@ FILES = 9  # of level 0: RocksDB compacts four
 def let_go() -> Iterator[None]:
     """They are all engines' of this process, those of other tests as well."""
     yield
-    COMPACTIONS.let_go()
+    COMPACTIONS.resume()
 
 
 def write_files(engine: RocksEngine, files: int) -> None:
@@ -47,20 +47,20 @@ def nicenesses() -> list[int]:
 
 def test_files_pile_up_until_they_are_let_go(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
-    COMPACTIONS.hold()
+    COMPACTIONS.pause()
     write_files(engine, FILES)
     assert files_of_level_0(engine) == FILES
-    COMPACTIONS.let_go()
+    COMPACTIONS.resume()
     assert set(nicenesses()) == {NICENESS}
     while files_of_level_0(engine) == FILES:
         engine.flush()
-    COMPACTIONS.let_go()
+    COMPACTIONS.resume()
     engine.close()
 
 
 def test_an_engine_is_closed_though_they_are_held(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
-    COMPACTIONS.hold()
+    COMPACTIONS.pause()
     write_files(engine, FILES)
     engine.close()
     again = RocksEngine(tmp_path / "db", SMALL)
@@ -71,14 +71,14 @@ def test_an_engine_is_closed_though_they_are_held(tmp_path: Path) -> None:
 def test_an_engine_that_stalls_lets_them_go(tmp_path: Path) -> None:
     tiny = RocksSettings(cache_bytes=1 << 20, memtable_bytes=64 << 10, memtables=2)
     engine = RocksEngine(tmp_path / "db", tiny, lambda pause_s: None)
-    COMPACTIONS.hold()
+    COMPACTIONS.pause()
     changes = WriteSet()
     for number in range(900):
         changes.put(b"r%06d" % number, os.urandom(200))
     written = 0
     with suppress(Overloaded):
-        while COMPACTIONS.are_held and written < 2000:
+        while COMPACTIONS.are_paused and written < 2000:
             written += 1
             engine.write(changes, written)
-    assert not COMPACTIONS.are_held and written > 1
+    assert not COMPACTIONS.are_paused and written > 1
     engine.close()

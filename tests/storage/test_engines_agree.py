@@ -11,7 +11,7 @@ import pytest
 from rewinddb.model.keys import after_prefix
 from rewinddb.storage import rocks, tombstone_ranges
 from rewinddb.storage.engine import Reader, WriteSet, scan
-from rewinddb.storage.layout import after, sindex_prefix, table_prefix
+from rewinddb.storage.layout import prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.rocks import STEPPED_ROWS, RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.memory_engine import MemoryEngine
@@ -21,33 +21,33 @@ PREFIXES = [table_prefix(1), table_prefix(2), sindex_prefix(3), sindex_prefix(4)
 TAILS = [b"%d\0%d" % (first, second) for first in range(10) for second in range(10)]
 
 
-def written(dice: random.Random, number: int) -> WriteSet:
+def written(rng: random.Random, number: int) -> WriteSet:
     """A few rows, or many, and sometimes a range that is deleted before."""
     changes = WriteSet()
-    prefix = dice.choice(PREFIXES)
-    if dice.random() < 0.2:
-        changes.delete_range(*sorted([prefix + dice.choice(TAILS), prefix + dice.choice(TAILS)]))
-    for tail in dice.sample(TAILS, dice.choice([1, 3, 80])):
-        if dice.random() < 0.4:
+    prefix = rng.choice(PREFIXES)
+    if rng.random() < 0.2:
+        changes.delete_range(*sorted([prefix + rng.choice(TAILS), prefix + rng.choice(TAILS)]))
+    for tail in rng.sample(TAILS, rng.choice([1, 3, 80])):
+        if rng.random() < 0.4:
             changes.delete(prefix + tail)
         else:
             changes.put(prefix + tail, b"%d" % number)
     return changes
 
 
-def compare(dice: random.Random, found: Reader, expected: Reader) -> None:
-    prefix = dice.choice(PREFIXES)
-    keys = [prefix + tail for tail in dice.sample(TAILS, dice.choice([1, 40, 80]))]
+def compare(rng: random.Random, found: Reader, expected: Reader) -> None:
+    prefix = rng.choice(PREFIXES)
+    keys = [prefix + tail for tail in rng.sample(TAILS, rng.choice([1, 40, 80]))]
     assert found.get_many(keys) == expected.get_many(keys) == [found.get(key) for key in keys]
-    beginning = prefix + dice.choice(TAILS).partition(b"\0")[0] + b"\0"
+    beginning = prefix + rng.choice(TAILS).partition(b"\0")[0] + b"\0"
     for low, high in (
-        (prefix, after(prefix)),
+        (prefix, prefix_end(prefix)),
         (beginning, after_prefix(beginning)),
-        (dice.choice(keys), after(prefix)),
-        (prefix, dice.choice(keys)),
-        (dice.choice(keys), dice.choice(keys)),
+        (rng.choice(keys), prefix_end(prefix)),
+        (prefix, rng.choice(keys)),
+        (rng.choice(keys), rng.choice(keys)),
     ):
-        limit, reverse = dice.choice([0, 1, 5, STEPPED_ROWS, STEPPED_ROWS + 1, 1000]), dice.random() < 0.5
+        limit, reverse = rng.choice([0, 1, 5, STEPPED_ROWS, STEPPED_ROWS + 1, 1000]), rng.random() < 0.5
         assert found.scan_chunk(low, high, limit, reverse) == expected.scan_chunk(low, high, limit, reverse)
         assert found.scan_values(low, high, limit, reverse) == expected.scan_values(low, high, limit, reverse)
         skipped = expected.scan_chunk(low, high, limit, skip=len(prefix))
@@ -60,7 +60,7 @@ def test_each_read_is_what_a_sorted_dict_gives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, is_slow: bool, settings: RocksSettings
 ) -> None:
     """is_slow: after each scan some of what was empty is remembered. Large caches keep rows in another way."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     if is_slow:
         slowness = random.Random(seed)
         seconds = accumulate(slowness.random() < 0.8 for _ in count())
@@ -75,21 +75,21 @@ def test_each_read_is_what_a_sorted_dict_gives(
     engine, model = RocksEngine(tmp_path / "db", settings), MemoryEngine()
     views = (engine.view(), model.view())
     for number in range(1, 40):
-        changes = written(dice, number)
+        changes = written(rng, number)
         for each in (engine, model):
             each.write(changes, number)
-        if dice.random() < 0.1:
+        if rng.random() < 0.1:
             engine.flush()
         if number == 30:
             list(engine.shrink_caches(SMALL))
-        if dice.random() < 0.1:
+        if rng.random() < 0.1:
             views[0].close()
             views = (engine.view(), model.view())
-        compare(dice, engine, model)
-        compare(dice, *views)
+        compare(rng, engine, model)
+        compare(rng, *views)
         assert engine.applied_index == number and views[0].applied_index == views[1].applied_index
     assert engine.has_views
-    low, high = PREFIXES[0], after(PREFIXES[-1])
+    low, high = PREFIXES[0], prefix_end(PREFIXES[-1])
     take, rows = engine.row_reader(low, high), scan(model, low, high)
     while expected := list(islice(rows, 70)):
         assert take(70) == expected
@@ -99,7 +99,7 @@ def test_each_read_is_what_a_sorted_dict_gives(
     engine.close()
     reader = RocksReader(tmp_path / "db", settings)
     for _ in range(20):
-        compare(dice, reader, model)
+        compare(rng, reader, model)
     reader.close()
 
 

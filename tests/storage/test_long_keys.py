@@ -44,15 +44,15 @@ def entries_of(rows: dict[bytes, list[int]]) -> list[tuple[bytes, bytes]]:
     )
 
 
-def compare(dice: random.Random, store: Store, rows: dict[bytes, list[int]]) -> None:
+def compare(rng: random.Random, store: Store, rows: dict[bytes, list[int]]) -> None:
     whole = entries_of(rows)
     edges = [*KEYS, *(key[:-1] for key in KEYS), *(key for key, _ in whole)]
     for reverse in (False, True):
         order = -1 if reverse else 1
         assert list(store.scan_index(2, reverse=reverse)) == whole[::order]
         for _ in range(6):
-            low, high = sorted(dice.choices(edges, k=2))
-            inside, limit = [entry for entry in whole if low <= entry[0] < high][::order], dice.choice([0, 1, 4, 99])
+            low, high = sorted(rng.choices(edges, k=2))
+            inside, limit = [entry for entry in whole if low <= entry[0] < high][::order], rng.choice([0, 1, 4, 99])
             assert list(store.scan_index(2, low, high, reverse)) == inside
             keys, row_keys = [key for key, _ in inside[:limit]], [key for _, key in inside[:limit]]
             assert store.scan_index_chunk(2, low, high, limit, reverse) == (keys, row_keys)
@@ -69,21 +69,21 @@ def test_each_read_gives_whole_keys_in_their_order(
     rows_first: bool, read_entries: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(long_keys, "READ_ENTRIES", read_entries)
-    dice, log = random.Random(read_entries), AppliedLog(Machine(MemoryEngine(), by_number))
+    rng, log = random.Random(read_entries), AppliedLog(Machine(MemoryEngine(), by_number))
     log.add(NEW_DATABASE, new_table(1), new_index(1, 2, "n"))
     if not rows_first:
         log.build()
     rows: dict[bytes, list[int]] = {}
     for _ in range(4):
-        for key in dice.sample(ROW_KEYS, 7):
-            rows[key] = dice.choices(range(len(KEYS)), k=dice.choice([0, 1, 1, 3])) * dice.choice([1, 1, 3])
+        for key in rng.sample(ROW_KEYS, 7):
+            rows[key] = rng.choices(range(len(KEYS)), k=rng.choice([0, 1, 1, 3])) * rng.choice([1, 1, 3])
             log.add(put(1, key, n=rows[key]))
         log.build()
-        gone = dice.choice(list(rows))
+        gone = rng.choice(list(rows))
         del rows[gone]
         log.add(delete(1, gone))
         for store in (log.machine.store, log.machine.store.view(), Machine(log.machine.engine).store):
-            compare(dice, store, rows)
+            compare(rng, store, rows)
 
 
 @pytest.mark.parametrize("rows_first", [False, True])

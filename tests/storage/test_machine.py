@@ -11,7 +11,7 @@ from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.machine import Change, Machine
+from rewinddb.storage.machine import AppliedChange, Machine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash, table_hash
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
@@ -186,7 +186,7 @@ def test_listeners_hear_of_watched_tables_after_the_fact(log: AppliedLog) -> Non
     log.add(new_table(2), put(1, b"a", id="a"))
     heard: list[object] = []
 
-    def on_changes(log_index: int, time_ms: int, changes: list[Change]) -> None:
+    def on_changes(log_index: int, time_ms: int, changes: list[AppliedChange]) -> None:
         assert machine.applied_index >= log_index
         heard.append((log_index, time_ms, changes))
 
@@ -196,7 +196,7 @@ def test_listeners_hear_of_watched_tables_after_the_fact(log: AppliedLog) -> Non
     index = log.add(put(1, b"a", id="A"), put(1, b"a", id="A"), put(2, b"x", id=1), delete(1, b"b"))
     log.add((Kind.DROP_TABLE, 2), (Kind.DROP_TABLE, 2))
     assert heard == [
-        (index, 1000 + index, [Change(1, b"a", row(id="a"), row(id="A"))]),
+        (index, 1000 + index, [AppliedChange(1, b"a", row(id="a"), row(id="A"))]),
         (Kind.DROP_TABLE, 2),
     ]
 
@@ -295,7 +295,7 @@ def test_what_is_staged_is_seen_by_later_effects(log: AppliedLog) -> None:
 
 def test_a_large_entry_sees_what_was_staged_before_it_and_what_it_did_itself(log: AppliedLog) -> None:
     log.add(NEW_DATABASE, new_table(1), *(put(1, b"k%04d" % n, v=0) for n in range(10)))
-    told: list[Change] = []
+    told: list[AppliedChange] = []
     log.machine.watched.add(1)
     log.machine.on_changes = lambda index, time_ms, changes: told.extend(changes)
     before = [put(1, b"k0009", v=1), put(1, b"new", v=1), delete(1, b"k0008")]
@@ -346,9 +346,9 @@ def test_a_stall_loses_nothing() -> None:
         assert machine.build_step()
         with pytest.raises(Overloaded):
             machine.checkpoint(Path("nowhere"))
-    assert machine.is_amid_entries
+    assert machine.has_partial_entry
     machine.apply(entries)
-    assert machine.applied_index == 9 and machine.store.count(1) == 8 and not machine.is_amid_entries
+    assert machine.applied_index == 9 and machine.store.count(1) == 8 and not machine.has_partial_entry
     assert heard == list(range(2, 10))
 
 

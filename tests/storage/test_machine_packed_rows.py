@@ -11,9 +11,9 @@ from rewinddb.model.effect import PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import Overloaded, Unfinished
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage import machine
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import Engine, WriteSet
-from rewinddb.storage.image import Image
-from rewinddb.storage.machine import PART_BYTES, PART_ROWS, Change, Machine
+from rewinddb.storage.machine import PART_BYTES, PART_ROWS, AppliedChange, Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
@@ -102,11 +102,11 @@ def test_secondary_indexes_are_kept_up(log: AppliedLog) -> None:
 
 
 def test_who_watches_hears_of_each_row(log: AppliedLog) -> None:
-    heard: list[Change] = []
+    heard: list[AppliedChange] = []
     log.machine.watched.add(1)
     log.machine.on_changes = lambda log_index, time_ms, changes: heard.extend(changes)
     log.add(packed(1, rows_of(0, 3)))
-    assert heard == [Change(1, key, None, text) for key, text in rows_of(0, 3).items()]
+    assert heard == [AppliedChange(1, key, None, text) for key, text in rows_of(0, 3).items()]
 
 
 def test_rows_of_a_dropped_table_are_passed_over(log: AppliedLog) -> None:
@@ -140,7 +140,7 @@ def test_others_have_turns_and_the_entry_counts_only_when_it_is_whole(engine: En
     machine = Machine(engine, index_function, Turns())
     log = AppliedLog(machine)
     log.add(NEW_DATABASE, new_table(1))
-    machine.turn_s = 0.5
+    machine.time_slice_s = 0.5
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1)), (3, encode([put(1, b"x", id="x")], 1))]
     turns = 0
     while machine.applied_index < 3:
@@ -164,11 +164,11 @@ def test_a_checkpoint_that_has_begun_does_not_see_half_an_entry(
     """It comes to its lock while the entry is being written in turns: on another thread, it waits, then gives up."""
     from concurrent.futures import ThreadPoolExecutor
 
-    monkeypatch.setattr("rewinddb.storage.rocks.WHOLE_WAIT_S", 0.01)
+    monkeypatch.setattr("rewinddb.storage.rocks.CHECKPOINT_WAIT_S", 0.01)
     engine = RocksEngine(tmp_path / "db", SMALL)
     machine = Machine(engine, index_function, Turns())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
-    machine.turn_s = 0.5
+    machine.time_slice_s = 0.5
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1))]
     while not machine.store.count(1):
         with pytest.raises(Unfinished):
@@ -177,10 +177,10 @@ def test_a_checkpoint_that_has_begun_does_not_see_half_an_entry(
         with pytest.raises(Overloaded):
             other.submit(engine.checkpoint, tmp_path / "half").result()
         assert not (tmp_path / "half").exists()
-        machine.turn_s = None
+        machine.time_slice_s = None
         machine.apply(entries)
         assert other.submit(engine.checkpoint, tmp_path / "whole").result() == 2
-    with Image(tmp_path / "whole") as image:
+    with CheckpointReader(tmp_path / "whole") as image:
         assert image.count(1) == MANY
     machine.close()
 
@@ -191,13 +191,13 @@ def test_another_engine_takes_over_amid_an_entry(tmp_path: Path) -> None:
 
     machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, Turns())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
-    machine.turn_s = 0.5
+    machine.time_slice_s = 0.5
     while not machine.store.count(1):
         with pytest.raises(Unfinished):
             machine.apply([(2, encode([packed(1, rows_of(0, MANY))], 1))])
-    assert machine.is_amid_entries
+    assert machine.has_partial_entry
     former = machine.switch(MemoryEngine())
-    assert not machine.is_amid_entries and machine.applied_index == 0 and not machine.catalog.tables
+    assert not machine.has_partial_entry and machine.applied_index == 0 and not machine.catalog.tables
     with ThreadPoolExecutor(1) as other:
         other.submit(former.checkpoint, tmp_path / "copy").result()
     former.close()
@@ -214,7 +214,7 @@ def test_a_crash_between_two_parts_loses_and_doubles_nothing(tmp_path: Path, sto
     whole.apply(entries)
     machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, Turns())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
-    machine.turn_s = 0.5
+    machine.time_slice_s = 0.5
     for _ in range(stops):
         try:
             machine.apply(entries)

@@ -13,8 +13,8 @@ from rewinddb.model.errors import Overloaded, Unfinished
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.machine import Change, Listeners, Machine
-from rewinddb.storage.replaced import ReplacedRows
+from rewinddb.storage.machine import AppliedChange, Machine, MachineListeners
+from rewinddb.storage.replaced_rows import ReplacedRows
 from tests.memory_engine import MemoryEngine
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
 
@@ -48,7 +48,7 @@ class Watched(MemoryEngine):
         self.moments.append((left, not self.holds))
 
     @contextmanager
-    def whole(self) -> Iterator[None]:
+    def block_checkpoints(self) -> Iterator[None]:
         self.holds += 1
         try:
             yield
@@ -69,20 +69,20 @@ def packed(table_id: int, keys: Sequence[bytes], number: int = 0) -> Effect:
     return (PUT_ROWS, table_id, pack_rows(list(keys), [row(n=number)] * len(keys)))
 
 
-def history(dice: random.Random) -> list[tuple[int, bytes]]:
+def history(rng: random.Random) -> list[tuple[int, bytes]]:
     """Table 3 is dropped on the way."""
     entries = [[NEW_DATABASE, *map(new_table, TABLES)]]
     for number in range(24):
-        if dice.random() < 0.35:
-            first = dice.randrange(len(KEYS))
-            entries.append([packed(dice.choice(TABLES), KEYS[first : first + dice.choice([0, 1, 2, 9])], number)])
+        if rng.random() < 0.35:
+            first = rng.randrange(len(KEYS))
+            entries.append([packed(rng.choice(TABLES), KEYS[first : first + rng.choice([0, 1, 2, 9])], number)])
             continue
         effects = []
-        for _ in range(dice.choice([1, 2, 12])):
-            table_id, key = dice.choice(TABLES), dice.choice(KEYS[: dice.choice([3, 24])])
-            effects.append(delete(table_id, key) if dice.random() < 0.5 else put(table_id, key, n=dice.randrange(2)))
-        if number > 15 and dice.random() < 0.4:
-            effects.insert(dice.randint(0, len(effects)), (Kind.DROP_TABLE, 3))
+        for _ in range(rng.choice([1, 2, 12])):
+            table_id, key = rng.choice(TABLES), rng.choice(KEYS[: rng.choice([3, 24])])
+            effects.append(delete(table_id, key) if rng.random() < 0.5 else put(table_id, key, n=rng.randrange(2)))
+        if number > 15 and rng.random() < 0.4:
+            effects.insert(rng.randint(0, len(effects)), (Kind.DROP_TABLE, 3))
         entries.append(effects)
     return [(index, encode(effects, 1000 + index)) for index, effects in enumerate(entries, 1)]
 
@@ -92,7 +92,7 @@ class Model:
 
     def __init__(self, entries: list[tuple[int, bytes]]) -> None:
         self.states: list[Tables] = [{}]
-        self.told: list[tuple[int, int, list[Change]]] = []
+        self.told: list[tuple[int, int, list[AppliedChange]]] = []
         self.replaced: dict[int, ReplacedRows] = {table_id: {} for table_id in TABLES}
         for index, payload in entries:
             tables = {table_id: dict(rows) for table_id, rows in self.states[-1].items()}
@@ -110,7 +110,7 @@ class Model:
                     if old is not None:
                         self.replaced[table_id].setdefault((index, key), []).append(old)
                     if table_id == 1 and old != new:
-                        changes.append(Change(1, key, old, new))
+                        changes.append(AppliedChange(1, key, old, new))
             self.states.append(tables)
             if changes:
                 self.told.append((index, 1000 + index, changes))
@@ -125,14 +125,14 @@ def tables_of(machine: Machine) -> Tables:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_parts_come_to_what_the_entries_say_whenever_the_engine_stalls_crashes_or_is_copied(seed: int) -> None:
-    dice = random.Random(seed)
-    entries, engine, told = history(dice), Watched(dice), list[object]()
+    rng = random.Random(seed)
+    entries, engine, told = history(rng), Watched(rng), list[object]()
     model = Model(entries)
-    listeners = Listeners(on_changes=lambda *what: told.append(what))
-    machine = Machine(engine, listeners=listeners, watched={1}, turn_s=dice.choice([None, 0.0]))
+    listeners = MachineListeners(on_changes=lambda *what: told.append(what))
+    machine = Machine(engine, listeners=listeners, watched={1}, time_slice_s=rng.choice([None, 0.0]))
     given = 0
     while machine.applied_index < len(entries):
-        given += dice.choice([1, 1, 6])
+        given += rng.choice([1, 1, 6])
         with suppress(Overloaded):
             machine.apply(entries[:given])
             assert tables_of(machine) == model.states[min(given, len(entries))] and not engine.holds
@@ -221,7 +221,7 @@ def test_the_old_rows_of_a_large_entry_are_read_at_once() -> None:
 
 def test_packed_rows_are_written_for_a_turn_at_a_time_and_other_entries_in_one_go() -> None:
     engine = Watched()
-    machine = Machine(engine, clock=lambda: 100.0 + len(engine.moments), turn_s=1.5)  # a write takes a second
+    machine = Machine(engine, clock=lambda: 100.0 + len(engine.moments), time_slice_s=1.5)  # a write takes a second
     log = AppliedLog(machine)
     log.add(NEW_DATABASE, new_table(1), new_table(2), *(put(2, key, n=1) for key in KEYS))
     counts = []
@@ -234,7 +234,7 @@ def test_packed_rows_are_written_for_a_turn_at_a_time_and_other_entries_in_one_g
 
 def test_a_machine_that_is_closed_amid_an_entry_keeps_nobody_waiting() -> None:
     log, engine = with_table()
-    log.machine.turn_s = 0.0
+    log.machine.time_slice_s = 0.0
     while not log.machine.store.count(1):
         with pytest.raises(Unfinished):
             log.machine.apply([(2, encode([packed(1, KEYS)], 0))])

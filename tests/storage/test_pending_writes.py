@@ -210,35 +210,35 @@ def test_many_rows_are_what_each_of_them_is() -> None:
     assert pending.get_many(1, keys) == [pending.get(1, key) for key in keys] == [None, None, None]
 
 
-def some_effects(dice: random.Random, tables: list[int], number: int) -> list[Effect]:
+def some_effects(rng: random.Random, tables: list[int], number: int) -> list[Effect]:
     """What a leader may append whose tables these are."""
-    what = dice.random()
+    what = rng.random()
     if what < 0.2 or not tables:
         return [new_table(number), put(number, b"a", id=number)]
-    table_id, keys = dice.choice(tables), dice.sample([b"a", b"b", b"c"], 2)
+    table_id, keys = rng.choice(tables), rng.sample([b"a", b"b", b"c"], 2)
     if what < 0.3:
         return [(Kind.DROP_TABLE, table_id)]
     if what < 0.6:
         return [(PUT_ROWS, table_id, pack_rows(keys, [row(id=number)] * 2))]
-    return [put(table_id, keys[0], id=number), delete(dice.choice(tables), keys[1])]
+    return [put(table_id, keys[0], id=number), delete(rng.choice(tables), keys[1])]
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_rows_names_and_last_changes_are_those_of_the_log_whatever_is_applied_or_given_up(seed: int) -> None:
-    dice, machine = random.Random(seed), machine_with_table()
+    rng, machine = random.Random(seed), machine_with_table()
     pending, entries, keys = PendingWrites(machine.store), list[tuple[int, bytes]](), [b"a", b"b", b"c"]
     for number in range(2, 30):
-        effects = some_effects(dice, list(pending.catalog.tables), number)
+        effects = some_effects(rng, list(pending.catalog.tables), number)
         entries.append((len(entries) + 2, encode(effects, 0)))
         pending.stage(entries[-1][0], effects)
-        what = dice.random()
+        what = rng.random()
         if what < 0.4:
-            machine.apply(entries[: dice.randint(machine.applied_index - 1, len(entries))])
+            machine.apply(entries[: rng.randint(machine.applied_index - 1, len(entries))])
             pending.settle(machine.applied_index)
         elif what < 0.5:
             pending.drop()
             del entries[machine.applied_index - 1 :]
-        if dice.random() < 0.5:
+        if rng.random() < 0.5:
             continue
         ahead = machine_with_table()
         ahead.apply(entries)

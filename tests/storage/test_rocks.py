@@ -17,12 +17,12 @@ import pytest
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded
 from rewinddb.storage import rocks, tombstone_ranges
-from rewinddb.storage.bulk import write_sorted
+from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES
-from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, after, sindex_prefix, table_prefix
+from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader, fault
+from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader, convert_error
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, index_function, new_table
 
@@ -95,10 +95,10 @@ CRASHING = """
 import os, sys
 from pathlib import Path
 from rewinddb.storage import rocks, tombstone_ranges
-from rewinddb.storage.bulk import write_sorted
+from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES
-from rewinddb.storage.layout import after, table_prefix
+from rewinddb.storage.layout import prefix_end, table_prefix
 from rewinddb.storage.rocks import RocksEngine
 engine = RocksEngine(Path(sys.argv[1]))
 first = WriteSet(); first.put(b"r000001", b"kept"); engine.write(first, 5)
@@ -183,7 +183,9 @@ def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkey
 
     def found() -> list[int]:
         scans = [
-            engine.scan_values(table, after(table), limit, reverse) for limit in (1, 100) for reverse in (False, True)
+            engine.scan_values(table, prefix_end(table), limit, reverse)
+            for limit in (1, 100)
+            for reverse in (False, True)
         ]
         scans += [engine.scan_values(index, index[:-1] + b"b", limit) for limit in (1, 64)]
         rows = [engine.get(table + b"k"), *engine.get_many([table + b"k"])]
@@ -192,7 +194,7 @@ def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkey
     with monkeypatch.context() as slow:
         for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S")):
             slow.setattr(module, name, -1.0)
-        engine.scan_values(table, after(table), 1)
+        engine.scan_values(table, prefix_end(table), 1)
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
     assert found() == [0] * 8
     engine._db[table + b"k"] = engine._db[index + b"k"] = b"unseen"
@@ -217,20 +219,20 @@ def test_a_scan_finds_the_rows_around_empty_ranges_and_those_written_into_them_l
         engine.write(changes, index)
         written = sorted(written + keys, reverse=reverse)
         for limit in (10, 10, 2):
-            assert engine.scan_chunk(low, after(low), limit, reverse)[1] == written[:limit]
+            assert engine.scan_chunk(low, prefix_end(low), limit, reverse)[1] == written[:limit]
 
 
 class Stalled:
     """In the place of rocksdict's database: it refuses so many writes."""
 
     def __init__(self, whole: Any, stalls: int) -> None:
-        self.whole, self.stalls = whole, stalls
+        self.block_checkpoints, self.stalls = whole, stalls
 
     def write(self, batch: object) -> None:
         self.stalls -= 1
         if self.stalls >= 0:
             raise Exception("Incomplete: Write stall")
-        self.whole.write(batch)
+        self.block_checkpoints.write(batch)
 
 
 def test_a_write_is_tried_again_after_each_pause_and_made_once(tmp_path: Path) -> None:
@@ -263,13 +265,13 @@ def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_befor
         monkeypatch.setattr(rocks, name, -1.0)
     engine = RocksEngine(tmp_path / "db", SMALL)
     low, keys = table_prefix(1), [b"a", b"b", b"c"]
-    assert engine.scan_chunk(low, after(low), 10) == ([], [])
+    assert engine.scan_chunk(low, prefix_end(low), 10) == ([], [])
     assert engine.get_many([low + b"b"]) == [engine.get(low + b"b")] == [None]
     file = write_sorted(tmp_path / "rows.sst", 1, [(keys, keys)], SMALL)
     assert file is not None
     engine.ingest([file.path])
     assert not file.path.exists(), "it is moved, not copied"
-    assert engine.scan_chunk(low, after(low), 10) == ([low + key for key in keys], keys)
+    assert engine.scan_chunk(low, prefix_end(low), 10) == ([low + key for key in keys], keys)
     assert engine.get_many([low + b"b"]) == [engine.get(low + b"b")] == [b"b"]
     engine.close()
 
@@ -293,17 +295,17 @@ def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypat
 
     def scan() -> None:
         for reverse in (False, True):
-            assert engine.scan_chunk(low, after(low), 10, reverse) == ([low + b"a"], [b"1"])
-            assert engine.scan_values(low, after(low), 10, reverse) == ([b"1"], b"")
+            assert engine.scan_chunk(low, prefix_end(low), 10, reverse) == ([low + b"a"], [b"1"])
+            assert engine.scan_values(low, prefix_end(low), 10, reverse) == ([b"1"], b"")
 
     scan()
     assert not searches
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", -100.0)
     scan()
-    assert searches == [(low, after(low), 10, reverse) for reverse in (False, False, True, True)]
-    engine.scan_chunk(low, after(low), 1000)
-    assert searches[4:] == [(low, after(low), rocks.STEPPED_ROWS, False)]
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "are_due", lambda gaps, took_s: False)
+    assert searches == [(low, prefix_end(low), 10, reverse) for reverse in (False, False, True, True)]
+    engine.scan_chunk(low, prefix_end(low), 1000)
+    assert searches[4:] == [(low, prefix_end(low), rocks.STEPPED_ROWS, False)]
+    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "should_search", lambda gaps, took_s: False)
     scan()
     assert len(searches) == 5, "there is no time left for searches"
 
@@ -329,12 +331,12 @@ class Counted:
     """In the place of rocksdict's database, or of an iterator of it: it notes each call."""
 
     def __init__(self, whole: Any, calls: list[str]) -> None:
-        self.whole, self.calls = whole, calls
+        self.block_checkpoints, self.calls = whole, calls
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         def call(*arguments: object) -> Any:
             self.calls.append(name)
-            result = getattr(self.whole, name)(*arguments)
+            result = getattr(self.block_checkpoints, name)(*arguments)
             return Counted(result, self.calls) if name == "iter" else result
 
         return call
@@ -430,7 +432,7 @@ def test_a_copy_waits_for_compactions_that_would_hold_it_up(
     assert not (tmp_path / "copy").exists()
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         patch.setattr(rocks, "SLOWDOWN_FILES", 4)
-        patch.setattr(rocks, "WHOLE_WAIT_S", 0.01)
+        patch.setattr(rocks, "CHECKPOINT_WAIT_S", 0.01)
         assert other.submit(engine.checkpoint, tmp_path / "copy").result() == 2
 
 
@@ -521,7 +523,7 @@ def test_faults_are_told_apart() -> None:
         ("Corruption: block checksum mismatch", Corrupt),
         ("IO error: Resource temporarily unavailable", Corrupt),
     ):
-        error = fault(Exception(text))
+        error = convert_error(Exception(text))
         assert type(error) is kind and error.message.startswith("the storage ") and error.hint.endswith(HINTS[kind]), (
             text
         )
@@ -562,10 +564,10 @@ def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("compression", ["lz4", "zstd"])
 def test_rows_are_packed_as_set_once_they_are_where_they_stay(tmp_path: Path, compression: str) -> None:
-    dice = random.Random(5)
-    words = [b"%x" % dice.getrandbits(40) for _ in range(300)]
+    rng = random.Random(5)
+    words = [b"%x" % rng.getrandbits(40) for _ in range(300)]
     engine = RocksEngine(tmp_path / "db", RocksSettings(cache_bytes=8 << 20, compression=compression))
-    rows = {b"r%06d" % number: b" ".join(dice.choices(words, k=60)) for number in range(3000)}
+    rows = {b"r%06d" % number: b" ".join(rng.choices(words, k=60)) for number in range(3000)}
     for half in (0, 1):  # a file that overlaps no other would only be moved
         changes = WriteSet()
         changes.rows.update(list(rows.items())[half::2])

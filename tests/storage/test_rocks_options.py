@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.storage import rocks_options
-from rewinddb.storage.bulk import write_sorted
+from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import BUFFER_SLOTS_SHARE, MAX_RECENT_BYTES, RocksSettings
 from tests.storage.table_files import values_in
@@ -30,15 +30,15 @@ def test_all_caches_together_take_what_is_set(cache_bytes: int, memtable_bytes: 
     assert settings.write_buffer_bytes * memtables <= cache_bytes // 2
 
 
-def options_of(folder: Path) -> dict[str, str]:
+def options_of(directory: Path) -> dict[str, str]:
     """What RocksDB says itself of the options that it runs with."""
-    text = max(folder.glob("OPTIONS-*")).read_text()
+    text = max(directory.glob("OPTIONS-*")).read_text()
     lines = (line.strip().partition("=") for line in text.splitlines() if "=" in line)
     return {name: value for name, _, value in lines}
 
 
 def test_rocksdb_runs_with_what_was_measured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rocks_options, "most_row_files", lambda is_main: 700 if is_main else 70)
+    monkeypatch.setattr(rocks_options, "max_engine_files", lambda is_main: 700 if is_main else 70)
     settings = RocksSettings(
         cache_bytes=64 << 20,
         memtable_bytes=2 << 20,

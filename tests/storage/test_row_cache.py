@@ -39,20 +39,20 @@ def held_bytes(recent):
 @pytest.mark.parametrize("seed", range(5))
 def test_what_is_read_is_what_was_written(seed, limit_bytes, buffer_bytes):
     """After any mix of reads, writes, changes that are only told as such, and other limits."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     source = Source()
     buffer = CacheBuffer(buffer_bytes) if buffer_bytes is not None else None
     recent = RowCache(source.read, source.read_many, limit_bytes, buffer)
     for step in range(400):
-        first, count = dice.randrange(150), dice.choice((1, 5, 40, 150))
+        first, count = rng.randrange(150), rng.choice((1, 5, 40, 150))
         keys = [b"%03d" % (key % 150) for key in range(first, first + count)]
-        kind = dice.choice(("get", "get many", "get", "get many", "write", "write", "delete", "change"))
+        kind = rng.choice(("get", "get many", "get", "get many", "write", "write", "delete", "change"))
         if kind == "get":
             assert list(map(recent.get, keys)) == list(map(source.values.get, keys))
         elif kind == "get many":
             assert recent.get_many(keys) == list(map(source.values.get, keys))
         else:
-            size = dice.choice((dice.randrange(100), SMALL_BYTES + 100))
+            size = rng.choice((rng.randrange(100), SMALL_BYTES + 100))
             rows = dict.fromkeys(keys, b"%d" % step + bytes(size) if kind != "delete" else None)
             source.values.update(rows)
             if kind == "change":  # nobody says of which keys
@@ -61,7 +61,7 @@ def test_what_is_read_is_what_was_written(seed, limit_bytes, buffer_bytes):
                 recent.forget()
             else:
                 recent.written(rows)
-        if dice.random() < 0.01:
+        if rng.random() < 0.01:
             if buffer is not None:
                 buffer.clear(buffer_bytes)
             recent.shrink(limit_bytes, buffer)

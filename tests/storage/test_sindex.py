@@ -16,7 +16,16 @@ from rewinddb.storage import sindex as sindex_module
 from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import ready_key
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.sindex import ENTRY_S, PIECE_ROWS, ROW_S, SHORT_KEYS, SLICE_ROWS, TAGS, WRITE_ENTRIES, entry_keys
+from rewinddb.storage.sindex import (
+    CLOCK_CHECK_ROWS,
+    ENTRY_S,
+    ROW_S,
+    SHORT_KEYS,
+    SLICE_ROWS,
+    TAGS,
+    WRITE_ENTRIES,
+    entry_keys,
+)
 from tests.storage.storage_log import AppliedLog, delete, index_function, keys_of_text, new_index, new_table, put
 
 
@@ -321,24 +330,24 @@ def test_an_index_that_is_far_ahead_does_not_wait(engine: Engine, monkeypatch: p
 
 @pytest.mark.parametrize("seed", range(20))
 def test_indexes_that_come_at_any_time_agree_with_the_rows_that_they_have_passed(engine: Engine, seed: int) -> None:
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     machine = Machine(engine, index_function, Clock())
     log = table_of_rows(machine, 150)
     index_id = 1
     while index_id < 6 or machine.indexes_waiting:
-        if index_id < 6 and dice.random() < 0.4:
+        if index_id < 6 and rng.random() < 0.4:
             index_id += 1
-            field = dice.choice(["n", "m", "tags"])
+            field = rng.choice(["n", "m", "tags"])
             log.add(new_index(1, index_id, field, multi=field == "tags"))
-        if dice.random() < 0.05 and machine.indexes_waiting:
-            log.add((Kind.DROP_INDEX, 1, dice.choice(machine.indexes_waiting)))
-        for _ in range(dice.randrange(4)):
-            key = dice.randrange(160)
-            if dice.random() < 0.3:
+        if rng.random() < 0.05 and machine.indexes_waiting:
+            log.add((Kind.DROP_INDEX, 1, rng.choice(machine.indexes_waiting)))
+        for _ in range(rng.randrange(4)):
+            key = rng.randrange(160)
+            if rng.random() < 0.3:
                 log.add(delete(1, b"%04d" % key))
             else:
-                log.add(put(1, b"%04d" % key, id=key, n=dice.randrange(10), m=dice.randrange(9), tags=[key % 4]))
-        machine.build_step(float(dice.randrange(1, 9)))
+                log.add(put(1, b"%04d" % key, id=key, n=rng.randrange(10), m=rng.randrange(9), tags=[key % 4]))
+        machine.build_step(float(rng.randrange(1, 9)))
         waiting = machine.indexes_waiting
         for index in machine.catalog.tables[1].indexes.values():
             sindex = machine._sindexes[index.index_id]
@@ -348,13 +357,13 @@ def test_indexes_that_come_at_any_time_agree_with_the_rows_that_they_have_passed
 
 
 def test_progress_is_the_share_of_the_rows_and_never_more_than_all(engine: Engine) -> None:
-    log = table_of_rows(Machine(engine, index_function, Clock()), 4 * PIECE_ROWS)
+    log = table_of_rows(Machine(engine, index_function, Clock()), 4 * CLOCK_CHECK_ROWS)
     log.add(new_index(1, 2, "n"))
     store = log.machine.store
     for share in (0.25, 0.5):
         assert log.machine.build_step(1.0) and store.index_progress(2) == share
     for left in (1, 0):
-        log.add(*(delete(1, b"%04d" % n) for n in range(left, 4 * PIECE_ROWS)))
+        log.add(*(delete(1, b"%04d" % n) for n in range(left, 4 * CLOCK_CHECK_ROWS)))
         assert store.index_progress(2) == 1.0 and not store.index_ready(2)
 
 
@@ -387,9 +396,9 @@ def test_a_step_reads_what_it_has_time_for_and_ends_when_that_is_over(
 
     monkeypatch.setattr(engine, "scan_chunk", noted)
     for slowness[0], time_for, read, indexed in (
-        (1, 0, [PIECE_ROWS], PIECE_ROWS),
-        (4, 100.5, [100], 2 * PIECE_ROWS),
-        (1, SLICE_ROWS + 1.5, [SLICE_ROWS, PIECE_ROWS], SLICE_ROWS + PIECE_ROWS),
+        (1, 0, [CLOCK_CHECK_ROWS], CLOCK_CHECK_ROWS),
+        (4, 100.5, [100], 2 * CLOCK_CHECK_ROWS),
+        (1, SLICE_ROWS + 1.5, [SLICE_ROWS, CLOCK_CHECK_ROWS], SLICE_ROWS + CLOCK_CHECK_ROWS),
     ):
         reads.rows = 0
         limits.clear()

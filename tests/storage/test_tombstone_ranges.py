@@ -38,8 +38,8 @@ def test_pieces_hold_all_that_is_there(most: int, steps: list[tuple[bytes, ...]]
             for start, end in zip([low, *(key + b"\0" for key in found)], [*found, high], strict=True):
                 gaps.add(start, end)
     low, high = sorted(bounds)
-    pieces = [*gaps.pieces(low, high)]
-    assert [*gaps.pieces(low, high, reverse=True)] == pieces[::-1]
+    pieces = [*gaps.subranges(low, high)]
+    assert [*gaps.subranges(low, high, reverse=True)] == pieces[::-1]
     assert [key for key in there if low <= key < high] == [key for key in there if inside(pieces, key)]
     assert pieces == sorted(pieces)
     assert all(low <= start < end <= high for start, end in pieces)
@@ -50,15 +50,15 @@ def test_what_was_found_empty_is_passed_over_until_something_comes() -> None:
     gaps = TombstoneRanges()
     gaps.add(PREFIX + b"b", PREFIX + b"f")
     gaps.add(PREFIX + b"f", PREFIX + b"h")
-    assert [*gaps.pieces(PREFIX + b"a", PREFIX + b"z")] == [
+    assert [*gaps.subranges(PREFIX + b"a", PREFIX + b"z")] == [
         (PREFIX + b"a", PREFIX + b"b"),
         (PREFIX + b"h", PREFIX + b"z"),
     ]
-    assert [*gaps.pieces(PREFIX + b"c", PREFIX + b"d")] == []
+    assert [*gaps.subranges(PREFIX + b"c", PREFIX + b"d")] == []
     gaps.written({PREFIX + b"c": None, PREFIX + b"e": b"x"})
-    assert [*gaps.pieces(PREFIX + b"c", PREFIX + b"g")] == [(PREFIX + b"e", PREFIX + b"e\0")]
+    assert [*gaps.subranges(PREFIX + b"c", PREFIX + b"g")] == [(PREFIX + b"e", PREFIX + b"e\0")]
     gaps.forget()
-    assert [*gaps.pieces(PREFIX + b"c", PREFIX + b"g")] == [(PREFIX + b"c", PREFIX + b"g")]
+    assert [*gaps.subranges(PREFIX + b"c", PREFIX + b"g")] == [(PREFIX + b"c", PREFIX + b"g")]
 
 
 def test_nothing_is_remembered_of_what_is_more_than_a_table() -> None:
@@ -67,10 +67,10 @@ def test_nothing_is_remembered_of_what_is_more_than_a_table() -> None:
     gaps.add(b"r", b"s")
     gaps.add(b"r0001a", b"r0003")
     gaps.add(b"r0001b", b"r0001a")
-    assert not gaps.knows(b"c")
-    assert not gaps.knows(b"r0001x")
+    assert not gaps.has_gaps(b"c")
+    assert not gaps.has_gaps(b"r0001x")
     gaps.add(b"r0001a", b"r0002")
-    assert gaps.knows(b"r0001x")
+    assert gaps.has_gaps(b"r0001x")
 
 
 class Unreadable:
@@ -175,27 +175,27 @@ def test_where_each_step_is_slow_all_but_the_keys_is_a_gap(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
         gaps.find(cursor, low, high, len(cursor.keys), reverse)
-    left = [*gaps.pieces(PREFIX, PREFIX + b"z")]
+    left = [*gaps.subranges(PREFIX, PREFIX + b"z")]
     assert all(inside(left, key) for key in cursor.keys)
-    assert [*gaps.pieces(low, high)] == [(key, key + b"\0") for key in cursor.keys if low <= key < high]
+    assert [*gaps.subranges(low, high)] == [(key, key + b"\0") for key in cursor.keys if low <= key < high]
 
 
 def test_a_search_in_vain_is_paid_for_by_slow_scans(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gaps_module, "MAX_CREDIT_S", 1e9)
     gaps, searches = TombstoneRanges(), 0
     for _ in range(1000):  # scans of a second each
-        if gaps.are_due(1.0):
+        if gaps.should_search(1.0):
             searches += 1
             cursor = Clock({0})  # a second in vain
             monkeypatch.setattr(gaps_module, "thread_time", lambda cursor=cursor: cursor.now_s)
             gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
-    assert searches == pytest.approx(1000 * gaps_module.IN_VAIN, abs=1)
+    assert searches == pytest.approx(1000 * gaps_module.SEARCH_BUDGET_FRACTION, abs=1)
 
 
 def test_a_search_that_found_a_gap_is_free(monkeypatch: pytest.MonkeyPatch) -> None:
     gaps = TombstoneRanges()
     for _ in range(10):
-        assert gaps.are_due(0.001)
+        assert gaps.should_search(0.001)
         cursor = Clock({0, 1, 2})
         monkeypatch.setattr(gaps_module, "thread_time", lambda cursor=cursor: cursor.now_s)
         gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
@@ -207,7 +207,7 @@ def test_of_many_gaps_those_near_the_last_one_are_kept(order: int) -> None:
     edges = [PREFIX + b"%04d" % at for at in range(2000)]
     for at in range(0, 2000, 2)[::order]:
         gaps.add(edges[at], edges[at + 1])
-    left = [*gaps.pieces(PREFIX, b"i0002")]
+    left = [*gaps.subranges(PREFIX, b"i0002")]
     assert len(left) <= gaps_module.MAX_GAPS + 1
     near = edges[1900:] if order > 0 else edges[:100]
     assert [edge for edge in near[::2] if inside(left, edge)] == []
@@ -218,27 +218,27 @@ def test_inserts_all_over_a_gap_do_not_make_ever_more_of_it() -> None:
     gaps.add(PREFIX, b"i0002")
     for at in range(1000):
         gaps.written({PREFIX + b"%04d" % (at * 617 % 1000): b"x"})
-    assert len([*gaps.pieces(PREFIX, b"i0002")]) <= gaps_module.MAX_GAPS + 1
+    assert len([*gaps.subranges(PREFIX, b"i0002")]) <= gaps_module.MAX_GAPS + 1
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_just_what_was_found_empty_and_not_written_since_is_passed_over(seed: int) -> None:
-    dice, gaps, empty = random.Random(seed), TombstoneRanges(), set[bytes]()
+    rng, gaps, empty = random.Random(seed), TombstoneRanges(), set[bytes]()
     keys = [PREFIX + bytes([letter]) + bytes(zeros) for letter in b"abcdefghijkl" for zeros in (0, 1)]
     for _ in range(100):
-        low = dice.randrange(len(keys) - 1)
-        high = min(low + dice.randint(1, 6), len(keys) - 1)
-        if dice.random() < 0.3:
+        low = rng.randrange(len(keys) - 1)
+        high = min(low + rng.randint(1, 6), len(keys) - 1)
+        if rng.random() < 0.3:
             gaps.add(keys[low], keys[high])
             empty.update(keys[low:high])
         else:
             gaps.written({keys[low]: b"x", keys[high]: None})
             empty.discard(keys[low])
-        low, high = sorted(dice.sample(range(len(keys)), 2))
-        pieces = [*gaps.pieces(keys[low], keys[high])]
+        low, high = sorted(rng.sample(range(len(keys)), 2))
+        pieces = [*gaps.subranges(keys[low], keys[high])]
         assert [key for key in keys if inside(pieces, key)] == [key for key in keys[low:high] if key not in empty]
         assert all(before[1] < after[0] for before, after in pairwise(pieces)), "no scan begins again for nothing"
-        assert [*gaps.pieces(keys[low], keys[high], reverse=True)] == pieces[::-1]
+        assert [*gaps.subranges(keys[low], keys[high], reverse=True)] == pieces[::-1]
 
 
 @pytest.mark.parametrize("reverse", [False, True])
@@ -248,13 +248,13 @@ def test_a_search_goes_as_far_as_the_scan_went_and_a_step_more(reverse: bool, mo
     a, b, c = cursor.keys
     gaps.find(cursor, PREFIX, PREFIX + b"z", 1, reverse)
     expected = [(PREFIX, b + b"\0"), (c, c + b"\0")] if reverse else [(a, a + b"\0"), (b, PREFIX + b"z")]
-    assert [*gaps.pieces(PREFIX, PREFIX + b"z")] == expected
+    assert [*gaps.subranges(PREFIX, PREFIX + b"z")] == expected
 
 
 def test_a_long_time_of_slow_scans_pays_for_few_searches_in_vain(monkeypatch: pytest.MonkeyPatch) -> None:
     gaps, cursor = TombstoneRanges(), Clock({0})
     cursor.now_s = 100.0
     monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
-    assert gaps.are_due(1e6)
+    assert gaps.should_search(1e6)
     gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)  # a second
-    assert [gaps.are_due(0.6 / gaps_module.IN_VAIN) for _ in range(2)] == [False, True]
+    assert [gaps.should_search(0.6 / gaps_module.SEARCH_BUDGET_FRACTION) for _ in range(2)] == [False, True]

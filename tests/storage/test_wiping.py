@@ -12,9 +12,9 @@ from tests.storage.storage_log import SMALL
 VALUES = {b"r%03d" % at: random.Random(at).randbytes(400) for at in range(100)}  # which no compression changes
 
 
-def has(folder, value):
+def has(directory, value):
     """Whether a file of the folder has a value, or a part of it."""
-    return any(value[100:140] in path.read_bytes() for path in folder.iterdir() if path.is_file())
+    return any(value[100:140] in path.read_bytes() for path in directory.iterdir() if path.is_file())
 
 
 @pytest.fixture
@@ -30,9 +30,9 @@ def engine(tmp_path):
 
 
 def test_a_range_is_wiped_before_the_call_returns(engine):
-    assert all(has(engine.folder, value) for value in VALUES.values())
+    assert all(has(engine.directory, value) for value in VALUES.values())
     engine.wipe([(b"r010", b"r020"), (b"r050", b"r090")])
-    tables = [path for path in engine.folder.iterdir() if path.suffix == ".sst"]
+    tables = [path for path in engine.directory.iterdir() if path.suffix == ".sst"]
     stored = b"".join(path.read_bytes() for path in tables)
     left = [key for key, value in VALUES.items() if value[100:140] in stored]
     assert left == [key for key in VALUES if not (b"r010" <= key < b"r020" or b"r050" <= key < b"r090")]
@@ -41,11 +41,11 @@ def test_a_range_is_wiped_before_the_call_returns(engine):
 
 def test_after_a_clean_end_nothing_is_left_of_what_was_deleted_or_replaced(engine):
     engine.put({b"r001": None, b"r002": b"another", b"r003": VALUES[b"r003"], b"r099": None})
-    engine.close_clean()
-    assert [key for key, value in VALUES.items() if not has(engine.folder, value)] == [b"r001", b"r002", b"r099"]
-    assert not any(b"r099" in path.read_bytes() for path in engine.folder.iterdir() if path.is_file())
-    assert not list(engine.folder.glob("LOG*"))  # they name keys
-    again = WipingEngine(engine.folder, SMALL)
+    engine.close_erased()
+    assert [key for key, value in VALUES.items() if not has(engine.directory, value)] == [b"r001", b"r002", b"r099"]
+    assert not any(b"r099" in path.read_bytes() for path in engine.directory.iterdir() if path.is_file())
+    assert not list(engine.directory.glob("LOG*"))  # they name keys
+    again = WipingEngine(engine.directory, SMALL)
     assert (again.get(b"r001"), again.get(b"r002"), again.get(b"r003")) == (None, b"another", VALUES[b"r003"])
     again.close()
 
@@ -54,10 +54,10 @@ class NoRoomToMerge:
     """A database whose files cannot be merged, since that needs space for new ones."""
 
     def __init__(self, whole):
-        self.whole = whole
+        self.block_checkpoints = whole
 
     def __getattr__(self, name):
-        return getattr(self.whole, name)
+        return getattr(self.block_checkpoints, name)
 
     def compact_range(self, low, high):
         raise Exception("IO error: No space left on device: while appending to a file")
@@ -65,6 +65,6 @@ class NoRoomToMerge:
 
 def test_what_could_not_be_wiped_is_told(engine):
     engine._db = NoRoomToMerge(engine._db)
-    for wipe in (lambda: engine.wipe([(b"r010", b"r020")]), engine.close_clean):
+    for wipe in (lambda: engine.wipe([(b"r010", b"r020")]), engine.close_erased):
         with pytest.raises(DiskFull):
             wipe()

@@ -9,13 +9,13 @@ from tests.wal.log_session import LogSession
 from tests.wal.lossy_disk import BEGUN
 
 
-def open_files(folder):
+def open_files(directory):
     """The files below a folder that this process has open."""
     found = []
     for descriptor in Path("/proc/self/fd").iterdir():
         with suppress(FileNotFoundError):  # that of the listing itself
             found.append(str(descriptor.readlink()))
-    return [path for path in found if path.startswith(f"{folder}/")]
+    return [path for path in found if path.startswith(f"{directory}/")]
 
 
 @pytest.fixture(autouse=True)

@@ -15,13 +15,13 @@ SEGMENT_BYTES = 6000
 ANSWERED = object()
 
 
-class StepKernel:
+class ManualSyncer:
     """Syncs of a disk in memory that end when they are told to; implements `wal.syncs.Syncs`.
 
     `calls` is what a loop would have to call: the test is the loop.
     """
 
-    is_here = True
+    is_completion_thread = True
 
     def __init__(self, files):
         self.files = files
@@ -79,21 +79,21 @@ class LogSession:
         self.files = files
         if has_kernel is not None:
             self.has_kernel = has_kernel
-        self.kernel = StepKernel(files) if self.has_kernel else Nobody()
+        self.kernel = ManualSyncer(files) if self.has_kernel else Nobody()
         self.opened = open_log(FOLDER, files)
-        chart = self.opened.chart
-        self.last = (chart.last_index, chart.last_term)
-        self.first_index = chart.first_index
+        log_state = self.opened.log_state
+        self.last = (log_state.last_index, log_state.last_term)
+        self.first_index = log_state.first_index
         self.entries = {
             record.log_index: (record.raft_term, record.payload)
-            for record in self.read(chart.first_index, chart.last_index + 1)
+            for record in self.read(log_state.first_index, log_state.last_index + 1)
         }
         self.failures = []
         self.writer = LogWriter(
             self.opened,
             files=files,
             segment_bytes=segment_bytes,
-            spares_kept=2,
+            max_spares=2,
             syncs=self.kernel if self.has_kernel else None,
             on_failure=self._failed,
         )
@@ -105,7 +105,7 @@ class LogSession:
 
     def read(self, low, high, max_bytes=1 << 40):
         paths = {segment.number: segment.path for segment in self.opened.segments}
-        return EntryReader(self.opened.chart.map, paths, self.files).read(low, high, max_bytes)
+        return EntryReader(self.opened.log_state.map, paths, self.files).read(low, high, max_bytes)
 
     def append(self, records):
         """Whether `records` were acknowledged."""

@@ -75,10 +75,10 @@ class LossyDisk:
         self.short_writes = short_writes
 
     @classmethod
-    def holding(cls, folder):
+    def holding(cls, directory):
         """A disk with the files of a real folder, all durable."""
         disk = cls()
-        for path in folder.iterdir():
+        for path in directory.iterdir():
             disk.files[path.name] = inode = Inode()
             inode.now, inode.durable = bytearray(path.read_bytes()), bytearray(path.read_bytes())
         disk.durable_files = dict(disk.files)
@@ -94,10 +94,10 @@ class LossyDisk:
         change(self.files)
         self.unsynced_names.append(change)
 
-    def names(self, folder):
+    def names(self, directory):
         return list(self.files)
 
-    def make_folder(self, folder):
+    def make_directory(self, directory):
         pass
 
     def open(self, path, *, writable, create=False):
@@ -122,7 +122,7 @@ class LossyDisk:
     def inode(self, handle):
         return 1  # no file is a copy
 
-    def changed_ns(self, handle):
+    def modified_ns(self, handle):
         return 0
 
     def pread(self, handle, size, offset):
@@ -158,11 +158,11 @@ class LossyDisk:
             raise
         inode.sync()
 
-    def after_restart(self, dice):
+    def after_restart(self, rng):
         """The disk as the next process finds it where the power stayed: some of what was lost has left the memory."""
         for _, inode in sorted(self.files.items()):
-            share = dice.choice([0.0, 0.0, 0.5, 1.0])
-            inode.forget([page for page in sorted(inode.lost) if dice.random() < share])
+            share = rng.choice([0.0, 0.0, 0.5, 1.0])
+            inode.forget([page for page in sorted(inode.lost) if rng.random() < share])
         return self
 
     def rename(self, old, new):
@@ -173,24 +173,22 @@ class LossyDisk:
         self._count("remove")
         self._change(lambda files: files.pop(path.name, None))
 
-    def sync_folder(self, folder):
+    def sync_directory(self, directory):
         self._count("sync folder")
         self.durable_files = dict(self.files)
         self.unsynced_names = []
 
-    def after_power_loss(self, dice):
-        """The disk as the next process finds it; `dice`, a random.Random, decides what got through."""
+    def after_power_loss(self, rng):
+        """The disk as the next process finds it; `rng`, a random.Random, decides what got through."""
         if self in BEGUN:  # the process is gone, and its open files with it
             BEGUN.remove(self)
         found = LossyDisk(self.short_writes)
-        share = dice.choice([0.0, 0.3, 0.5, 0.9, 1.0])
+        share = rng.choice([0.0, 0.3, 0.5, 0.9, 1.0])
         names = dict(self.durable_files)
         for change in self.unsynced_names:
-            if dice.random() < share:
+            if rng.random() < share:
                 change(names)
-        found.files = {
-            name: inode.after_power_loss(lambda page: dice.random() < share) for name, inode in names.items()
-        }
+        found.files = {name: inode.after_power_loss(lambda page: rng.random() < share) for name, inode in names.items()}
         found.durable_files = dict(found.files)
         return found
 

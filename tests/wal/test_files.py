@@ -8,7 +8,7 @@ import pytest
 from rewinddb import os_calls
 from rewinddb.model.errors import DiskFull, SyncFailed
 from rewinddb.wal import files as files_module
-from rewinddb.wal.files import OsFiles, final_error, read_all, write_all, write_zeros
+from rewinddb.wal.files import OsFiles, fatal_error, read_all, write_all, write_zeros
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 
@@ -22,19 +22,19 @@ def test_a_file_that_is_closed_is_not_open_any_more(tmp_path):
 
 
 def test_a_file_is_made_and_written_only_if_that_was_asked_for_and_is_not_for_everybody(tmp_path):
-    files, folder = OsFiles(), tmp_path / "data" / "log"
+    files, directory = OsFiles(), tmp_path / "data" / "log"
     for _ in range(2):
-        files.make_folder(folder)
+        files.make_directory(directory)
     for writable in (False, True):
         with pytest.raises(FileNotFoundError):
-            files.open(folder / "segment", writable=writable)
+            files.open(directory / "segment", writable=writable)
     umask = os.umask(0)
     try:
-        files.close(files.open(folder / "segment", writable=True, create=True))
+        files.close(files.open(directory / "segment", writable=True, create=True))
     finally:
         os.umask(umask)
-    assert (folder / "segment").stat().st_mode & 0o777 == 0o640
-    handle = files.open(folder / "segment", writable=False)
+    assert (directory / "segment").stat().st_mode & 0o777 == 0o640
+    handle = files.open(directory / "segment", writable=False)
     with pytest.raises(OSError, match="Bad file descriptor"):
         files.pwrite(handle, b"x", 0)
     files.close(handle)
@@ -46,7 +46,7 @@ def test_syncs_reach_the_system(tmp_path, monkeypatch):
         monkeypatch.setattr(module, name, lambda handle: synced.append(os.fstat(handle).st_ino))
     handle = files.open(tmp_path / "segment", writable=True, create=True)
     files.datasync(handle)
-    files.sync_folder(tmp_path)
+    files.sync_directory(tmp_path)
     assert synced == [files.inode(handle), tmp_path.stat().st_ino]
     files.close(handle)
 
@@ -74,6 +74,6 @@ def test_all_is_written_and_read_however_little_the_system_takes_at_once(most):
     ],
 )
 def test_a_failure_says_where_why_and_what_to_do(error, kind, words, hint):
-    final = final_error(error, FOLDER)
+    final = fatal_error(error, FOLDER)
     assert (type(final), final.message) == (kind, f"The log in {FOLDER} {words}")
     assert final.hint.startswith(hint)

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.wal.log_tail import READ_BYTES, EntriesGone, Known, LogTail
-from rewinddb.wal.record import HEAD_BYTES
-from tests.effort import examples
+from rewinddb.wal.record import HEADER_BYTES
+from tests.example_counts import examples
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 ALL = 1 << 40
@@ -59,7 +59,7 @@ steps = st.tuples(st.integers(0, 5), st.integers(1, 6), st.integers(1, 150), st.
 
 
 @settings(max_examples=examples(80))
-@given(st.lists(steps, max_size=14), st.sampled_from([HEAD_BYTES, 300, READ_BYTES]))
+@given(st.lists(steps, max_size=14), st.sampled_from([HEADER_BYTES, 300, READ_BYTES]))
 def test_it_gives_out_what_is_committed_and_nothing_else(steps, read_bytes):
     written, raft_term, committed, shipped = Written(read_bytes), 1, 0, 0
     for back, count, size, more, max_bytes in steps:
@@ -97,7 +97,7 @@ def test_a_release_that_it_has_not_heard_of_is_told_too():
     written.append(0, 1, 1, 60)
     with pytest.raises(EntriesGone, match="holds entry 1"):
         written.tail.read(1, known, ALL)
-    written.disk.names = lambda folder: names
+    written.disk.names = lambda directory: names
     with pytest.raises(EntriesGone, match="while it was looked for"):
         written.tail.read(1, known, ALL)
     written.close()
@@ -179,7 +179,7 @@ def written_log(read_bytes=READ_BYTES):
     return written
 
 
-@pytest.mark.parametrize("read_bytes", [HEAD_BYTES, 700, READ_BYTES])
+@pytest.mark.parametrize("read_bytes", [HEADER_BYTES, 700, READ_BYTES])
 def test_a_read_ends_with_the_entry_that_fills_it_or_with_the_last_one_that_is_committed(read_bytes):
     written = written_log(read_bytes)
     for max_bytes, last_index, count in ((1, 49, 1), (240, 49, 1), (241, 49, 2), (4800, 49, 20), (ALL, 31, 22)):
@@ -195,7 +195,7 @@ def test_who_reads_on_reads_each_entry_once_and_looks_at_the_folder_only_at_the_
     disk, sizes, listed = written.disk, [], []
     known, files, pread, names = written.known(49), len(written.store.segments), disk.pread, disk.names
     disk.pread = lambda handle, size, offset: sizes.append(size) or pread(handle, size, offset)
-    disk.names = lambda folder: listed.append(folder) or names(folder)
+    disk.names = lambda directory: listed.append(directory) or names(directory)
     assert written.tail.read(12, known, 1)
     assert sizes == [READ_BYTES], "the file that has it is searched in large steps"
     for index in range(13, 50):
@@ -223,10 +223,10 @@ def test_what_comes_into_a_file_just_before_the_next_one_begins_is_not_passed_ov
     known, names = Known(1, 30, [(1, 1)]), written.disk.names
     assert len(written.tail.read(1, known, ALL)) == 5
 
-    def after_more_was_written(folder):
+    def after_more_was_written(directory):
         written.disk.names = names
         written.append(0, 25, 1, 60)
-        return names(folder)
+        return names(directory)
 
     written.disk.names = after_more_was_written
     assert as_entries(written.tail.read(6, known, ALL)) == written.entries(6, 30)

@@ -14,14 +14,14 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import Corrupt, SyncFailed
 from rewinddb.wal import reader
-from rewinddb.wal.chart import EntryMap
 from rewinddb.wal.files import OsFiles
+from rewinddb.wal.log_state import EntryMap
 from rewinddb.wal.reader import EntryReader, decode_file, open_log
-from rewinddb.wal.record import HEAD_BYTES, Kind, Record, decode, encode_all
+from rewinddb.wal.record import HEADER_BYTES, Kind, Record, decode, encode_all
 from rewinddb.wal.segment import FORMAT_VERSION, segment_name
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import LogWriter
-from tests.effort import examples
+from tests.example_counts import examples
 from tests.wal.log_session import LogSession, state_after
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
 
@@ -98,23 +98,23 @@ def may_be(found, session, records):
     )
 
 
-def play(disk, number, script, dice, fail_after):
+def play(disk, number, script, rng, fail_after):
     """One life: `script` until the disk fails, then a power cut or not; gives the disk as it is found afterwards."""
-    session = LogSession(disk, dice.choice([6000, 30_000]), has_kernel=dice.random() < 0.5)
+    session = LogSession(disk, rng.choice([6000, 30_000]), has_kernel=rng.random() < 0.5)
     life = Life(session, number)
     disk.fail_at = disk.operations + fail_after
     for step in script:
         if not life.play(step):
             break
     disk.fail_at = None
-    has_power = dice.random() < 0.3
+    has_power = rng.random() < 0.3
     session.end()
-    disk = disk.after_restart(dice) if has_power else disk.after_power_loss(dice)
+    disk = disk.after_restart(rng) if has_power else disk.after_power_loss(rng)
     found = LogSession(disk)
     found.end()
     assert may_be(found, session, life.unacknowledged)
-    assert found.opened.chart.last_index == max(found.entries, default=found.first_index - 1)
-    disk = disk.after_power_loss(dice)  # what was found is there for good
+    assert found.opened.log_state.last_index == max(found.entries, default=found.first_index - 1)
+    disk = disk.after_power_loss(rng)  # what was found is there for good
     again = LogSession(disk)
     again.end()
     assert (again.first_index, again.entries, again.opened.broken) == (found.first_index, found.entries, [])
@@ -124,10 +124,10 @@ def play(disk, number, script, dice, fail_after):
 @settings(max_examples=examples(300))
 @given(st.lists(steps, min_size=1, max_size=3), st.integers(1, 60), st.integers(0, 10**9))
 def test_a_power_cut_loses_nothing_acknowledged_and_revives_nothing(lives, cut_after, seed):
-    dice = random.Random(seed)
-    disk = LossyDisk(short_writes=dice.choice([None, 700]))
+    rng = random.Random(seed)
+    disk = LossyDisk(short_writes=rng.choice([None, 700]))
     for number, script in enumerate(lives):
-        disk = play(disk, number, script, dice, dice.randint(1, cut_after))
+        disk = play(disk, number, script, rng, rng.randint(1, cut_after))
 
 
 SCRIPT = [
@@ -150,9 +150,9 @@ SCRIPT = [
 @pytest.mark.parametrize("seed", range(12))
 def test_a_power_cut_at_every_operation_of_a_life_with_recycled_files(seed):
     for fail_after in range(1, 110):
-        dice = random.Random(seed * 1000 + fail_after)
-        disk = play(LossyDisk(), 0, SCRIPT, dice, fail_after)
-        play(disk, 1, SCRIPT[:3], dice, dice.randint(1, 20))
+        rng = random.Random(seed * 1000 + fail_after)
+        disk = play(LossyDisk(), 0, SCRIPT, rng, fail_after)
+        play(disk, 1, SCRIPT[:3], rng, rng.randint(1, 20))
 
 
 def test_what_a_failed_sync_left_in_memory_is_written_anew_before_it_is_believed():
@@ -175,14 +175,14 @@ def test_what_a_failed_sync_left_in_memory_is_written_anew_before_it_is_believed
 @pytest.fixture
 def log(tmp_path):
     """A small log on the real disk: (folder, entries by index, last group's first offset)."""
-    folder = tmp_path / "log"
-    opened = open_log(folder)
+    directory = tmp_path / "log"
+    opened = open_log(directory)
     writer = LogWriter(opened, segment_bytes=900)
     writer.start()
     for index in range(1, 21):
         writer.append([Record(Kind.ENTRY, 1, index, f"{index}.".encode() * 20)])
         writer.close() if index == 20 else wait_for(writer)
-    return folder
+    return directory
 
 
 def wait_for(writer):
@@ -191,18 +191,18 @@ def wait_for(writer):
     assert done.wait(60)
 
 
-def indexes(folder):
-    opened = open_log(folder)
-    chart = opened.chart
+def indexes(directory):
+    opened = open_log(directory)
+    log_state = opened.log_state
     paths = {segment.number: segment.path for segment in opened.segments}
-    records = EntryReader(chart.map, paths).read(chart.first_index, chart.last_index + 1, 1 << 30)
+    records = EntryReader(log_state.map, paths).read(log_state.first_index, log_state.last_index + 1, 1 << 30)
     for record in records:
         assert record.payload == f"{record.log_index}.".encode() * 20
     return [record.log_index for record in records], opened
 
 
-def last_segment(folder):
-    return max(folder.glob("*.wal"))
+def last_segment(directory):
+    return max(directory.glob("*.wal"))
 
 
 @pytest.mark.slow
@@ -256,7 +256,7 @@ def test_every_flipped_byte_before_the_last_group_is_refused_with_its_place(log)
     last = opened.segments[-1]
     for segment in opened.segments:
         content = segment.path.read_bytes()
-        for at in range(0, segment.end - (len(b"20." * 20) + HEAD_BYTES if segment is last else 0), 3):
+        for at in range(0, segment.end - (len(b"20." * 20) + HEADER_BYTES if segment is last else 0), 3):
             flipped = bytearray(content)
             flipped[at] ^= 0x10
             segment.path.write_bytes(flipped)
@@ -488,12 +488,12 @@ def test_what_is_left_of_a_segment_that_was_never_begun_is_kept_as_a_broken_file
     number = opened.segments[-1].number + 1
     begun = log / segment_name(number, 21)
     group = encode_all([Record(Kind.SEGMENT, 1, 20, b"head"), Record(Kind.HARD_STATE, 1, 20, bytes(8))], number, 0)
-    begun.write_bytes(bytes(HEAD_BYTES) + group[HEAD_BYTES:])
+    begun.write_bytes(bytes(HEADER_BYTES) + group[HEADER_BYTES:])
     again, opened = indexes(log)
     assert again == found
     [broken] = opened.broken
     assert (broken, begun.exists()) == (begun.with_suffix(".broken"), False)
-    assert broken.read_bytes()[HEAD_BYTES:] == group[HEAD_BYTES:]
+    assert broken.read_bytes()[HEADER_BYTES:] == group[HEADER_BYTES:]
 
 
 def test_an_entry_in_the_place_of_another_is_not_given_out():
@@ -513,7 +513,7 @@ def test_what_was_dropped_does_not_come_back_with_a_power_cut():
     session.end()
     disk, name = session.files, "00000002-0000000000000002.wal"
     disk.close(disk.open(FOLDER / name, writable=True, create=True))
-    disk.sync_folder(FOLDER)
+    disk.sync_directory(FOLDER)
     assert name in disk.durable_files
     open_log(FOLDER, disk)
     assert name not in disk.files and name not in disk.durable_files
@@ -531,7 +531,7 @@ def test_a_power_cut_while_a_torn_tail_is_cut_leaves_its_bytes_in_one_file_or_th
     last = open_log(log).segments[-1]
     content = last.path.read_bytes()[: last.end - 5]
     last.path.write_bytes(content)
-    begin = decode(content, last.number).good_until
+    begin = decode(content, last.number).valid_end
     for step in itertools.count(1):
         disk = LossyDisk.holding(log)
         disk.fail_at = step
@@ -555,9 +555,9 @@ def test_names_that_the_process_before_did_not_sync_are_durable_once_the_log_is_
     assert disk.after_power_loss(NothingKept()).files.keys() == disk.files.keys()
 
 
-@pytest.mark.parametrize("piece_bytes", [PAGE, 1 << 20])
-def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_disk_is_believed(piece_bytes, monkeypatch):
-    monkeypatch.setattr(reader, "_PIECE_BYTES", piece_bytes)
+@pytest.mark.parametrize("chunk_bytes", [PAGE, 1 << 20])
+def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_disk_is_believed(chunk_bytes, monkeypatch):
+    monkeypatch.setattr(reader, "_SCAN_BYTES", chunk_bytes)
     found = set()
     for reads in itertools.count():
         disk = LossyDisk()
@@ -575,8 +575,8 @@ def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_dis
             return LossyDisk.pread(disk, handle, size, offset)
 
         disk.pread = forgetting
-        believed = open_log(FOLDER, disk).chart.last_index
-        assert open_log(FOLDER, disk.after_power_loss(NothingKept())).chart.last_index == believed
+        believed = open_log(FOLDER, disk).log_state.last_index
+        assert open_log(FOLDER, disk.after_power_loss(NothingKept())).log_state.last_index == believed
         found.add(believed)
         if left[0] >= 0:
             break
@@ -585,7 +585,7 @@ def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_dis
 
 def test_a_whole_log_is_opened_piece_by_piece_and_only_its_last_group_is_written(monkeypatch):
     """A start takes memory for a piece or the largest entry, not for a segment."""
-    monkeypatch.setattr(reader, "_PIECE_BYTES", PAGE)
+    monkeypatch.setattr(reader, "_SCAN_BYTES", PAGE)
     session = LogSession(LossyDisk(), 100_000)
     for index, size in enumerate([1000] * 30 + [9000] + [1000] * 30, 1):
         assert session.append([Record(Kind.ENTRY, 1, index, b"x" * size)])
@@ -596,8 +596,8 @@ def test_a_whole_log_is_opened_piece_by_piece_and_only_its_last_group_is_written
     pread, pwrite = disk.pread, disk.pwrite
     disk.pread = lambda handle, size, offset: read.append(size) or pread(handle, size, offset)
     disk.pwrite = lambda handle, data, offset: written.append(len(data)) or pwrite(handle, data, offset)
-    assert open_log(FOLDER, disk).chart.last_index == 61
-    assert [size for size in read if size > PAGE] == [HEAD_BYTES + 9000]
+    assert open_log(FOLDER, disk).log_state.last_index == 61
+    assert [size for size in read if size > PAGE] == [HEADER_BYTES + 9000]
     assert PAGE <= sum(written) <= 2 * PAGE
 
 
@@ -641,7 +641,7 @@ def test_the_real_files_do_what_the_port_says(tmp_path):
     assert (files.size(handle), files.pread(handle, 9, 2)) == (8, b"\0hello")
     files.close(handle)
     files.rename(path, Path(tmp_path / "y"))
-    files.sync_folder(tmp_path)
+    files.sync_directory(tmp_path)
     assert files.names(tmp_path) == ["y"]
     files.remove(tmp_path / "y")
     assert files.names(tmp_path) == []
@@ -650,11 +650,11 @@ def test_the_real_files_do_what_the_port_says(tmp_path):
 @settings(max_examples=examples(300))
 @given(
     st.lists(st.lists(st.integers(0, 700), min_size=1, max_size=4), max_size=6),
-    st.integers(HEAD_BYTES, 900),
+    st.integers(HEADER_BYTES, 900),
     st.sampled_from(["whole", "cut", "zeros", "cut and zeros", "flipped", "leftover"]),
     st.data(),
 )
-def test_a_segment_read_in_pieces_is_what_it_is_as_a_whole(groups, piece_bytes, fate, data):
+def test_a_segment_read_in_pieces_is_what_it_is_as_a_whole(groups, chunk_bytes, fate, data):
     stored = b""
     for number, sizes in enumerate(groups):
         records = [Record(Kind.ENTRY, 1, number, bytes([7]) * size) for size in sizes]
@@ -672,6 +672,6 @@ def test_a_segment_read_in_pieces_is_what_it_is_as_a_whole(groups, piece_bytes, 
     handle = disk.open(FOLDER / "segment", writable=True, create=True)
     disk.pwrite(handle, stored, 0)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(reader, "_PIECE_BYTES", piece_bytes)
+        patch.setattr(reader, "_SCAN_BYTES", chunk_bytes)
         assert decode_file(disk, handle, 5) == decode(stored, 5, keep_payloads=False)
     disk.close(handle)

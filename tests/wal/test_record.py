@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.wal.record import HEAD_BYTES, MAGIC, Kind, Record, Why, decode, encode, encode_all, read_run
+from rewinddb.wal.record import HEADER_BYTES, MAGIC, Kind, Record, StopReason, decode, decode_prefix, encode, encode_all
 
 numbers = st.integers(0, 2**64 - 1)
 payloads = st.one_of(st.binary(max_size=60), st.just(MAGIC * 3), st.binary(max_size=3).map(lambda part: part * 2000))
@@ -29,15 +29,15 @@ def flat(groups):
 def test_what_was_written_comes_back(groups, segment):
     data, _ = written(segment, groups)
     decoded = decode(data, segment)
-    assert (decoded.records, decoded.good_until, decoded.why) == (flat(groups), len(data), Why.END)
+    assert (decoded.records, decoded.valid_end, decoded.stop_reason) == (flat(groups), len(data), StopReason.END)
     assert [data[offset : offset + 4] for offset in decoded.offsets] == [MAGIC] * len(decoded.records)
 
 
-@given(groups, st.integers(HEAD_BYTES, 9000))
+@given(groups, st.integers(HEADER_BYTES, 9000))
 def test_zeros_behind_a_log_are_its_end(groups, zeros):
     data, _ = written(7, groups)
     decoded = decode(data + bytes(zeros), 7)
-    assert (decoded.records, decoded.good_until, decoded.why) == (flat(groups), len(data), Why.ZERO_FILL)
+    assert (decoded.records, decoded.valid_end, decoded.stop_reason) == (flat(groups), len(data), StopReason.ZERO_FILL)
 
 
 @given(groups, st.data())
@@ -47,10 +47,10 @@ def test_a_log_cut_anywhere_gives_a_prefix(groups, data):
     decoded = decode(content[:cut], 7)
     count = len(decoded.records)
     assert decoded.records == flat(groups)[:count]
-    assert decoded.good_until <= cut
-    assert decoded.why is (Why.END if decoded.good_until == cut else Why.TORN)
+    assert decoded.valid_end <= cut
+    assert decoded.stop_reason is (StopReason.END if decoded.valid_end == cut else StopReason.TORN)
     if count < len(flat(groups)):
-        assert cut < decoded.good_until + HEAD_BYTES + len(flat(groups)[count].payload)
+        assert cut < decoded.valid_end + HEADER_BYTES + len(flat(groups)[count].payload)
 
 
 @given(groups, st.data())
@@ -61,9 +61,9 @@ def test_a_flipped_bit_is_damage_if_and_only_if_a_later_group_follows(groups, da
     broken[at] ^= 1 << bit
     decoded = decode(bytes(broken), 7)
     assert decoded.records == flat(groups)[: len(decoded.records)]
-    assert decoded.good_until <= at
+    assert decoded.valid_end <= at
     is_in_last_group = at >= starts[-1]
-    assert decoded.why is (Why.TORN if is_in_last_group else Why.DAMAGED)
+    assert decoded.stop_reason is (StopReason.TORN if is_in_last_group else StopReason.DAMAGED)
     if not is_in_last_group:
         assert decoded.later in starts
 
@@ -73,15 +73,15 @@ def test_records_of_another_segment_are_not_of_this_one(old, new):
     """What a recycled file held before stands behind what it holds now."""
     before, _ = written(3, old)
     now, _ = written(4, new)
-    content = now + bytes(HEAD_BYTES) + before[len(now) + HEAD_BYTES :]
+    content = now + bytes(HEADER_BYTES) + before[len(now) + HEADER_BYTES :]
     decoded = decode(content, 4)
-    assert (decoded.records, decoded.why) == (flat(new), Why.ZERO_FILL)
+    assert (decoded.records, decoded.stop_reason) == (flat(new), StopReason.ZERO_FILL)
 
 
 def test_a_recycled_file_that_was_not_written_yet_holds_nothing():
     old, _ = written(3, [[Record(Kind.SEGMENT, 0, 0), Record(Kind.ENTRY, 1, 1, b"one")]])
     decoded = decode(old, 4)
-    assert (decoded.records, decoded.good_until, decoded.why) == ([], 0, Why.TORN)
+    assert (decoded.records, decoded.valid_end, decoded.stop_reason) == ([], 0, StopReason.TORN)
 
 
 def test_the_rest_of_a_torn_group_behind_zeros_is_a_torn_tail():
@@ -90,7 +90,7 @@ def test_the_rest_of_a_torn_group_behind_zeros_is_a_torn_tail():
     torn = encode_all([Record(Kind.ENTRY, 1, 2, b"x" * 5000), Record(Kind.ENTRY, 1, 3, b"three")], 7, group)
     content = first + bytes(4096) + torn[4096:]
     decoded = decode(content, 7)
-    assert (decoded.good_until, decoded.why, len(decoded.records)) == (group, Why.TORN, 1)
+    assert (decoded.valid_end, decoded.stop_reason, len(decoded.records)) == (group, StopReason.TORN, 1)
 
 
 def test_zeros_over_synced_records_are_damage():
@@ -98,22 +98,26 @@ def test_zeros_over_synced_records_are_damage():
     second = encode(Record(Kind.ENTRY, 1, 2, b"two"), 7, len(first))
     third = encode(Record(Kind.ENTRY, 1, 3, b"three"), 7, len(first) + len(second))
     decoded = decode(first + bytes(len(second)) + third, 7)
-    assert (decoded.good_until, decoded.why, decoded.later) == (len(first), Why.DAMAGED, len(first) + len(second))
+    assert (decoded.valid_end, decoded.stop_reason, decoded.later) == (
+        len(first),
+        StopReason.DAMAGED,
+        len(first) + len(second),
+    )
 
 
 def test_a_length_beyond_the_data_asks_for_no_memory():
     data = bytearray(encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0))
     data[8:12] = b"\xff\xff\xff\xff"
-    assert decode(bytes(data), 7).why is Why.TORN
+    assert decode(bytes(data), 7).stop_reason is StopReason.TORN
 
 
 def test_a_run_says_how_much_more_the_next_record_needs():
     data = encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0) + encode(Record(Kind.ENTRY, 1, 2, b"x" * 900), 7, 0)
-    found, offsets, end, needed = read_run(data[:200], 7)
-    assert ([record.log_index for record in found], offsets, end, needed) == ([1], [0], 43, HEAD_BYTES + 900)
-    assert read_run(data[:50], 7)[2:] == (43, HEAD_BYTES)
-    assert read_run(data, 8) == ([], [], 0, 0), "no more bytes would make a record of it"
-    assert read_run(data[:-1] + b"y", 7)[2:] == (43, 0)
+    found, offsets, end, needed = decode_prefix(data[:200], 7)
+    assert ([record.log_index for record in found], offsets, end, needed) == ([1], [0], 43, HEADER_BYTES + 900)
+    assert decode_prefix(data[:50], 7)[2:] == (43, HEADER_BYTES)
+    assert decode_prefix(data, 8) == ([], [], 0, 0), "no more bytes would make a record of it"
+    assert decode_prefix(data[:-1] + b"y", 7)[2:] == (43, 0)
 
 
 def test_without_payloads_only_entries_lose_theirs():
@@ -128,22 +132,25 @@ VOTE = Record(Kind.HARD_STATE, 1, 1, b"vote")
 
 
 @pytest.mark.parametrize(
-    ("behind", "why"),
+    ("behind", "stop_reason"),
     [
-        (b"", Why.ZERO_FILL),
-        (encode(VOTE, 7, BEHIND), Why.DAMAGED),
-        (encode(VOTE, 7, BAD + 1), Why.DAMAGED),
-        (encode(Record(Kind.TRUNCATE, 1, 1), 7, BEHIND), Why.DAMAGED),  # a header alone, with which the file ends
-        (MAGIC + encode(VOTE, 7, BEHIND), Why.DAMAGED),
-        (encode(VOTE, 7, BAD), Why.TORN),
-        (encode(VOTE, 7, 0), Why.TORN),
-        (encode(VOTE, 7, BEHIND + 1), Why.ZERO_FILL),  # no write begins behind its own record
-        (encode(VOTE, 6, BEHIND), Why.ZERO_FILL),
-        (encode(VOTE, 7, BEHIND)[:-1], Why.ZERO_FILL),
-        (encode(VOTE, 7, BEHIND)[:-1] + b"?", Why.ZERO_FILL),
-        (encode(VOTE, 7, BEHIND)[: HEAD_BYTES - 1], Why.ZERO_FILL),
+        (b"", StopReason.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND), StopReason.DAMAGED),
+        (encode(VOTE, 7, BAD + 1), StopReason.DAMAGED),
+        (
+            encode(Record(Kind.TRUNCATE, 1, 1), 7, BEHIND),
+            StopReason.DAMAGED,
+        ),  # a header alone, with which the file ends
+        (MAGIC + encode(VOTE, 7, BEHIND), StopReason.DAMAGED),
+        (encode(VOTE, 7, BAD), StopReason.TORN),
+        (encode(VOTE, 7, 0), StopReason.TORN),
+        (encode(VOTE, 7, BEHIND + 1), StopReason.ZERO_FILL),  # no write begins behind its own record
+        (encode(VOTE, 6, BEHIND), StopReason.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[:-1], StopReason.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[:-1] + b"?", StopReason.ZERO_FILL),
+        (encode(VOTE, 7, BEHIND)[: HEADER_BYTES - 1], StopReason.ZERO_FILL),
     ],
 )
-def test_behind_zeros_only_a_whole_record_of_this_segment_means_anything(behind, why):
+def test_behind_zeros_only_a_whole_record_of_this_segment_means_anything(behind, stop_reason):
     decoded = decode(FIRST + bytes(50) + behind, 7)
-    assert (decoded.good_until, decoded.why) == (BAD, why)
+    assert (decoded.valid_end, decoded.stop_reason) == (BAD, stop_reason)

@@ -3,8 +3,8 @@
 import pytest
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.wal.record import HEAD_BYTES, Kind, Record
-from rewinddb.wal.segment import SegmentHead, decode_head, is_spare, page_end, parse_name, segment_name, spare_name
+from rewinddb.wal.record import HEADER_BYTES, Kind, Record
+from rewinddb.wal.segment import SegmentHeader, decode_header, is_spare, page_end, parse_name, segment_name, spare_name
 
 
 def test_a_name_says_the_number_and_the_first_entry():
@@ -17,13 +17,13 @@ def test_a_name_says_the_number_and_the_first_entry():
 
 
 def test_zeros_end_with_the_first_page_that_has_room_for_a_header_of_them():
-    ends = [0, 1, 4096 - HEAD_BYTES, 4097 - HEAD_BYTES, 4096, 8192 - HEAD_BYTES, 8193 - HEAD_BYTES]
+    ends = [0, 1, 4096 - HEADER_BYTES, 4097 - HEADER_BYTES, 4096, 8192 - HEADER_BYTES, 8193 - HEADER_BYTES]
     assert [page_end(end) for end in ends] == [4096, 4096, 4096, 8192, 8192, 8192, 12288]
 
 
 def test_the_first_record_is_stored_as_ever_and_no_other_kind_is_taken_for_it():
-    head = SegmentHead(b"id", 5, 7)
+    head = SegmentHeader(b"id", 5, 7)
     assert head.encode() == b"\x94\x01\xc4\x02id\x05\x07"
-    assert decode_head(Record(Kind.SEGMENT, 0, 0, head.encode()), "a file") == head
+    assert decode_header(Record(Kind.SEGMENT, 0, 0, head.encode()), "a file") == head
     with pytest.raises(Corrupt, match="a file begins with kind 16, format 1"):
-        decode_head(Record(Kind.ENTRY, 0, 0, head.encode()), "a file")
+        decode_header(Record(Kind.ENTRY, 0, 0, head.encode()), "a file")

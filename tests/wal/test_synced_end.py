@@ -22,38 +22,38 @@ class ReadOnly(OsFiles):
 
 
 @pytest.fixture
-def folder(tmp_path):
+def directory(tmp_path):
     """Its note says that segment 2 was on disk up to offset 500."""
-    folder = tmp_path / "log"
-    folder.mkdir()
-    note = SyncedEndFile(OsFiles(), folder)
+    directory = tmp_path / "log"
+    directory.mkdir()
+    note = SyncedEndFile(OsFiles(), directory)
     note.note(1, 70_000)
     note.note(2, 500)
     note.close()
     note.close()
-    return folder
+    return directory
 
 
-def test_it_tells_what_was_noted_last_and_nothing_where_there_is_none(folder, tmp_path, caplog):
-    assert read_synced_end(ReadOnly(), folder) == SyncedEnd(segment=2, offset=500)
+def test_it_tells_what_was_noted_last_and_nothing_where_there_is_none(directory, tmp_path, caplog):
+    assert read_synced_end(ReadOnly(), directory) == SyncedEnd(segment=2, offset=500)
     assert read_synced_end(ReadOnly(), tmp_path) is None
     assert not caplog.records
 
 
-def test_one_that_is_damaged_tells_nothing_and_that_is_said(folder, caplog):
-    whole = (folder / NAME).read_bytes()
+def test_one_that_is_damaged_tells_nothing_and_that_is_said(directory, caplog):
+    whole = (directory / NAME).read_bytes()
     flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(len(whole))]
     for content in [*flipped, *(whole[:size] for size in range(5, len(whole)))]:
         caplog.clear()
-        (folder / NAME).write_bytes(content)
-        assert read_synced_end(ReadOnly(), folder) is None
-        assert caplog.messages == [f"{folder / NAME} is damaged, so nothing tells whether the log's end is lost"]
+        (directory / NAME).write_bytes(content)
+        assert read_synced_end(ReadOnly(), directory) is None
+        assert caplog.messages == [f"{directory / NAME} is damaged, so nothing tells whether the log's end is lost"]
 
 
 @pytest.mark.parametrize("size", [0, 4, 20])
-def test_one_that_never_reached_the_disk_is_no_damage(folder, caplog, size):
-    (folder / NAME).write_bytes(bytes(size))
-    assert read_synced_end(ReadOnly(), folder) is None
+def test_one_that_never_reached_the_disk_is_no_damage(directory, caplog, size):
+    (directory / NAME).write_bytes(bytes(size))
+    assert read_synced_end(ReadOnly(), directory) is None
     assert not caplog.records
 
 
@@ -67,17 +67,17 @@ def test_one_that_never_reached_the_disk_is_no_damage(folder, caplog, size):
         ({1: 101, 3: 101}, False),
     ],
 )
-def test_a_copy_is_believed_only_if_its_segment_was_copied_after_it(folder, tmp_path, changed, is_believed):
+def test_a_copy_is_believed_only_if_its_segment_was_copied_after_it(directory, tmp_path, changed, is_believed):
     """changed: when each segment was written; the note was at 100. The original is believed whatever the times."""
-    copy = shutil.copytree(folder, tmp_path / "copy")
-    for each in (folder, copy):
+    copy = shutil.copytree(directory, tmp_path / "copy")
+    for each in (directory, copy):
         os.utime(each / NAME, (100, 100))
         for number, seconds in changed.items():
             path = each / segment_name(number, 7)
             path.touch()
             os.utime(path, (seconds, seconds))
     assert read_synced_end(ReadOnly(), copy) == ((2, 500) if is_believed else None)
-    assert read_synced_end(ReadOnly(), folder) == (2, 500)
+    assert read_synced_end(ReadOnly(), directory) == (2, 500)
 
 
 def test_failures_are_told_once_each_time_that_they_begin(caplog):

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.model.errors import Corrupt, DiskFull, SyncFailed
-from rewinddb.wal import space
+from rewinddb.wal import disk_full
 from rewinddb.wal import writer as writer_module
+from rewinddb.wal.async_sync import SyncTimer
 from rewinddb.wal.reader import open_log
-from rewinddb.wal.record import HEAD_BYTES, Kind, Record, decode
-from rewinddb.wal.segment import decode_head, is_spare
+from rewinddb.wal.record import HEADER_BYTES, Kind, Record, decode
+from rewinddb.wal.segment import decode_header, is_spare
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
-from rewinddb.wal.syncs import SyncTimes
 from rewinddb.wal.writer import GROW_BYTES, LogWriter
 from tests.wal.log_session import SEGMENT_BYTES, LogSession
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
@@ -99,7 +99,7 @@ def test_a_released_file_is_used_again_and_its_old_records_stay_dead():
     assert not any(map(is_spare, session.files.files))
     session.end()
     again = LogSession(session.files)
-    assert min(again.entries) == again.opened.chart.first_index == kept
+    assert min(again.entries) == again.opened.log_state.first_index == kept
     assert max(again.entries) == 51
     assert again.opened.broken == []
     again.end()
@@ -122,7 +122,7 @@ def test_who_wants_released_files_gets_them_and_they_are_not_used_again():
         taken.append(segment.first_index)
         return segment.first_index < 3  # as moved elsewhere
 
-    writer = LogWriter(open_log(FOLDER, disk), files=disk, take_released=take)
+    writer = LogWriter(open_log(FOLDER, disk), files=disk, retain_segment=take)
     writer.start()
     for index in range(1, 5):
         writer.append(entries(index, 1))
@@ -184,7 +184,7 @@ def test_a_roll_may_be_the_first_thing_that_is_asked_of_a_new_log():
     writer.roll()
     writer.append(entries(1, 2))
     writer.close()
-    assert (len(writer.segments), open_log(FOLDER, disk).chart.last_index) == (1, 2)
+    assert (len(writer.segments), open_log(FOLDER, disk).log_state.last_index) == (1, 2)
 
 
 def test_a_log_of_which_all_entries_were_released_goes_on():
@@ -213,8 +213,8 @@ def test_void_entries_are_not_read_back():
         (6, 2),
     ]
     session.end()
-    chart = open_log(FOLDER, session.files).chart
-    assert (chart.last_index, chart.last_term, chart.terms.term(4), chart.terms.term(5)) == (6, 2, 1, 2)
+    log_state = open_log(FOLDER, session.files).log_state
+    assert (log_state.last_index, log_state.last_term, log_state.terms.term(4), log_state.terms.term(5)) == (6, 2, 1, 2)
 
 
 def test_a_range_is_read_up_to_a_size_but_at_least_one_entry():
@@ -353,7 +353,7 @@ def test_a_mistake_in_the_thread_stops_it_like_a_failed_sync(caplog):
 
 def test_a_full_disk_is_waited_for_once_the_log_may_and_what_it_releases_makes_room():
     disk, done = LossyDisk(), threading.Event()
-    writer = LogWriter(open_log(FOLDER, disk), files=disk, segment_bytes=5000, spares_kept=2)
+    writer = LogWriter(open_log(FOLDER, disk), files=disk, segment_bytes=5000, max_spares=2)
     writer.start()
     writer.space.begin()
     for index in range(1, 6):
@@ -368,7 +368,7 @@ def test_a_full_disk_is_waited_for_once_the_log_may_and_what_it_releases_makes_r
     assert done.wait(60)
     assert (writer.failed, writer.space.is_waiting, len(removed)) == (None, False, 3)
     writer.close()
-    assert open_log(FOLDER, disk).chart.last_index == 6
+    assert open_log(FOLDER, disk).log_state.last_index == 6
 
 
 def test_a_log_that_waits_for_space_can_be_closed_and_says_what_it_lacks():
@@ -404,7 +404,7 @@ def test_a_log_that_is_closed_writes_what_it_held_back_for_somebody_else():
     assert is_asked.wait(60)
     writer.close()
     assert failures == []
-    assert open_log(FOLDER, disk).chart.last_index == 3
+    assert open_log(FOLDER, disk).log_state.last_index == 3
 
 
 @pytest.mark.parametrize(("code", "error"), [(errno.EIO, SyncFailed), (errno.EROFS, DiskFull)])
@@ -471,12 +471,12 @@ def test_who_waits_for_space_says_so_until_there_is_some(caplog):
             raise OSError(code, "the disk is full")
         return "written"
 
-    waits = space.SpaceWait(FOLDER, lambda: seen.append(waits.is_waiting))
+    waits = disk_full.DiskFullRetry(FOLDER, lambda: seen.append(waits.is_waiting))
     waits.begin()
     waits._ended.wait = pauses.append
-    assert waits.patiently(write) == "written"
-    assert (seen, waits.is_waiting, pauses) == ([True, True], False, [space.RETRY_S] * 2)
-    assert waits.patiently(lambda: "at once") == "at once"
+    assert waits.retry(write) == "written"
+    assert (seen, waits.is_waiting, pauses) == ([True, True], False, [disk_full.RETRY_S] * 2)
+    assert waits.retry(lambda: "at once") == "at once"
     assert caplog.messages == [
         f"the log in {FOLDER} waits for free space on its disk",
         f"the log in {FOLDER} has free space again, and goes on",
@@ -505,31 +505,31 @@ def test_a_file_that_begins_after_a_truncation_begins_with_what_follows_that():
 @pytest.mark.parametrize("seed", range(4))
 def test_at_any_time_the_open_log_gives_back_just_what_counts(seed, monkeypatch):
     """After appends, truncations, snapshots and releases, in files of which each has several anchors."""
-    monkeypatch.setattr("rewinddb.wal.chart._ANCHOR_EVERY_BYTES", 1500)
-    dice, session = random.Random(seed), LogSession(LossyDisk())
+    monkeypatch.setattr("rewinddb.wal.log_state._ANCHOR_EVERY_BYTES", 1500)
+    rng, session = random.Random(seed), LogSession(LossyDisk())
     writer, terms = session.writer, {0: 0}
     for raft_term in range(1, 50):
-        what, last, records = dice.random(), max(terms), []
+        what, last, records = rng.random(), max(terms), []
         first = max([session.first_index, *(segment.first_index for segment in writer.segments[:1])])
         if what < 0.2 and last >= first:
-            last = dice.randint(first, last)
+            last = rng.randint(first, last)
             records = [Record(Kind.TRUNCATE, terms[last], last)]
         elif what < 0.3:
-            last += dice.choice([0, 9])
+            last += rng.choice([0, 9])
             records = [Record(Kind.RESTART, raft_term, last)]
         elif what < 0.4:
             writer.release_before(last - 5)
-        records += entries(last + 1, dice.randint(1, 4), raft_term, dice.choice([1, 100, 400]))
+        records += entries(last + 1, rng.randint(1, 4), raft_term, rng.choice([1, 100, 400]))
         assert session.append(records)
         terms = {index: entry[0] for index, entry in session.entries.items()}
         first = max(session.first_index, writer.segments[0].first_index)
-        low = dice.randint(min(first, max(terms)), max(terms))
+        low = rng.randint(min(first, max(terms)), max(terms))
         found = writer.reader().read(low, max(terms) + 1, 1 << 30)
         assert {each.log_index: (each.raft_term, each.payload) for each in found} == {
             index: entry for index, entry in session.entries.items() if index >= low
         }
         assert writer.paths == {segment.number: segment.path for segment in writer.segments}
-        assert all(segment.end + HEAD_BYTES <= SEGMENT_BYTES for segment in writer.segments)
+        assert all(segment.end + HEADER_BYTES <= SEGMENT_BYTES for segment in writer.segments)
         assert writer.queued_bytes == 0
     session.end()
 
@@ -566,7 +566,7 @@ def test_each_segment_begins_with_the_newest_vote_and_members_also_of_an_earlier
     oldest, *later = second.writer.segments
     begun = [decode(disk.contents(segment.path.name), segment.number).records for segment in (oldest, *later)]
     assert [records[1:3] for records in begun[1:]] == [states[2:4], states[4:]]
-    assert [decode_head(records[0], "") for records in begun] == [
+    assert [decode_header(records[0], "") for records in begun] == [
         (first.writer.log_id, 1_700_000_000_123, end) for end in (0, oldest.end, later[0].end)
     ]
 
@@ -599,7 +599,7 @@ def test_a_log_to_which_nothing_was_appended_stays_as_it_was():
 
 @pytest.mark.parametrize("kind", ["write", "create"])
 def test_whichever_step_finds_no_space_is_made_again_and_nothing_is_lost(kind, monkeypatch):
-    monkeypatch.setattr(space, "RETRY_S", 0)
+    monkeypatch.setattr(disk_full, "RETRY_S", 0)
 
     class FullOnce(LossyDisk):
         def _count(self, kind):
@@ -627,7 +627,7 @@ def test_whichever_step_finds_no_space_is_made_again_and_nothing_is_lost(kind, m
 
 def test_the_time_of_each_sync_is_taken():
     session, now = LogSession(LossyDisk()), [0]
-    session.writer.sync_times = SyncTimes(lambda: now[0])
+    session.writer.sync_times = SyncTimer(lambda: now[0])
     datasync = session.files.datasync
     session.files.datasync = lambda handle: (now.__setitem__(0, now[0] + 3), datasync(handle))
     for index in (1, 2, 3):
@@ -644,7 +644,7 @@ def test_who_is_told_on_the_writers_thread_may_close_the_log():
     writer.start()
     assert closed.wait(60)
     writer.close()
-    assert (writer.failed, open_log(FOLDER, disk).chart.last_index) == (None, 1)
+    assert (writer.failed, open_log(FOLDER, disk).log_state.last_index) == (None, 1)
 
 
 def test_a_file_that_cannot_be_closed_is_told_and_loses_nothing(caplog):
@@ -692,17 +692,17 @@ def test_each_removal_of_a_segment_is_durable_before_the_next_one():
         session.append(entries(index, 1))
         session.writer.roll()
     session.settle()
-    disk, synced, sync_folder = session.files, [], session.files.sync_folder
-    disk.sync_folder = lambda folder: synced.append(sorted(name[7] for name in disk.files if name[0] == "0"))
+    disk, synced, sync_directory = session.files, [], session.files.sync_directory
+    disk.sync_directory = lambda directory: synced.append(sorted(name[7] for name in disk.files if name[0] == "0"))
     session.writer.release_before(5)
     session.settle()
     assert ["".join(numbers) for numbers in synced] == ["2345", "345", "45", "5"]
-    disk.sync_folder = sync_folder
+    disk.sync_directory = sync_directory
     session.end()
 
 
 def test_spare_files_are_given_up_when_the_disk_is_full(monkeypatch):
-    monkeypatch.setattr(space, "RETRY_S", 0)
+    monkeypatch.setattr(disk_full, "RETRY_S", 0)
     session = LogSession(LossyDisk())
     session.append(entries(1, 1))
     session.writer.roll()

@@ -48,11 +48,11 @@ def cloud(monkeypatch):
 
 
 def vault():
-    return Vault("abfs://container/vault", pauses_s=(0, 0, 0))
+    return Vault("abfs://container/vault", retry_delays_s=(0, 0, 0))
 
 
 def test_a_frozen_store_is_unavailable(cloud, monkeypatch):
-    monkeypatch.setattr(deadlines, "ANSWER_S", 0.01)
+    monkeypatch.setattr(deadlines, "PROBE_TIMEOUT_S", 0.01)
     cloud.is_frozen = True
     with pytest.raises(VaultUnavailable) as raised:
         vault().get_stored("object")
@@ -64,7 +64,7 @@ def test_a_long_read_goes_on_while_probes_are_answered(cloud):
 
 
 def test_a_write_ends_at_its_deadline_although_probes_are_answered(cloud, monkeypatch):
-    monkeypatch.setattr(deadlines, "WRITE_S", 0.02)
+    monkeypatch.setattr(deadlines, "WRITE_TIMEOUT_S", 0.02)
     with pytest.raises(VaultUnavailable):
         vault().put_stored("object", b"x")
     assert cloud.requests == MAX_TIMEOUTS

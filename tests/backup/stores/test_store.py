@@ -17,11 +17,11 @@ from fsspec.asyn import AsyncFileSystem
 from fsspec.implementations.local import LocalFileSystem
 from fsspec.implementations.memory import MemoryFileSystem
 
-from rewinddb.backup.stores import opening
-from rewinddb.backup.stores.folder import FolderStore
+from rewinddb.backup.stores import factory
+from rewinddb.backup.stores.directory import DirectoryStore
+from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.fsspec_store import FsspecStore
-from rewinddb.backup.stores.opening import open_store
-from rewinddb.backup.vaults.fence import STILL_S
+from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.sftp_server import PASSWORD, SftpServer
@@ -70,14 +70,14 @@ def test_what_a_vault_does(vault, tmp_path):
     assert vault.names("log") == [("log/a", 7)] and vault.names("images") == [("images/one/table/0", 0)]
     with pytest.raises(NotInVault):
         vault.get_stored("log/b")
-    assert vault.folders("images") == ["one"]
+    assert vault.directories("images") == ["one"]
     vault.delete_empty("images/one")
     assert files_in(tmp_path / "vault") == ["images/one/table/0", "log/a", "vault.json"]
     vault.delete("images/one/table/0")
     vault.delete("images/one/table/0")
     for _ in range(2):
         vault.delete_empty("images/one")
-    assert vault.folders("log") == vault.folders("none") == []
+    assert vault.directories("log") == vault.directories("none") == []
     assert [path.name for path in (tmp_path / "vault" / "images").iterdir()] == []
 
 
@@ -93,9 +93,12 @@ def test_only_its_owner_reads_a_vault(vault, tmp_path):
     modes = {stat.S_IMODE(path.stat().st_mode) for path in (root, *root.rglob("*")) if path.is_dir()}
     assert modes == {0o700}
     assert {stat.S_IMODE(path.stat().st_mode) for path in root.rglob("*") if path.is_file()} == {0o600}
-    assert vault.exposure() == ""
+    assert vault.permissions_warning() == ""
     root.chmod(0o750)
-    assert "open to other accounts" in vault.exposure() and f"chmod -R go-rwx {root}" in vault.exposure()
+    assert (
+        "open to other accounts" in vault.permissions_warning()
+        and f"chmod -R go-rwx {root}" in vault.permissions_warning()
+    )
 
 
 def test_a_place_where_nobody_can_make_a_folder_is_told_as_the_system_tells_it():
@@ -127,7 +130,7 @@ def test_a_name_is_on_the_disk_before_it_is_told(tmp_path, monkeypatch):
     monkeypatch.setattr(
         os, "fsync", lambda handle: (synced.append(Path(f"/proc/self/fd/{handle}").readlink()), sync(handle))
     )
-    store = FolderStore(f"{tmp_path}/vault")
+    store = DirectoryStore(f"{tmp_path}/vault")
     store.write(f"{tmp_path}/vault/images/one/0", b"rows", True)
     *folders, part, last = synced
     assert folders == [tmp_path, tmp_path / "vault", tmp_path / "vault/images"]
@@ -188,7 +191,7 @@ def test_a_folder_that_goes_away_while_folders_are_listed_hides_no_other(tmp_pat
         return look(path, **options)
 
     monkeypatch.setattr(os, "lstat", look_late)
-    assert sorted(FolderStore(str(tmp_path)).folders(str(tmp_path))) == ["a", "z"]
+    assert sorted(DirectoryStore(str(tmp_path)).directories(str(tmp_path))) == ["a", "z"]
 
 
 @pytest.mark.parametrize("broken", ["pipe_file", "mv"])
@@ -237,7 +240,7 @@ def test_a_lost_connection_is_made_anew_with_the_credentials_of_that_time(sftp, 
         asked.append(dict(options))
         return asked[-1]
 
-    vault = Vault(sftp.url(f"{tmp_path}/vault"), now, pauses_s=(0.1,))
+    vault = Vault(sftp.url(f"{tmp_path}/vault"), now, retry_delays_s=(0.1,))
     vault.put_stored("log/a", b"entries")
     sftp.cut()
     assert vault.get_stored("log/a") == b"entries"
@@ -296,7 +299,7 @@ def test_a_vault_on_s3_shows_what_others_have_done(s3):
     assert other.names("log") == [("log/a", 7)] and other.get_stored("log/a") == b"entries"
     with pytest.raises(UnfitArchive, match="written once"):
         other.put_stored("log/a", b"others")
-    assert one.names("log") == [("log/a", 7)] and one.folders("log") == []
+    assert one.names("log") == [("log/a", 7)] and one.directories("log") == []
     other.delete("log/a")
     assert not one.exists("log/a") and one.names("log") == []
     with pytest.raises(NotInVault):
@@ -309,7 +312,7 @@ def test_a_write_to_s3_ends_before_another_server_may_take_over():
         store, _ = open_store("s3://bucket/vault", {"key": "k", "secret": "s", **given})
         config = store._fs.config_kwargs
         attempts = store._fs.retries * config["retries"]["total_max_attempts"]
-        assert attempts * (store._fs.connect_timeout + store._fs.read_timeout) < STILL_S
+        assert attempts * (store._fs.connect_timeout + store._fs.read_timeout) < LEASE_TIMEOUT_S
         assert not store._fs.dircache.use_listings_cache
         assert config.get("max_pool_connections") == given.get("config_kwargs", {}).get("max_pool_connections")
 
@@ -327,7 +330,7 @@ def test_a_place_that_refuses_the_clock_is_told_as_that(tmp_path, monkeypatch, s
     def refuse(store, path):
         raise PermissionError(said)
 
-    monkeypatch.setattr(FolderStore, "read", refuse)
+    monkeypatch.setattr(DirectoryStore, "read", refuse)
     with pytest.raises(VaultUnavailable, match="clock of this machine may be wrong"):
         vault.label()
 
@@ -350,7 +353,7 @@ def test_all_of_an_object_is_synced_and_its_name_once_it_is_settled(tmp_path, mo
     assert synced_by(vault.put_stored, "log/a", b"entries") == [7, tmp_path / "log"]
     assert synced_by(vault.put_stored, "log/b", b"rows", False) == [4]
     assert synced_by(vault.put_stored, "log/b", b"rows", False) == []
-    assert synced_by(vault.settle, "log") == [tmp_path / "log"]
+    assert synced_by(vault.sync, "log") == [tmp_path / "log"]
     assert synced_by(vault.put, "log/c", b"")[1:] == [tmp_path / "log"]
     assert synced_by(vault.claim, "c", 1)[1:] == [tmp_path]
 
@@ -369,8 +372,8 @@ def test_a_folder_that_cannot_be_removed_is_told_of(tmp_path):
     (tmp_path / "file").touch()
     (tmp_path / "folder").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "folder")
-    store = FolderStore(str(tmp_path))
-    assert store.folders(str(tmp_path)) == ["folder"]
+    store = DirectoryStore(str(tmp_path))
+    assert store.directories(str(tmp_path)) == ["folder"]
     with pytest.raises(NotADirectoryError):
         store.delete_empty(f"{tmp_path}/link")
 
@@ -411,7 +414,7 @@ def test_an_sftp_server_that_cannot_sync_is_used_and_one_that_fails_to_is_not(fa
 
 
 def test_a_vault_on_an_sftp_server_names_the_package_that_it_needs(sftp, options, monkeypatch):
-    monkeypatch.setattr(opening, "find_spec", lambda name: None)
+    monkeypatch.setattr(factory, "find_spec", lambda name: None)
     with pytest.raises(BadSetting, match=r"^Vaults on SFTP servers need the package sshfs"):
         Vault(sftp.url("/vault"), options)
 

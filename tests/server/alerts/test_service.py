@@ -8,14 +8,14 @@ from twisted.internet.defer import fail, succeed
 
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.alarms import Delays
-from rewinddb.server.alerts.messages import Sender
-from rewinddb.server.alerts.sending import NotDelivered, send
-from rewinddb.server.alerts.service import Alerts, LocalBook
-from rewinddb.server.alerts.table import target_document
+from rewinddb.server.alerts.delivery import DeliveryFailed, send
+from rewinddb.server.alerts.messages import AlertSource
+from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.targets_table import target_document
+from tests.backup.service.fake_cluster import FakeCluster
+from tests.backup.service.fake_server import SYSTEM
 from tests.server.alerts.receivers import Web
-from tests.server.backups.members import Members
-from tests.server.backups.world import SYSTEM
 
 TARGETS = SYSTEM.table("alert_targets")
 
@@ -30,7 +30,7 @@ def web():
 @pytest.fixture
 def members(tmp_path, monkeypatch, web):
     """Two members without alarms, and a webhook."""
-    members = Members(tmp_path, monkeypatch, "alpha", "beta")
+    members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta")
     members.leader.ask(r.table_create("t"))
     members.leader.ask(TARGETS.insert({"name": "hook", "url": web.url}))
     yield members
@@ -175,15 +175,17 @@ class OneServer:
         self.start("c1")
 
     def start(self, cluster_id):
-        book = LocalBook(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
+        book = LocalAlertStore(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
         clocks = lambda: self.now_s, lambda: 1000 * self.now_s
-        sender = lambda: Sender("alpha", cluster_id)  # noqa: E731
-        self.alerts = Alerts(book, lambda: self.issues, lambda: self.targets, sender, self.send, *clocks, Delays(0, 0))
+        sender = lambda: AlertSource("alpha", cluster_id)  # noqa: E731
+        self.alerts = AlertService(
+            book, lambda: self.issues, lambda: self.targets, sender, self.send, *clocks, AlertDelays(0, 0)
+        )
 
     def send(self, *arguments):
         try:
             return succeed(self.deliver(*arguments))
-        except NotDelivered as error:
+        except DeliveryFailed as error:
             return fail(error)
 
     def pass_time(self, seconds):
@@ -236,7 +238,7 @@ def test_mail_is_repeated_only_for_a_recipient_that_was_deferred():
     def deliver(target, sender, records):
         recipients.append(target["to"])
         if len(recipients) < 3:
-            error = NotDelivered("450")
+            error = DeliveryFailed("450")
             error.retry_to = ["b@example.com"]
             raise error
 

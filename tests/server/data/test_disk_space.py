@@ -5,7 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
-from rewinddb.server.data.disk_space import MAX_RESERVED_BYTES, Space, disk_of, memtable_bytes, reserved_bytes
+from rewinddb.server.data.disk_space import (
+    MAX_RESERVED_BYTES,
+    DiskSpaceMonitor,
+    disk_usage,
+    memtable_bytes,
+    reserved_bytes,
+)
 
 DISK = 400_000_000
 
@@ -22,23 +28,25 @@ class World:
             wait_for_space=self.wait_for_space,
             drop_spares=lambda: self.calls.append("no spares"),
         )
-        flushing = SimpleNamespace(
+        flusher = SimpleNamespace(
             policy=SimpleNamespace(every_bytes=0),
             release=lambda: self.calls.append("release"),
-            hurry=lambda applied: self.calls.append("flush"),
+            flush_early=lambda applied: self.calls.append("flush"),
         )
         self.node = SimpleNamespace(
-            flushing=flushing,
+            flusher=flusher,
             applied_index=7,
             core=SimpleNamespace(raft_term=3),
-            give_up_waiting=lambda term, why: self.calls.append(("give up", term)),
+            fail_waiters=lambda term, why: self.calls.append(("give up", term)),
         )
         self.replica = SimpleNamespace(shortage="", may_delete=True)
         self.is_gone, self.fatal = False, []
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply)
         folder = SimpleNamespace(path="/data", check=self.check)
         self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
-        self.space = Space(folder, self.store, machine, self.history, self.fatal.append, lambda path: (self.free, DISK))
+        self.space = DiskSpaceMonitor(
+            folder, self.store, machine, self.history, self.fatal.append, lambda path: (self.free, DISK)
+        )
         self.machine = self.space.machine
         self.error = None
         self.space.begin(self.node, self.replica)
@@ -47,9 +55,9 @@ class World:
         if self.is_gone:
             raise FolderGone("/data is gone")
 
-    def wait_for_space(self, gives_way):
+    def wait_for_space(self, should_yield):
         self.calls.append("patient")
-        self.gives_way = gives_way
+        self.should_yield = should_yield
 
     def apply(self, entries):
         if self.error is not None:
@@ -101,7 +109,7 @@ def test_the_log_may_have_half_of_what_it_has_and_what_is_free():
     assert world.space.log_limit() == 150_000_000
     world.tick(40_000_001)
     assert world.calls == ["release"]
-    assert world.node.flushing.policy.every_bytes == 140_000_001 // 16
+    assert world.node.flusher.policy.every_bytes == 140_000_001 // 16
 
 
 def test_a_full_disk_is_a_stall_for_rows_once_the_server_is_up():
@@ -115,7 +123,7 @@ def test_a_full_disk_is_a_stall_for_rows_once_the_server_is_up():
     world.machine.apply([])
     world.tick(100_000_000)
     assert world.replica.shortage == ""
-    world.machine.is_patient, world.error = False, NoSpace("No space left on device")
+    world.machine.is_retry_enabled, world.error = False, NoSpace("No space left on device")
     with pytest.raises(NoSpace):
         world.machine.apply([])
 
@@ -134,9 +142,9 @@ def test_the_log_leaves_free_space_to_the_rows_as_long_as_they_wait_for_it():
         with pytest.raises(Overloaded):
             world.machine.apply([])
         world.tick(100_000_000)
-        assert world.gives_way()
+        assert world.should_yield()
     world.tick(100_000_000)  # a snapshot came, and nobody applies these rows any more
-    assert not world.gives_way() and world.replica.shortage == ""
+    assert not world.should_yield() and world.replica.shortage == ""
 
 
 def test_a_storage_engine_that_does_not_write_although_there_is_space_ends_the_server():
@@ -152,7 +160,7 @@ def test_a_storage_engine_that_does_not_write_although_there_is_space_ends_the_s
 
 
 def test_a_memtable_is_not_larger_than_what_is_kept_free(tmp_path, monkeypatch):
-    assert memtable_bytes(tmp_path) == reserved_bytes(disk_of(tmp_path)[1])
+    assert memtable_bytes(tmp_path) == reserved_bytes(disk_usage(tmp_path)[1])
     for blocks, expected in ((60_000, 6_144_000), (1 << 30, MAX_RESERVED_BYTES), (0, MAX_RESERVED_BYTES)):
         disk = SimpleNamespace(f_bavail=blocks, f_blocks=blocks, f_frsize=1024)
         monkeypatch.setattr("os.statvfs", lambda folder, disk=disk: disk)

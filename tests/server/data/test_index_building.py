@@ -2,7 +2,7 @@
 
 from twisted.internet.task import Clock
 
-from rewinddb.server.data.index_building import IndexBuilding
+from rewinddb.server.data.index_building import IndexBuildScheduler
 
 
 def no_failure(error):
@@ -21,7 +21,7 @@ class Work:
 
 def test_it_works_slice_by_slice_with_others_in_between():
     clock, work = Clock(), Work(3)
-    building = IndexBuilding(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
     building.wake()
     seen = []
@@ -34,7 +34,7 @@ def test_it_works_slice_by_slice_with_others_in_between():
 
 def test_it_wakes_again_for_new_work():
     clock, work = Clock(), Work(1)
-    building = IndexBuilding(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
     clock.advance(0)
     work.slices = 3
@@ -46,7 +46,7 @@ def test_it_wakes_again_for_new_work():
 
 def test_stopped_it_stays_stopped():
     clock, work = Clock(), Work(3)
-    building = IndexBuilding(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
     building.stop()
     building.wake()
@@ -58,7 +58,7 @@ def test_stopped_it_stays_stopped():
 def test_a_failure_is_told_and_nothing_more_is_built():
     clock, work, failures = Clock(), Work(3), []
     work.build_step = lambda: 1 / 0
-    building = IndexBuilding(work, clock, failures.append)
+    building = IndexBuildScheduler(work, clock, failures.append)
     building.wake()
     clock.advance(0)
     assert [type(failure) for failure in failures] == [ZeroDivisionError]

@@ -4,17 +4,17 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.server.data.read_only import ReadOnly
+from rewinddb.server.data.read_only import WriteRestrictions
 
 
 def test_only_the_keeper_changes_what_is_kept():
-    read_only = ReadOnly()
-    read_only.why = {7: "a copy", "uuid": "holds copies"}
+    read_only = WriteRestrictions()
+    read_only.reasons = {7: "a copy", "uuid": "holds copies"}
     for effect in ((PUT_ROW, 7, b"k", b"{}"), (DELETE_ROW, 7, b"k"), (int(Kind.DROP_DATABASE), "uuid")):
         for fiber in (None, "another"):
             with pytest.raises(ReqlOpFailedError, match="cop"):
                 read_only.check([(PUT_ROW, 8, b"k", b"{}"), effect], fiber)
-        read_only.keeper = "keeper"
+        read_only.exempt_fiber = "keeper"
         read_only.check([effect], "keeper")
-        read_only.keeper = None
+        read_only.exempt_fiber = None
     read_only.check([(PUT_ROW, 8, b"k", b"{}"), (int(Kind.PUT_SYSTEM), "users", "uuid", {})], None)

@@ -4,9 +4,9 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored
 from rewinddb.model.errors import Overloaded
-from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryName, WritingQuery
+from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryId, WritingQuery
 from rewinddb.model.packed_rows import pack_rows
-from tests.server.data.replica_world import Run, create, make_world
+from tests.server.data.replica_fakes import Run, create, make_fake_replica
 
 ANNA, BOB = Origin("anna", "10.0.0.1", "insert"), Origin("bob", "::1", "delete")
 
@@ -21,7 +21,7 @@ def put(key):
 
 @pytest.fixture
 def world():
-    return make_world()
+    return make_fake_replica()
 
 
 def told(log):
@@ -102,8 +102,8 @@ def test_packed_rows_take_no_mark_which_readers_would_refuse(world):
     restore = query(ANNA)
     Run(replica.commit_later, [packed], restore, None)
     assert decode_stored(log.entries[0]).effects == [packed]
-    assert (restore.entry, restore.place) == (1, 0)
+    assert (restore.entry, restore.position) == (1, 0)
 
 
 def test_the_name_of_a_range_is_that_of_its_entries():
-    assert str(QueryName(5, 1, 9)) == "5.1..9"
+    assert str(QueryId(5, 1, 9)) == "5.1..9"

@@ -7,13 +7,22 @@ from hypothesis import strategies as st
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, decode, decode_stored, with_rows
 from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.server.data.replica import SOFT_WAITING_BYTES, Replica
-from tests.server.data.replica_world import ROW, Head, NoRows, Run, SlowLog, Switching, create, make_world
+from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica
+from tests.server.data.replica_fakes import (
+    ROW,
+    FakeFibers,
+    FakePendingWrites,
+    NoRows,
+    Run,
+    SlowLog,
+    create,
+    make_fake_replica,
+)
 
 
 @pytest.fixture
 def world():
-    return make_world()
+    return make_fake_replica()
 
 
 def test_a_hard_write_waits_until_it_is_applied(world):
@@ -47,7 +56,7 @@ def test_the_end_of_a_commit_can_be_waited_for_later(world):
 
 
 def test_what_is_at_hand_goes_to_who_applies_it_and_not_into_the_log():
-    rows, pending, fibers = NoRows(), Head(), Switching()
+    rows, pending, fibers = NoRows(), FakePendingWrites(), FakeFibers()
     proposed = []
     log = SlowLog(rows.catalog, fibers)
     replica = Replica(log, rows, pending, fibers, lambda: 1000, on_proposed=lambda *what: proposed.append(what))
@@ -79,7 +88,7 @@ def test_a_soft_write_promises_nothing_until_too_much_waits_for_the_disk(world):
     assert not reader.ended
     log.apply()
     assert reader.ended
-    assert replica.promise([(PUT_ROW, 1, b"k", bytes(SOFT_WAITING_BYTES))], "soft") is not None
+    assert replica.promise([(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft") is not None
 
 
 def test_a_soft_write_that_feeds_are_told_of_is_answered_after_them(world):
@@ -122,7 +131,7 @@ def test_an_outdated_read_of_one_row_waits_for_its_soft_write_alone(world):
 
 def test_soft_writes_wait_when_too_much_waits_for_the_disk(world):
     log, _, replica = world
-    big = [(PUT_ROW, 1, b"k", bytes(SOFT_WAITING_BYTES))]
+    big = [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))]
     waiting = Run(replica.commit, big, "soft")
     assert not waiting.ended
     log.apply()
@@ -165,7 +174,7 @@ def test_a_get_waits_for_no_soft_write_after_that_of_its_row(world):
 
 def test_with_leadership_everything_in_flight_is_forgotten(world):
     _, pending, replica = world
-    Run(replica.commit, [(PUT_ROW, 1, b"k", bytes(SOFT_WAITING_BYTES))], "soft")
+    Run(replica.commit, [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft")
     replica.drop()
     assert pending.staged == []
     assert Run(replica.commit, ROW, "soft").ended
@@ -215,7 +224,7 @@ def test_numbers_are_unused_and_differ(world):
 
 @given(st.lists(st.booleans(), max_size=8))
 def test_a_query_that_ends_early_never_keeps_its_turn(killed):
-    log, _, replica = make_world()
+    log, _, replica = make_fake_replica()
     queries = [Run(replica.change_catalog, create(f"d{n}")) for n in range(len(killed))]
     for query, is_killed in zip(queries, killed, strict=True):
         if is_killed and not query.ended:
@@ -275,9 +284,9 @@ def test_a_leader_that_is_leaving_takes_writes_of_those_only_who_have_begun(worl
     assert isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
     assert isinstance(Run(replica.change_catalog, create("d")).result, NotLeader)
     assert replica.writers == {amid}
-    assert replica.is_amid_writes
+    assert replica.has_active_writers
     amid.item = None  # its query has ended
-    assert not replica.is_amid_writes
+    assert not replica.has_active_writers
     replica.is_leaving = False
     assert not isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
 

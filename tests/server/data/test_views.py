@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.server.data.views import IDLE_S, MAX_VIEWS, Views
+from rewinddb.server.data.views import MAX_VIEWS, VIEW_IDLE_TIMEOUT_S, Views
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 
@@ -78,7 +78,7 @@ def test_an_idle_view_is_let_go_and_a_used_one_stays(views, now):
     views.open("used", "ann")
     views.open("idle", "ann")
     data = views.data("used")
-    now.s += IDLE_S
+    now.s += VIEW_IDLE_TIMEOUT_S
     data.scan_rows(1, None, None, 10)
     now.s += 1
     views.drop_idle()

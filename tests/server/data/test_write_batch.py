@@ -5,12 +5,12 @@ import pytest
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
 from rewinddb.server.data.write_batch import MAX_BYTES, MAX_ROWS
-from tests.server.data.replica_world import ROW, Run, create, make_world
+from tests.server.data.replica_fakes import ROW, Run, create, make_fake_replica
 
 
 @pytest.fixture
 def world():
-    return make_world()
+    return make_fake_replica()
 
 
 def put(key, row=b"{}"):
@@ -170,7 +170,7 @@ def test_an_entry_that_is_full_does_not_wait_for_the_turn(world, row, count):
 def test_while_the_lead_is_handed_over_each_write_is_refused_by_itself(world):
     log, pending, replica = world
     log.fibers.current = "fiber"
-    log.takes_proposals = False
+    log.accepts_proposals = False
     log.refusal = NotLeader("handed over")
     query = Run(replica.commit, ROW, "hard")
     assert query.result is log.refusal

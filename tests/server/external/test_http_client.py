@@ -11,8 +11,8 @@ import pytest
 from twisted.internet import reactor
 from twisted.internet.defer import CancelledError
 
-from rewinddb.proxy.reql.web import Login, WebFailure, WebRequest
-from rewinddb.server.external.http_client import Exchange, HttpClient, is_public
+from rewinddb.reql.http_interface import HttpCredentials, HttpFailure, HttpRequest
+from rewinddb.server.external.http_client import HttpClient, HttpExchange, is_public
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -81,8 +81,8 @@ def clients():
 
 def fetch(client, method, url, **more):
     """The Deferred behind `HttpClient.fetch`."""
-    request = WebRequest(method, url, **more)
-    return client._submit(Exchange(request, client._private_addresses, client._max_bytes, client._agent), "admin")
+    request = HttpRequest(method, url, **more)
+    return client._submit(HttpExchange(request, client._private_addresses, client._max_bytes, client._agent), "admin")
 
 
 @pytest.mark.parametrize(
@@ -106,12 +106,14 @@ async def test_methods(clients, site, method, body, echo):
 
 async def test_headers_logins_and_cookies(clients, site):
     client = clients()
-    first = await fetch(client, "PUT", f"{site}/secret", body=b"data", header=["X: 1"], login=Login("digest", "u", "p"))
+    first = await fetch(
+        client, "PUT", f"{site}/secret", body=b"data", header=["X: 1"], login=HttpCredentials("digest", "u", "p")
+    )
     echo = json.loads(first.body)
     assert (echo["login"], echo["X"], echo["body"]) == ("Digest", "1", "data")
     assert ("Set-Cookie", "a=b") in first.header
     assert "WWW-Authenticate" not in dict(first.header)
-    second = await fetch(client, "GET", f"{site}/echo", cookies=first.cookies, login=Login("basic", "u", "p"))
+    second = await fetch(client, "GET", f"{site}/echo", cookies=first.cookies, login=HttpCredentials("basic", "u", "p"))
     assert json.loads(second.body) | {"body": ""} == {"method": "GET", "body": "", "login": "Basic", "Cookie": "a=b"}
     assert (await fetch(client, "HEAD", f"{site}/echo")).body == b""
 
@@ -120,9 +122,9 @@ async def test_redirects(clients, site):
     client = clients()
     assert json.loads((await fetch(client, "GET", f"{site}/redirect/echo")).body)["method"] == "GET"
     assert (await fetch(client, "GET", f"{site}/redirect/echo", redirects=0)).status == 302
-    with pytest.raises(WebFailure, match="Number of redirects hit maximum amount"):
+    with pytest.raises(HttpFailure, match="Number of redirects hit maximum amount"):
         await fetch(client, "GET", f"{site}/redirect/redirect/redirect/echo", redirects=2)
-    with pytest.raises(WebFailure, match="Unsupported protocol"):
+    with pytest.raises(HttpFailure, match="Unsupported protocol"):
         await fetch(client, "GET", f"{site}/redirect/file:///etc/passwd")
 
 
@@ -135,7 +137,7 @@ async def test_what_may_pass_is_tried_again(clients, site):
     Handler.failures = 1
     response = await fetch(clients(), "PUT", f"{site}/shaky", attempts=2, body=b"payload")
     assert json.loads(response.body)["body"] == "payload"
-    with pytest.raises(WebFailure, match="no attempts allowed"):
+    with pytest.raises(HttpFailure, match="no attempts allowed"):
         await fetch(clients(), "GET", f"{site}/shaky", attempts=0)
 
 
@@ -150,7 +152,7 @@ async def test_what_may_pass_is_tried_again(clients, site):
     ],
 )
 async def test_failures(clients, url, message):
-    with pytest.raises(WebFailure) as caught:
+    with pytest.raises(HttpFailure) as caught:
         await fetch(clients(), "GET", url, attempts=2)
     assert caught.value.message == message
 
@@ -158,13 +160,13 @@ async def test_failures(clients, url, message):
 async def test_a_long_response_is_refused(clients, site):
     client = clients(max_bytes=1000)
     assert len((await fetch(client, "GET", f"{site}/big/1000")).body) == 1000
-    with pytest.raises(WebFailure, match="longer than 1000 bytes"):
+    with pytest.raises(HttpFailure, match="longer than 1000 bytes"):
         await fetch(client, "GET", f"{site}/big/1001")
 
 
 async def test_it_ends_in_time_and_when_its_query_is_gone(clients, site):
     client = clients()
-    with pytest.raises(WebFailure, match=r"timed out after 0\.050 seconds") as caught:
+    with pytest.raises(HttpFailure, match=r"timed out after 0\.050 seconds") as caught:
         await fetch(client, "GET", f"{site}/slow", timeout_ms=50)
     assert not caught.value.in_time
     running = fetch(client, "GET", f"{site}/slow")
@@ -176,7 +178,7 @@ async def test_it_ends_in_time_and_when_its_query_is_gone(clients, site):
 async def test_addresses_that_are_not_public_are_not_reached(clients, site):
     client = clients(private=False)
     for url in (site, site.replace("127.0.0.1", "localhost"), site.replace("127.0.0.1", "[::ffff:127.0.0.1]")):
-        with pytest.raises(WebFailure, match="is not a public address"):
+        with pytest.raises(HttpFailure, match="is not a public address"):
             await fetch(client, "GET", url)
 
 

@@ -74,13 +74,13 @@ async def test_a_query_that_is_gone_kills_its_script(engines):
 async def test_a_query_that_is_gone_while_its_worker_starts_leaves_no_script(engines, monkeypatch):
     starting, go = Event(), Event()
 
-    class SlowWorker(javascript.Worker):
+    class SlowWorker(javascript.JavascriptWorker):
         def __init__(self):
             super().__init__()
             starting.set()
             go.wait()
 
-    monkeypatch.setattr(javascript, "Worker", SlowWorker)
+    monkeypatch.setattr(javascript, "JavascriptWorker", SlowWorker)
     running = ask(engines, "while (true) {}", limit_ms=3_600_000)
     starting.wait()
     running.cancel()

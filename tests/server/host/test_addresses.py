@@ -6,12 +6,12 @@ import socket
 
 import pytest
 
-from rewinddb.server.host.addresses import reached_at
+from rewinddb.server.host.addresses import reachable_addresses
 
 
 def test_a_port_that_is_bound_to_one_address_is_found_there() -> None:
-    assert reached_at("10.1.2.3") == ("10.1.2.3",)
-    assert reached_at("localhost") == ("localhost", "127.0.0.1")
+    assert reachable_addresses("10.1.2.3") == ("10.1.2.3",)
+    assert reachable_addresses("localhost") == ("localhost", "127.0.0.1")
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", ""])
@@ -20,6 +20,6 @@ def test_a_port_that_is_bound_to_all_is_found_everywhere(address: str, monkeypat
         raise AssertionError("nothing is to be resolved")
 
     monkeypatch.setattr(socket, "getaddrinfo", refuse)
-    found = reached_at(address)
+    found = reachable_addresses(address)
     assert found[:2] == (socket.gethostname(), "127.0.0.1")
     assert len(set(found)) == len(found)

@@ -6,22 +6,22 @@ from threading import Thread
 
 from twisted.internet.task import Clock
 
-from rewinddb.server.host.cpu_slice import LONG_S, SHORT_S, USUAL_S, Slices, set_slice
+from rewinddb.server.host.cpu_slice import DEFAULT_S, LONG_S, SHORT_S, TimeSliceTuner, set_slice
 
 
 def test_a_thread_answers_soon_while_it_mostly_waits_and_gives_way_during_scans():
     clock, worked, used = Clock(), [0.0], []
-    slices = Slices(clock.seconds, lambda: worked[0], used.append)
+    slices = TimeSliceTuner(clock.seconds, lambda: worked[0], used.append)
     for work_s in (0.1, 0.2, 0.9, 0.9, 0.1):
         clock.advance(1)
         worked[0] += work_s
-        slices.look()
-    assert used == [SHORT_S, USUAL_S, SHORT_S]
+        slices.update()
+    assert used == [SHORT_S, DEFAULT_S, SHORT_S]
     with slices.scanning(), slices.scanning():
         clock.advance(1)
         worked[0] += 1
-        slices.look()
-    assert used[3:] == [LONG_S, USUAL_S]
+        slices.update()
+    assert used[3:] == [LONG_S, DEFAULT_S]
 
 
 def test_the_system_takes_the_slice_of_one_thread():

@@ -5,17 +5,17 @@ import subprocess
 import sys
 import threading
 
-from rewinddb.server.host.cpu_wait import waited_s
+from rewinddb.server.host.cpu_wait import cpu_wait_s
 
 
 def test_it_is_told_in_seconds(tmp_path):
     schedstat = tmp_path / "schedstat"
     schedstat.write_text("8123077183 1500000000 24839\n")
-    assert waited_s(schedstat) == 1.5
+    assert cpu_wait_s(schedstat) == 1.5
 
 
 def test_without_it_no_thread_ever_waited(tmp_path):
-    assert waited_s(tmp_path / "none") == 0.0
+    assert cpu_wait_s(tmp_path / "none") == 0.0
 
 
 def test_it_grows_while_another_process_has_the_processor():
@@ -25,10 +25,10 @@ def test_it_grows_while_another_process_has_the_processor():
 
     def compete():
         os.sched_setaffinity(0, [processor])  # of this thread alone
-        before = waited_s()
-        while waited_s() < before + 0.02:  # else the test's time runs out
+        before = cpu_wait_s()
+        while cpu_wait_s() < before + 0.02:  # else the test's time runs out
             pass
-        waits.append(waited_s() - before)
+        waits.append(cpu_wait_s() - before)
 
     with subprocess.Popen([sys.executable, "-c", busy], stdout=subprocess.PIPE) as other:
         try:

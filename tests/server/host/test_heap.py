@@ -6,13 +6,13 @@ import sys
 
 import pytest
 
-from rewinddb.server.host.heap import BUSY_REST_S, CHANGED_BYTES, MUCH_BYTES, FreeMemory
+from rewinddb.server.host.heap import BUSY_GROWTH_BYTES, BUSY_INTERVAL_S, CHANGED_BYTES, HeapTrimmer
 
 THREADS = """
 import ctypes, threading
-from rewinddb.server.host.heap import share_one_heap
+from rewinddb.server.host.heap import limit_malloc_arenas
 
-is_shared = share_one_heap()
+is_shared = limit_malloc_arenas()
 libc = ctypes.CDLL(None)
 threads = [threading.Thread(target=lambda: libc.malloc(5000)) for _ in range(8)]
 for thread in threads:
@@ -31,12 +31,12 @@ def test_all_threads_share_one_heap_where_there_may_be_several():
 
 PIECES = """
 from pathlib import Path
-from rewinddb.server.host.heap import release_free_memory, share_one_heap
+from rewinddb.server.host.heap import release_free_memory, limit_malloc_arenas
 
 def resident():
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096
 
-share_one_heap()
+limit_malloc_arenas()
 pieces = [bytes(1000) for _ in range(50_000)]
 last = bytes(1000)
 pieces.clear()
@@ -55,10 +55,10 @@ class Process:
     """A process on a clock that the test holds. What is free stays with it until `release`."""
 
     def __init__(self):
-        self.now_s = self.worked_s = 0.0
+        self.now_s = self.cpu_time_s = 0.0
         self.used = self.free = 0
         self.released = []
-        self.memory = FreeMemory(lambda: self.used, lambda: self.now_s, lambda: self.worked_s, self.release)
+        self.memory = HeapTrimmer(lambda: self.used, lambda: self.now_s, lambda: self.cpu_time_s, self.release)
 
     def release(self):
         self.used -= self.free
@@ -67,7 +67,7 @@ class Process:
 
     def second(self, work_s=0.0):
         self.now_s += 1
-        self.worked_s += work_s
+        self.cpu_time_s += work_s
         self.memory.tick()
 
 
@@ -97,11 +97,11 @@ def test_what_queries_free_after_that_is_given_back_too(process):
 
 
 def test_a_load_that_does_not_end_gives_back_now_and_then(process):
-    for _ in range(int(3 * BUSY_REST_S)):
-        process.used += MUCH_BYTES // 10
+    for _ in range(int(3 * BUSY_INTERVAL_S)):
+        process.used += BUSY_GROWTH_BYTES // 10
         process.free = process.used
         process.second(0.9)
-    assert process.released == [BUSY_REST_S, 2 * BUSY_REST_S, 3 * BUSY_REST_S]
+    assert process.released == [BUSY_INTERVAL_S, 2 * BUSY_INTERVAL_S, 3 * BUSY_INTERVAL_S]
 
 
 def test_an_idle_server_is_left_alone(process):

@@ -3,30 +3,30 @@
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.server.host.loop_lag import EVERY_S, RESTING_EVERY_S, LoopLag
+from rewinddb.server.host.loop_lag import BUSY_INTERVAL_S, IDLE_INTERVAL_S, LoopLag
 
 
 class Late(Clock):
     """A reactor that can be kept from its timers, and its thread's use of the processor."""
 
-    worked_s = 0.0
+    cpu_time_s = 0.0
 
     def stall(self, seconds):
         self.rightNow += seconds
-        self.worked_s += seconds
+        self.cpu_time_s += seconds
         self.advance(0)
 
     def work(self, seconds, share):
         """Short turns that take so much of the processor."""
-        for _ in range(round(seconds / EVERY_S)):
-            self.worked_s += EVERY_S * share
-            self.advance(EVERY_S)
+        for _ in range(round(seconds / BUSY_INTERVAL_S)):
+            self.cpu_time_s += BUSY_INTERVAL_S * share
+            self.advance(BUSY_INTERVAL_S)
 
     def looks_in(self, seconds, share):
         """How often the meter looks."""
         seen, before = 0, list(self.getDelayedCalls())
-        for _ in range(round(seconds / EVERY_S)):
-            self.work(EVERY_S, share)
+        for _ in range(round(seconds / BUSY_INTERVAL_S)):
+            self.work(BUSY_INTERVAL_S, share)
             after = list(self.getDelayedCalls())
             seen, before = seen + (after != before), after
         return seen
@@ -34,7 +34,7 @@ class Late(Clock):
 
 def test_a_meter_looks_often_only_while_the_thread_is_busy():
     clock = Late()
-    meter = LoopLag(clock, lambda: clock.worked_s)
+    meter = LoopLag(clock, lambda: clock.cpu_time_s)
     meter.start()
     clock.work(1, 0.02)
     assert 9 <= clock.looks_in(1, 0.02) <= 11
@@ -48,14 +48,14 @@ def test_a_meter_looks_often_only_while_the_thread_is_busy():
 @pytest.mark.parametrize("into_the_rest_s", [0.0, 0.03, 0.06])
 def test_a_stall_out_of_a_rest_is_as_long_as_the_thread_worked(into_the_rest_s):
     clock = Late()
-    meter = LoopLag(clock, lambda: clock.worked_s)
+    meter = LoopLag(clock, lambda: clock.cpu_time_s)
     meter.start()
     clock.work(1, 0.0)
-    while clock.getDelayedCalls()[0].getTime() - clock.seconds() > RESTING_EVERY_S - into_the_rest_s:
-        clock.work(EVERY_S, 0.0)
+    while clock.getDelayedCalls()[0].getTime() - clock.seconds() > IDLE_INTERVAL_S - into_the_rest_s:
+        clock.work(BUSY_INTERVAL_S, 0.0)
     clock.stall(0.15)
     assert meter.longest_ms() == pytest.approx(150, abs=2)
-    assert meter.too_long == 1
+    assert meter.long_stall_count == 1
     meter.stop()
 
 
@@ -63,17 +63,17 @@ def test_the_longest_stall_of_the_last_minute_is_told():
     clock = Late()
     meter = LoopLag(clock, lambda: clock.seconds())
     meter.start()
-    clock.pump([EVERY_S] * int(2 / EVERY_S))
+    clock.pump([BUSY_INTERVAL_S] * int(2 / BUSY_INTERVAL_S))
     assert meter.longest_ms() < 1
     clock.stall(0.3)
-    clock.pump([EVERY_S] * int(2 / EVERY_S))
+    clock.pump([BUSY_INTERVAL_S] * int(2 / BUSY_INTERVAL_S))
     clock.stall(0.12)
-    clock.pump([EVERY_S] * int(2 / EVERY_S))
+    clock.pump([BUSY_INTERVAL_S] * int(2 / BUSY_INTERVAL_S))
     assert 240 < meter.longest_ms() < 310
-    clock.pump([EVERY_S] * int(57 / EVERY_S))
+    clock.pump([BUSY_INTERVAL_S] * int(57 / BUSY_INTERVAL_S))
     assert 60 < meter.longest_ms() < 130
-    clock.pump([EVERY_S] * int(5 / EVERY_S))
+    clock.pump([BUSY_INTERVAL_S] * int(5 / BUSY_INTERVAL_S))
     assert meter.longest_ms() < 1
-    assert meter.too_long == 2
+    assert meter.long_stall_count == 2
     meter.stop()
     assert not clock.getDelayedCalls()

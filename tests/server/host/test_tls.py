@@ -5,7 +5,7 @@ import datetime
 import pytest
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.server.host.tls import certificate, certificate_issues, reload_certificates
+from rewinddb.server.host.tls import certificate_issues, load_certificate, reload_certificates
 from tests import pem
 
 
@@ -21,7 +21,7 @@ def files(tmp_path_factory):
 
 
 def test_without_a_certificate_there_is_no_tls():
-    assert certificate("", "", "") is None
+    assert load_certificate("", "", "") is None
 
 
 @pytest.mark.parametrize(
@@ -34,17 +34,17 @@ def test_without_a_certificate_there_is_no_tls():
 )
 def test_half_of_the_settings_is_not_taken_for_none(given, missing):
     with pytest.raises(BadSetting, match=rf"tls\.{missing}: found nothing beside server"):
-        certificate(*given)
+        load_certificate(*given)
 
 
 def test_a_certificate_and_its_key(files):
-    options = certificate(str(files / "server.pem"), str(files / "server.key"), "")
+    options = load_certificate(str(files / "server.pem"), str(files / "server.key"), "")
     assert options.getContext() is not None
     assert options.verify is False
 
 
 def test_with_a_ca_peers_have_to_show_a_certificate(files):
-    options = certificate(str(files / "server.pem"), str(files / "server.key"), str(files / "server.pem"))
+    options = load_certificate(str(files / "server.pem"), str(files / "server.key"), str(files / "server.pem"))
     assert options.verify is True
 
 
@@ -61,7 +61,7 @@ def test_with_a_ca_peers_have_to_show_a_certificate(files):
 )
 def test_a_file_that_cannot_be_used_is_named(files, names, blamed):
     with pytest.raises(BadSetting, match=blamed):
-        certificate(*(str(files / name) if name else "" for name in names))
+        load_certificate(*(str(files / name) if name else "" for name in names))
 
 
 def issues(folder, **options):
@@ -70,7 +70,7 @@ def issues(folder, **options):
 
 def test_a_certificate_that_cannot_be_used_after_a_reload_is_an_issue_until_it_can(tmp_path):
     certificate_file, key_file = pem.make(tmp_path)
-    options = certificate(str(certificate_file), str(key_file), "")
+    options = load_certificate(str(certificate_file), str(key_file), "")
     shown = options.certificate
     assert issues(tmp_path) == []
     pem.make(tmp_path, "other")[1].rename(key_file)
@@ -85,7 +85,7 @@ def test_a_certificate_that_cannot_be_used_after_a_reload_is_an_issue_until_it_c
 
 def test_a_certificate_is_an_issue_before_and_after_it_expires(tmp_path):
     until = datetime.datetime(2026, 6, 30, tzinfo=datetime.UTC)
-    options = certificate(*map(str, pem.make(tmp_path, until=until)), "")
+    options = load_certificate(*map(str, pem.make(tmp_path, until=until)), "")
     day_s = 86_400
     assert options.expires_s == until.timestamp()
     assert issues(tmp_path, now_s=until.timestamp() - 20 * day_s) == []
@@ -96,7 +96,7 @@ def test_a_certificate_is_an_issue_before_and_after_it_expires(tmp_path):
 def test_between_servers_a_certificate_of_another_authority_does_not_replace_one_that_fits(tmp_path):
     ca, ca_key = pem.authority(tmp_path)
     certificate_file, key_file = pem.signed(tmp_path, ca, ca_key, "member")
-    options = certificate(str(certificate_file), str(key_file), str(ca), is_mutual=True)
+    options = load_certificate(str(certificate_file), str(key_file), str(ca), is_mutual=True)
     assert issues(tmp_path) == []
     other, other_key = pem.authority(tmp_path, "other")
     pem.signed(tmp_path, other, other_key, "member")

@@ -15,8 +15,8 @@ from rewinddb.server.host.log_output import reopen
 from rewinddb.server.monitoring.audit_log import AuditFile, AuditLog
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.storage.machine import Machine
-from tests.proxy.reql.conftest import SmallWorld
-from tests.proxy.reql.recorded import RecordedLog
+from tests.reql.conftest import SmallWorld
+from tests.reql.recording_log import RecordingLog
 
 CLUSTER = "c1"
 USERS = r.db("rethinkdb").table("users")
@@ -27,7 +27,7 @@ class Audited:
 
     def __init__(self, file: Path, cluster_id: str = CLUSTER) -> None:
         self.file = file
-        self.log = RecordedLog()
+        self.log = RecordingLog()
         self.world = SmallWorld(self.log.machine, self.log)
         self.due: list[Any] = []
         self.audit = self.listen(self.log.machine, cluster_id)
@@ -88,7 +88,7 @@ def test_what_is_not_in_the_catalog_is_noted_all_the_same(audited: Audited) -> N
             rows[change.key] = change.new
         return change.new
 
-    copies = SystemTable("copies", lambda env, form: list(rows.values()), write=write, key="name", is_noted=True)
+    copies = SystemTable("copies", lambda env, form: list(rows.values()), write=write, key="name", is_audited=True)
     audited.world.system.add(copies)
     table = r.db("rethinkdb").table("copies")
     for query in (table.insert({"name": "try"}), table.get("try").update({"a": 1}), table.get("try").delete()):

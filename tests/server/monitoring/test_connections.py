@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.server.monitoring.connections import connections_table
-from tests.proxy.reql.conftest import SmallWorld
+from tests.reql.conftest import SmallWorld
 
 CONNECTIONS = r.db("rethinkdb").table("connections")
 

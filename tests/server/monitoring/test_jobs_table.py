@@ -11,8 +11,8 @@ from rethinkdb import r
 
 from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.proxy.clients import RunningQuery
-from rewinddb.server.monitoring.jobs_table import MAX_QUERY_BYTES, Jobs, query_text
-from tests.proxy.reql.conftest import SmallWorld
+from rewinddb.server.monitoring.jobs_table import MAX_QUERY_BYTES, JobsTable, query_text
+from tests.reql.conftest import SmallWorld
 
 JOBS = r.db("rethinkdb").table("jobs")
 IDS = [f"00000000-0000-4000-8000-00000000000{at}" for at in range(3)]
@@ -45,14 +45,14 @@ class Workshop(SmallWorld):
         self.queries = Queries()
         self.sizes: dict[str, int] = {}
         self.passed_s = 100.0
-        self.jobs = Jobs(self.system, [self.queries], lambda: self.sizes, lambda: self.passed_s)
-        self.system.add(self.jobs.declared())
+        self.jobs = JobsTable(self.system, [self.queries], lambda: self.sizes, lambda: self.passed_s)
+        self.system.add(self.jobs.definition())
 
     def start(self, query: Any, **optargs: Any) -> Any:
         """As always, but indexes are built only when a test says so."""
         from rethinkdb.ast import ReQLEncoder
 
-        from rewinddb.proxy.answers import QueryContext
+        from rewinddb.reql.responses import QueryContext
 
         body = ReQLEncoder().encode([1, query, optargs]).encode()
         context = QueryContext(self.user, ("127.0.0.1", 0), 1, self.fibers)
@@ -112,7 +112,7 @@ def test_others_see_and_end_their_own_queries_only(world: Workshop) -> None:
 
 def test_an_index_under_construction_is_a_job_until_it_is_ready(world: Workshop) -> None:
     world.make_table("t", [{"id": at, "a": at} for at in range(10)])
-    world.machine.on_catalog = lambda effect: world.jobs.index_began(effect[2]) if effect[0] == 30 else None
+    world.machine.on_catalog = lambda effect: world.jobs.index_build_started(effect[2]) if effect[0] == 30 else None
     world.run(r.table("t").index_create("a"))
     world.passed_s += 7
     job = world.run(JOBS.filter({"type": "index_construction"}).nth(0))

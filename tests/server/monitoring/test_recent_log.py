@@ -12,11 +12,17 @@ import msgspec
 import pytest
 from rethinkdb import r
 
-from rewinddb.server.monitoring.issues import Issues, log_write_issues
-from rewinddb.server.monitoring.recent_log import MAX_LINE_CHARACTERS, MAX_LINES, RecentLog, logs_table, time_text
+from rewinddb.server.monitoring.issues import IssueRegistry, log_write_issues
+from rewinddb.server.monitoring.recent_log import (
+    MAX_LINE_CHARACTERS,
+    MAX_LINES,
+    RecentLog,
+    format_timestamp,
+    logs_table,
+)
 from rewinddb.server.system_tables import SystemTables
-from rewinddb.server.system_tables.site import Server
-from tests.proxy.reql.conftest import SmallWorld
+from rewinddb.server.system_tables.server_info import ClusterServer
+from tests.reql.conftest import SmallWorld
 
 LOGS = r.db("rethinkdb").table("logs")
 ISSUES = r.db("rethinkdb").table("current_issues")
@@ -56,10 +62,10 @@ def recent(tape: Tape) -> Iterator[RecentLog]:
 @pytest.fixture
 def world(recent: RecentLog) -> SmallWorld:
     world = SmallWorld()
-    issues = Issues()
+    issues = IssueRegistry()
     errors = lambda: {} if recent.write_error is None else {world.system.site.server_id: recent.write_error}  # noqa: E731
     issues.add(log_write_issues(world.system, errors))
-    world.system.add(logs_table(world.system, recent), issues.declared())
+    world.system.add(logs_table(world.system, recent), issues.definition())
     return world
 
 
@@ -102,7 +108,9 @@ def test_a_new_name_of_a_server_is_logged(world: SmallWorld) -> None:
 def test_lines_of_other_servers_are_there_too() -> None:
     world = SmallWorld()
     own, other = world.system.site, replace(world.system.site, server_id=str(UUID(int=5)), name="beta")
-    world.system = SystemTables(own, see_servers=lambda site, catalog: [Server(one, (), 0) for one in (site, other)])
+    world.system = SystemTables(
+        own, list_servers=lambda site, catalog: [ClusterServer(one, (), 0) for one in (site, other)]
+    )
     here, there = (RecentLog(lambda at=at: at * 1_000_000_000, 0, lambda: 0.0) for at in (7, 5))
     here.note("here")
     there.note("there")
@@ -137,7 +145,7 @@ def test_an_issue_as_long_as_the_log_cannot_be_written(world: SmallWorld, tape: 
 
 
 def test_time_as_an_id() -> None:
-    assert time_text(0) == "1970-01-01T00:00:00.000000000"
+    assert format_timestamp(0) == "1970-01-01T00:00:00.000000000"
 
 
 def test_a_clock_that_is_set_back_changes_the_time_of_lines_but_not_the_uptime():

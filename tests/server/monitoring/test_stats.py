@@ -16,12 +16,12 @@ from twisted.internet.task import Clock
 
 from rewinddb.model.issue import Issue
 from rewinddb.server.host.loop_lag import LoopLag
-from rewinddb.server.monitoring.issues import Issues
-from rewinddb.server.monitoring.jobs_table import Jobs
+from rewinddb.server.monitoring.issues import IssueRegistry
+from rewinddb.server.monitoring.jobs_table import JobsTable
 from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import RecentLog, logs_table
-from rewinddb.server.monitoring.stats import Stats
-from tests.proxy.reql.conftest import SmallWorld
+from rewinddb.server.monitoring.stats import StatsTable
+from tests.reql.conftest import SmallWorld
 from tests.server.monitoring.test_jobs_table import Queries
 
 SYSTEM = r.db("rethinkdb")
@@ -47,18 +47,18 @@ class Watched(SmallWorld):
         self.traffic = traffic.traffic
         connections = Connections()
         sizes = {"cache_bytes": 1 << 20, "memtable_bytes": 0, "live_bytes": 5000, "file_bytes": 7000}
-        issues = Issues()
+        issues = IssueRegistry()
         issues.add(lambda env, form: [Issue("table_availability", "t", True, "It is gone.", {})])
         issues.add(lambda env, form: [Issue("memory_error", "m", False, "It swaps.", {})])
         self.system.site = replace(
             self.system.site, driver_port=28015, cluster_port=29015, addresses=("small.example", "127.0.0.1")
         )
         self.system.add(
-            Stats(
+            StatsTable(
                 self.system, self.data, traffic, connections, lambda: sizes, self.shares, LoopLag(Clock())
-            ).declared(),
-            Jobs(self.system, [Queries()], lambda: sizes, lambda: self.clock_s).declared(),
-            issues.declared(),
+            ).definition(),
+            JobsTable(self.system, [Queries()], lambda: sizes, lambda: self.clock_s).definition(),
+            issues.definition(),
             logs_table(self.system, RecentLog()),
         )
         self.make_table("t", [{"id": at, "a": at} for at in range(30)])

@@ -7,9 +7,15 @@ from concurrent.futures import ThreadPoolExecutor
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rewinddb.server.readers.channel import Channel, Kind
+from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 
-MESSAGES = [(Kind.QUERY, b"\x00raw"), (Kind.FOLLOW, 7), (Kind.WATCH, [1, 2]), (Kind.QUERY, b""), (Kind.READY, None)]
+MESSAGES = [
+    (MessageKind.QUERY, b"\x00raw"),
+    (MessageKind.DELIVER, 7),
+    (MessageKind.WATCH, [1, 2]),
+    (MessageKind.QUERY, b""),
+    (MessageKind.READY, None),
+]
 
 
 class Wire:
@@ -35,8 +41,8 @@ class Wire:
         self.high = high
 
 
-def make(hear=None, lost=None):
-    channel, wire = Channel(hear or (lambda *message: None), lost or (lambda: None)), Wire()
+def make(handle_message=None, lost=None):
+    channel, wire = ReaderChannel(handle_message or (lambda *message: None), lost or (lambda: None)), Wire()
     channel.connection_made(wire)
     return channel, wire
 
@@ -45,7 +51,7 @@ def make(hear=None, lost=None):
 @given(st.lists(st.integers(1, 60)))
 def test_any_way_of_cutting_the_bytes_gives_the_same_messages(sizes):
     sender, wire = make()
-    sent = [*MESSAGES, (Kind.QUERY, b"x" * 70_000)]
+    sent = [*MESSAGES, (MessageKind.QUERY, b"x" * 70_000)]
     for kind, body in sent:
         assert sender.send(kind, body)
     heard = []
@@ -62,19 +68,19 @@ def test_nothing_is_sent_to_who_does_not_read_or_is_gone():
     ended = []
     channel, wire = make(lost=lambda: ended.append(True))
     wire.unsent = wire.high + 1
-    assert not channel.send(Kind.READY, None)
+    assert not channel.send(MessageKind.READY, None)
     wire.unsent = 0
-    assert channel.send(Kind.READY, None)
+    assert channel.send(MessageKind.READY, None)
     channel.connection_lost(None)
     assert ended == [True]
-    assert not channel.send(Kind.READY, None)
+    assert not channel.send(MessageKind.READY, None)
 
 
 def test_the_end_of_one_side_is_heard_on_the_other():
     async def run():
         ours, theirs = socket.socketpair()
         lost = asyncio.get_running_loop().create_future()
-        channel = Channel(lambda kind, body: None, lambda: lost.set_result(True))
+        channel = ReaderChannel(lambda kind, body: None, lambda: lost.set_result(True))
         await asyncio.get_running_loop().create_unix_connection(lambda: channel, sock=ours)
         theirs.close()
         return await asyncio.wait_for(lost, 60)

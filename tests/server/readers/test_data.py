@@ -3,10 +3,10 @@
 import pytest
 
 from rewinddb.model.errors import NotLeader
-from rewinddb.server.readers.data import Elsewhere, ReaderData
-from rewinddb.server.readers.page import APPLIED, LEASE, MOST, SOFT, TERMS_TOLD
+from rewinddb.server.readers.data import ReaderData, ServerOnlyComponent
+from rewinddb.server.readers.shared_page import APPLIED, LEASE, MAX_SLOT_VALUE, SOFT, TERMS_VERSION
 from rewinddb.wal.log_tail import EntriesGone
-from tests.server.data.replica_world import NoRows
+from tests.server.data.replica_fakes import NoRows
 
 
 class Follower:
@@ -16,7 +16,7 @@ class Follower:
         self.applied_index = 0
         self.step = step
         self.is_gone = False
-        self.terms_told = 0
+        self.terms_version = 0
 
     def follow(self, up_to, max_bytes=0):
         if self.is_gone:
@@ -36,41 +36,41 @@ class Fibers:
     def seconds(self):
         return self.now_s
 
-    def rest(self, seconds):
+    def sleep(self, seconds):
         self.now_s += seconds
         self.meanwhile()
 
 
 class World:
     def __init__(self, step=100):
-        self.numbers = memoryview(bytearray(64)).cast("q")
-        self.numbers[LEASE] = MOST
+        self.slots = memoryview(bytearray(64)).cast("q")
+        self.slots[LEASE] = MAX_SLOT_VALUE
         self.follower, self.fibers, self.lost = Follower(step), Fibers(), []
         rows = NoRows()
         rows.index_ready = lambda index_id: index_id == 1
         rows.view = None
-        self.data = ReaderData(rows, self.numbers, self.follower, self.fibers, lambda: self.lost.append(True))
+        self.data = ReaderData(rows, self.slots, self.follower, self.fibers, lambda: self.lost.append(True))
 
 
 def test_a_get_first_applies_what_the_server_has():
     world = World()
-    world.numbers[APPLIED] = 5
+    world.slots[APPLIED] = 5
     assert world.data.can_read()
     assert world.data.applied_index == 5
 
 
 def test_nothing_is_applied_while_news_of_terms_is_under_way():
     world = World()
-    world.numbers[APPLIED], world.numbers[TERMS_TOLD] = 5, 1
+    world.slots[APPLIED], world.slots[TERMS_VERSION] = 5, 1
     assert not world.data.can_read() and world.follower.applied_index == 0
-    world.follower.terms_told = 1
+    world.follower.terms_version = 1
     assert world.data.can_read() and world.follower.applied_index == 5
     assert not world.data.follow(6)
 
 
 def test_a_get_that_would_take_long_waits_in_a_fiber():
     world = World(step=2)
-    world.numbers[APPLIED] = 5
+    world.slots[APPLIED] = 5
     assert not world.data.can_read()
     world.data.prepare_read("single")
     assert world.data.applied_index == 5
@@ -78,7 +78,7 @@ def test_a_get_that_would_take_long_waits_in_a_fiber():
 
 def test_without_the_lead_only_outdated_reads_are_answered():
     world = World()
-    world.numbers[LEASE] = 0
+    world.slots[LEASE] = 0
     assert not world.data.can_read()
     with pytest.raises(NotLeader):
         world.data.prepare_read("single")
@@ -87,10 +87,10 @@ def test_without_the_lead_only_outdated_reads_are_answered():
 
 def test_an_outdated_read_shows_what_the_server_has():
     world = World(step=2)
-    world.numbers[LEASE], world.numbers[APPLIED], world.numbers[SOFT] = 0, 5, 7
+    world.slots[LEASE], world.slots[APPLIED], world.slots[SOFT] = 0, 5, 7
     world.data.prepare_read("outdated")
     assert world.data.applied_index == 5
-    world.numbers[APPLIED], world.data.is_behind = 6, True
+    world.slots[APPLIED], world.data.is_behind = 6, True
     with pytest.raises(NotLeader):
         world.data.prepare_read("outdated")
 
@@ -98,10 +98,10 @@ def test_an_outdated_read_shows_what_the_server_has():
 def test_a_login_knows_the_users_that_the_server_knows():
     """Even while soft writes are under way, and where another server leads."""
     world = World(step=2)
-    world.numbers[LEASE], world.numbers[APPLIED], world.numbers[SOFT] = 0, 5, 7
+    world.slots[LEASE], world.slots[APPLIED], world.slots[SOFT] = 0, 5, 7
     world.data.catch_up()
     assert world.data.applied_index == 5
-    world.numbers[APPLIED], world.follower.is_gone = 9, True
+    world.slots[APPLIED], world.follower.is_gone = 9, True
     world.data.catch_up()
     assert world.data.applied_index == 5 and world.lost == [True]
 
@@ -109,12 +109,12 @@ def test_a_login_knows_the_users_that_the_server_knows():
 @pytest.mark.parametrize("read_mode", ["single", "outdated"])
 def test_a_read_waits_for_soft_writes_that_were_acknowledged(read_mode):
     world = World()
-    world.numbers[APPLIED], world.numbers[SOFT] = 5, 7
+    world.slots[APPLIED], world.slots[SOFT] = 5, 7
     assert not world.data.can_read()
 
     def meanwhile():
         if world.fibers.now_s > 0.01:
-            world.numbers[APPLIED] = 7
+            world.slots[APPLIED] = 7
 
     world.fibers.meanwhile = meanwhile
     world.data.prepare_read(read_mode)
@@ -123,7 +123,7 @@ def test_a_read_waits_for_soft_writes_that_were_acknowledged(read_mode):
 
 def test_a_read_that_waits_for_long_is_the_servers():
     world = World()
-    world.numbers[SOFT] = 7
+    world.slots[SOFT] = 7
     with pytest.raises(NotLeader, match="behind"):
         world.data.prepare_read("single")
     assert 0 < world.fibers.now_s < 1
@@ -131,7 +131,7 @@ def test_a_read_that_waits_for_long_is_the_servers():
 
 def test_a_reader_whose_log_is_gone_asks_once_and_answers_nothing():
     world = World()
-    world.numbers[APPLIED] = 5
+    world.slots[APPLIED] = 5
     world.follower.is_gone = True
     assert not world.data.can_read()
     with pytest.raises(NotLeader):
@@ -149,9 +149,9 @@ def test_what_a_reader_does_not_know_is_the_servers():
         lambda: data.commit([], "hard"),
         lambda: data.get_pending(1, b"k"),
         lambda: data.read_log(1, 2, 3),
-        lambda: Elsewhere().anything,
+        lambda: ServerOnlyComponent().anything,
     ):
         with pytest.raises(NotLeader):
             ask()
     assert not world.data.can_write()
-    assert Elsewhere(site="here").site == "here"
+    assert ServerOnlyComponent(site="here").site == "here"

@@ -10,15 +10,15 @@ from twisted.internet.task import Clock
 from rewinddb.conf.settings import Settings
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.clients import NO_OTHERS
-from rewinddb.proxy.connection import Connection, LoggedIn
+from rewinddb.proxy.clients import NO_PEER_PROCESSES
+from rewinddb.proxy.connection import Connection, HandoffState
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.reql.feeds.hub import FeedHub
-from rewinddb.proxy.reql.permissions import USERS
+from rewinddb.reql.feeds.hub import FeedHub
+from rewinddb.reql.permissions import USERS
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.driver_service import DriverService
-from rewinddb.server.system_tables.site import SERVERS
-from tests.proxy.reql.conftest import SmallWorld
+from rewinddb.server.system_tables.server_info import SERVERS
+from tests.reql.conftest import SmallWorld
 
 T = r.db("test").table("t")
 
@@ -40,7 +40,7 @@ class Served(SmallWorld):
             clock,
             catalog,
             lambda: catalog,
-            NO_OTHERS,
+            NO_PEER_PROCESSES,
             ProcessMemory(1 << 30),
         )
         self.machine.on_changes = self.feeds.on_changes
@@ -53,7 +53,9 @@ class Served(SmallWorld):
         """The open connection of a driver."""
         wire = SimpleNamespace(is_closed=False, write=lambda data: None, get_write_buffer_size=lambda: 0)
         wire.close = wire.abort = lambda: setattr(wire, "is_closed", True)
-        Connection(self.service.clients, LoggedIn(user, False)).connected(wire, ("10.0.0.7", 4711), lambda: "10.0.0.1")
+        Connection(self.service.clients, HandoffState(user, False)).connected(
+            wire, ("10.0.0.7", 4711), lambda: "10.0.0.1"
+        )
         return wire
 
     def told_name(self):

@@ -58,7 +58,7 @@ def follow(server):
     told = []
     machine.watched.add(1)
     machine.on_changes = lambda index, time_ms, changes: told.append(index)
-    return LogFollower(machine, server.store.folder, (0, server.store.term_runs(0, 1 << 40))), machine, told
+    return LogFollower(machine, server.store.directory, (0, server.store.term_runs(0, 1 << 40))), machine, told
 
 
 def test_it_applies_the_log_up_to_where_it_is_asked(server):
@@ -89,7 +89,7 @@ def test_on_a_full_disk_it_waits_for_space(server):
     last = server.put(b"a", 1)
     engine = SmallEngine()
     machine = Machine(engine, index_function)
-    follower = LogFollower(machine, server.store.folder, (0, server.store.term_runs(0, 1 << 40)))
+    follower = LogFollower(machine, server.store.directory, (0, server.store.term_runs(0, 1 << 40)))
     engine.is_full = True
     assert not follower.follow(last)
     assert not follower.follow(last)
@@ -139,7 +139,7 @@ def test_a_log_that_has_gone_on_is_noticed_and_a_newer_state_helps(server):
     server.store.release_before(last)
     assert server.store.first_index() > first + 1
     server.store.close()  # by now the files are gone
-    server.store = LogStore(server.store.folder, last)
+    server.store = LogStore(server.store.directory, last)
     with pytest.raises(EntriesGone):
         while not follower.follow(last):
             pass

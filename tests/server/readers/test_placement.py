@@ -7,15 +7,24 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.proxy.connection import Connection
-from rewinddb.server.readers.placement import CALM_S, FIRST, LOOK_S, SHORT_S, WINDOW, FromReader, FromServer, spread
+from rewinddb.server.readers.placement import (
+    CHECK_INTERVAL_S,
+    INITIAL_QUERIES,
+    RECENT_POINT_READ_S,
+    SAMPLE_QUERIES,
+    SCAN_COOLDOWN_S,
+    ReaderPlacement,
+    ServerPlacement,
+    rebalance,
+)
 
 
 class Counted(Connection):
     """A connection of which only the counts matter."""
 
     def __init__(self):
-        self.moves_to = None
-        self.came_with = "somebody who was served elsewhere"
+        self.handoff_target = None
+        self.handoff_state = "somebody who was served elsewhere"
         self.inline_count = self.others = self.write_count = 0
         self.is_idle = True
         self.moved = 0
@@ -47,57 +56,57 @@ def clients():
 
 @pytest.fixture
 def from_reader(clock, clients):
-    return clients.connections, FromReader(clients, send, clock, False, clock.seconds)
+    return clients.connections, ReaderPlacement(clients, send, clock, False, clock.seconds)
 
 
 def test_the_server_gets_connections_that_mostly_write(from_reader, clock):
     (writes, reads, mixed), placement = from_reader[0].values(), from_reader[1]
-    for _ in range(WINDOW):
+    for _ in range(SAMPLE_QUERIES):
         writes.others += 1
-        placement.handed_over(0)
+        placement.on_forwarded(0)
         reads.inline_count += 30
         reads.others += 1
-        placement.handed_over(1)
+        placement.on_forwarded(1)
         mixed.inline_count += 1
         mixed.others += 1
-        placement.handed_over(2)
-    placement.handed_over(99)  # closed meanwhile
-    assert (writes.moves_to, reads.moves_to, mixed.moves_to) == (send, None, send)
+        placement.on_forwarded(2)
+    placement.on_forwarded(99)  # closed meanwhile
+    assert (writes.handoff_target, reads.handoff_target, mixed.handoff_target) == (send, None, send)
 
 
 def test_a_connection_that_begins_with_writes_goes_to_the_server_soon(from_reader):
     (writes, mixed, _), placement = from_reader[0].values(), from_reader[1]
     mixed.inline_count = 1
-    for count in range(1, FIRST + 1):
-        assert writes.moves_to is None
+    for count in range(1, INITIAL_QUERIES + 1):
+        assert writes.handoff_target is None
         writes.others = mixed.others = count
-        placement.handed_over(0)
-        placement.handed_over(1)
-    assert (writes.moves_to, mixed.moves_to) == (send, None)
+        placement.on_forwarded(0)
+        placement.on_forwarded(1)
+    assert (writes.handoff_target, mixed.handoff_target) == (send, None)
 
 
 def test_who_asks_for_rows_leaves_a_reader_that_scans(from_reader, clock):
     (gets, scans, later), placement = from_reader[0].values(), from_reader[1]
     gets.inline_count, scans.others = 10, 10
-    assert placement.is_calm
+    assert placement.is_scan_free
     with placement.scanning():
         clock.advance(0)
         assert (gets.moved, scans.moved, later.moved) == (1, 0, 0)
         later.inline_count = 5
         later.is_idle = False
-        clock.advance(LOOK_S)
+        clock.advance(CHECK_INTERVAL_S)
         later.is_idle = True
-        clock.advance(LOOK_S)
+        clock.advance(CHECK_INTERVAL_S)
         assert (scans.moved, later.moved) == (0, 1)
-    assert not placement.is_calm
-    clock.pump([LOOK_S] * int(CALM_S / LOOK_S + 2))
-    assert placement.is_calm
+    assert not placement.is_scan_free
+    clock.pump([CHECK_INTERVAL_S] * int(SCAN_COOLDOWN_S / CHECK_INTERVAL_S + 2))
+    assert placement.is_scan_free
     assert clock.getDelayedCalls() == []
 
 
 def test_a_reader_that_scans_keeps_no_connection_that_has_not_asked_yet(from_reader, clock):
     (new, moved, scans), placement = from_reader[0].values(), from_reader[1]
-    new.came_with = scans.came_with = None
+    new.handoff_state = scans.handoff_state = None
     scans.others = 1
     with placement.scanning():
         clock.advance(0)
@@ -108,26 +117,28 @@ def test_a_connection_that_asks_for_long_scans_goes_where_they_run(clients):
     gets, scans, writes = clients.connections.values()
     gets.inline_count = scans.others = writes.others = writes.write_count = 10
     gets.others = 1
-    placement = FromServer(clients, lambda: SimpleNamespace(give=send))
+    placement = ServerPlacement(clients, lambda: SimpleNamespace(give=send))
     for number in clients.connections:
         placement.on_long_scan(number)
     placement.on_long_scan(99)  # it has closed meanwhile
-    assert (gets.moves_to, scans.moves_to, writes.moves_to) == (None, send, None)
+    assert (gets.handoff_target, scans.handoff_target, writes.handoff_target) == (None, send, None)
 
 
 def test_a_query_that_keeps_others_waiting_is_kept_apart(clients, clock):
     gets, heavy, _ = clients.connections.values()
     gets.inline_count = 10
     scanner = SimpleNamespace(give=send)
-    for placement in (FromReader(clients, send, clock, True), FromServer(clients, lambda: scanner)):
+    for placement in (ReaderPlacement(clients, send, clock, True), ServerPlacement(clients, lambda: scanner)):
         placement.on_long_step(1)
-        assert (heavy.moves_to, gets.moves_to) == (send, None)
-        heavy.moves_to = None
+        assert (heavy.handoff_target, gets.handoff_target) == (send, None)
+        heavy.handoff_target = None
     heavy.others = heavy.write_count = 10
     placement.on_long_step(1)  # writes belong to the server
     placement.on_long_step("the server's own work")
-    assert heavy.moves_to is None
-    FromReader(clients, send, clock, False, clock.seconds).on_long_step(1)  # this is where it belongs: others leave
+    assert heavy.handoff_target is None
+    ReaderPlacement(clients, send, clock, False, clock.seconds).on_long_step(
+        1
+    )  # this is where it belongs: others leave
     clock.advance(0)
     assert (gets.moved, heavy.moved) == (1, 0)
 
@@ -135,7 +146,7 @@ def test_a_query_that_keeps_others_waiting_is_kept_apart(clients, clock):
 @pytest.fixture
 def from_server(clock, clients):
     worked = SimpleNamespace(s=0.0)
-    return clients, worked, FromServer(clients, lambda: None, clock.seconds, lambda: worked.s)
+    return clients, worked, ServerPlacement(clients, lambda: None, clock.seconds, lambda: worked.s)
 
 
 def test_a_busy_server_has_too_many_of_those_that_read(from_server, clock):
@@ -158,7 +169,7 @@ def test_one_of_a_crowd_is_noticed_that_asks_for_little_each_second(from_server,
     reads, *_ = clients.connections.values()
     found = []
     for _ in range(4):
-        reads.others += WINDOW // 2
+        reads.others += SAMPLE_QUERIES // 2
         worked.s += 0.9
         clock.advance(1)
         found.append(placement.surplus())
@@ -171,7 +182,7 @@ class Taker:
     def __init__(self):
         self.given = []
 
-    def give(self, handle, known):
+    def send_connection(self, handle, known):
         self.given.append(handle)
         return True
 
@@ -184,22 +195,22 @@ def test_readers_get_equal_parts_of_what_a_busy_server_has_too_many_of():
     class Reading:
         def __init__(self, number):
             self.is_idle = number % 2
-            self.moves_to = None
+            self.handoff_target = None
 
         def move(self, send):
             moved[send.__self__] += self.is_idle
             return self.is_idle
 
     crowd = [Reading(number) for number in range(31)]
-    spread(crowd, dict(readers))
+    rebalance(crowd, dict(readers))
     for connection in crowd:
-        if connection.moves_to is not None:
-            planned[connection.moves_to.__self__] += 1
+        if connection.handoff_target is not None:
+            planned[connection.handoff_target.__self__] += 1
     has = [before + moved[reader] + planned[reader] for reader, before in readers.items()]
     assert sum(has) == 2 + 20
     assert max(has) - min(has) <= 1
     assert sum(planned.values()) == 10
-    spread(crowd, {})
+    rebalance(crowd, {})
 
 
 def test_short_queries_are_noticed(from_server, clock):
@@ -207,6 +218,6 @@ def test_short_queries_are_noticed(from_server, clock):
     answers = []
     for count in (0, 100, 0):
         clients.latencies.inline += count
-        answers.append(placement.has_short_queries())
-        clock.advance(SHORT_S)
+        answers.append(placement.has_recent_point_reads())
+        clock.advance(RECENT_POINT_READ_S)
     assert answers == [False, True, False]

@@ -7,11 +7,11 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import NotLeader, ReqlCompileError
-from rewinddb.proxy.answers import ATOM, Answer
+from rewinddb.reql.responses import ATOM, Response
 from rewinddb.server.readers.evaluator import ReaderEvaluator
-from rewinddb.server.readers.queries import is_for_server
+from rewinddb.server.readers.query_routing import needs_server
 from rewinddb.server.readers.scans import ServerEvaluator, is_divisible
-from tests.proxy.reql.conftest import SmallWorld
+from tests.reql.conftest import SmallWorld
 
 TABLE = r.table("t")
 
@@ -28,13 +28,13 @@ class Scanner:
         self.asked += 1
         if self.is_behind:
             raise NotLeader("behind")
-        return Answer(ATOM, [b'"scanner"'])
+        return Response(ATOM, [b'"scanner"'])
 
 
 def test_a_long_scan_runs_in_the_reader_for_scans_if_there_is_one():
     world, scanner, there = SmallWorld(), Scanner(), []
     world.evaluator = ServerEvaluator(world, lambda: there[0] if there else None, list, lambda: False)
-    world.evaluator.worked_s = itertools.count(0, 0.002).__next__  # each chunk of rows takes two milliseconds
+    world.evaluator.cpu_time_s = itertools.count(0, 0.002).__next__  # each chunk of rows takes two milliseconds
     world.make_table("t", [{"id": number} for number in range(2000)])
     world.make_table("small", [{"id": 1}])
     for query, value in ((TABLE.sum("id"), 1999000), (r.table("small").sum("id"), 1)):
@@ -52,13 +52,13 @@ def test_a_long_scan_runs_in_the_reader_for_scans_if_there_is_one():
 def test_a_reader_gives_long_scans_to_the_server_if_another_one_is_kept_for_them():
     world = SmallWorld()
     world.make_table("t", [{"id": number} for number in range(2000)])
-    for gives_scans in (False, True):
-        world.evaluator = ReaderEvaluator(world, world.data, lambda: None, gives_scans, list)
-        world.evaluator.worked_s = lambda: 0.0
+    for forwards_scans in (False, True):
+        world.evaluator = ReaderEvaluator(world, world.data, lambda: None, forwards_scans, list)
+        world.evaluator.cpu_time_s = lambda: 0.0
         assert world.run(TABLE.sum("id")) == 1999000
-        world.evaluator.worked_s = itertools.count(0, 0.002).__next__
+        world.evaluator.cpu_time_s = itertools.count(0, 0.002).__next__
         assert len(world.run(TABLE.filter(r.row["id"] >= 0))) == 2000  # whose rows are answered bit by bit
-        if gives_scans:
+        if forwards_scans:
             with pytest.raises(NotLeader):
                 world.run(TABLE.sum("id"))
         else:
@@ -67,7 +67,7 @@ def test_a_reader_gives_long_scans_to_the_server_if_another_one_is_kept_for_them
 
 @pytest.mark.parametrize("raw", [[], [[]], [[1]], [{}, [1]], [43, [[[43], [1]]]], [43, {}], 5, None])
 def test_what_is_no_term_is_left_to_the_compiler(raw):
-    assert not is_for_server(raw, {})
+    assert not needs_server(raw, {})
     is_divisible(raw, {})
     world = SmallWorld()
     world.evaluator = ServerEvaluator(world, lambda: None, list, lambda: False)

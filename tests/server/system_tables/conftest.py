@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from tests.proxy.reql.conftest import SmallWorld
+from tests.reql.conftest import SmallWorld
 
 SYSTEM = r.db("rethinkdb")
 COUNTS = ("deleted", "errors", "inserted", "replaced", "skipped", "unchanged")

@@ -12,7 +12,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlPermissionError
-from tests.proxy.reql.conftest import DATABASE, SmallWorld
+from tests.reql.conftest import DATABASE, SmallWorld
 
 SYSTEM = r.db("rethinkdb")
 USERS, PERMISSIONS = SYSTEM.table("users"), SYSTEM.table("permissions")

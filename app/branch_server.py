@@ -1,0 +1,140 @@
+"""The process that serves a branch: an ordinary server on a port that its parent opened.
+
+It never outlives its parent server: it exits when the channel between them closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Final
+
+from twisted.internet.task import LoopingCall
+
+from rewinddb.app.daemon import Daemon, init_process
+from rewinddb.app.inherited import Inherited
+from rewinddb.app.worker import INTERACTIVE_NICENESS
+from rewinddb.branches import process
+from rewinddb.branches.disk import disk_for_branch
+from rewinddb.branches.record import USED_FILE
+from rewinddb.conf.settings import Settings
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.event_loop import install_reactor
+
+log = logging.getLogger("rewinddb.branches")
+
+EXIT_PARENT_GONE: Final = 3  # exit code: the server is gone
+POLL_INTERVAL_S: Final = 0.02
+DISK_NAME: Final = "What the server leaves to its branches on the disk"
+IDLE_CHECKS: Final = 10  # checks for connections per idle timeout
+OOM_SCORE_ADJ: Final = "500"  # of 1000; makes the Linux OOM killer choose this process before the server
+OOM_FILE: Final = Path("/proc/self/oom_score_adj")
+
+
+def serve(
+    settings: Settings,
+    log_file: Path,
+    sockets: Sequence[socket.socket],
+    channel: Connection,
+    idle_s: float,
+    room: int,
+    refusal: str,
+) -> None:
+    """Serves a branch until it is idle or stopped, then exits the process. For `refusal`, see `BranchProcess`."""
+    code = 1
+    try:
+        _init_branch_process(log_file)
+        init_process(settings)
+        folder = DataDirectory(Path(settings.server.data_dir))
+        loop = install_reactor()
+        parent = ParentChannel(channel, room)
+        daemon = Daemon(settings, folder, loop, Inherited(sockets, disk_for_branch(lambda: parent.room), DISK_NAME))
+        if refusal:
+            daemon.refuse_writes(refusal)
+        daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED_FILE))
+        parent.follow(daemon, loop, idle_s)
+        code = daemon.run()
+        folder.close()
+    except BaseException:
+        logging.getLogger("rewinddb.server").critical("the branch cannot be served", exc_info=True)
+    finally:
+        logging.shutdown()
+        sys.stdout.flush()
+        os._exit(code)  # blocked threads would delay a normal exit
+
+
+def _mark_used(marker: Path) -> None:
+    try:
+        marker.touch()
+    except OSError as error:  # a full disk must not prevent the login
+        log.warning("the first login could not be recorded in %s: %s", marker, error)
+
+
+def _init_branch_process(log_file: Path) -> None:
+    """Resets signal handlers, redirects output to the branch's log, and lowers the priority below the server's."""
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_DFL)
+    output = os.open(log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    for stream in (1, 2):
+        os.dup2(output, stream)
+    os.close(output)
+    os.nice(INTERACTIVE_NICENESS)
+    with suppress(OSError):  # only Linux has such a file
+        OOM_FILE.write_text(OOM_SCORE_ADJ)
+
+
+class ParentChannel:
+    """The channel to the parent server. `room` is the disk space in bytes that branches may still use."""
+
+    def __init__(self, channel: Connection, room: int) -> None:
+        self.room = room
+        self._channel = channel
+        self._daemon: Daemon
+        self._idle_checks = 0
+
+    def follow(self, daemon: Daemon, loop: asyncio.AbstractEventLoop, idle_s: float) -> None:
+        """Handles the parent's commands, and stops the process after `idle_s` without a connection."""
+        self._daemon = daemon
+        loop.add_reader(self._channel.fileno(), self._on_command)
+        looking = LoopingCall(self._check_idle, idle_s)
+        looking.clock = daemon.assembly.reactor
+        looking.start(idle_s / IDLE_CHECKS, now=False)
+
+    def _check_idle(self, idle_s: float) -> None:
+        assembly = self._daemon.assembly
+        is_used = assembly.clients.connections or assembly.listener.adopting or not assembly.is_started
+        self._idle_checks = 0 if is_used else self._idle_checks + 1
+        if self._idle_checks == IDLE_CHECKS:
+            assembly.listener.stop()  # later connections wait for the next process
+            self._daemon.stop(f"no connection for {idle_s:.0f} s")
+
+    def _on_command(self) -> None:
+        try:
+            word, value = self._channel.recv()
+        except (EOFError, OSError):
+            os._exit(EXIT_PARENT_GONE)
+        if word == process.SPACE_LEFT:
+            self.room = value
+        elif word == process.REOPEN:
+            self._daemon.reopen()
+        elif word == process.LINK_ROWS:
+            self._link(Path(value))
+
+    def _link(self, folder: Path) -> None:
+        assembly = self._daemon.assembly
+        if not assembly.is_started:  # the log has not been replayed yet
+            assembly.reactor.callLater(POLL_INTERVAL_S, self._link, folder)
+            return
+        assembly.checkpoints.link_rows(folder).addCallbacks(
+            lambda made: self._channel.send((process.ROWS, made)),
+            lambda failure: self._channel.send((process.FAILED, str(failure.value))),
+        )

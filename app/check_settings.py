@@ -1,0 +1,79 @@
+"""`rewinddb serve --check-config`: runs the startup checks without starting.
+
+Nothing is written or served, so it is safe next to the running server whose settings are about to change. The checks
+are the ones that startup uses.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from rewinddb.app.initial_data import initial_password
+from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
+from rewinddb.app.password_checks import check_initial_password
+from rewinddb.conf.settings import Settings
+from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
+from rewinddb.server.cluster.data_loss_guard import check_data_expected
+from rewinddb.server.cluster.discovery import read_peer_key
+from rewinddb.server.cluster.join_protocol import decode_token
+from rewinddb.server.host.data_directory import check_data_directory
+from rewinddb.server.host.log_output import read_logging_config
+from rewinddb.server.host.ports import check_ports_free
+from rewinddb.server.host.tls import FileCertificate
+
+
+def check_settings(settings: Settings) -> None:
+    """Raises BadSetting with every problem that would prevent startup."""
+    problems = []
+    for check in (
+        _check_logging,
+        check_data_expected,
+        _check_directory_and_ports,
+        _check_certificates,
+        _check_password,
+        lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,
+        lambda settings: decode_token(settings.cluster.join) if settings.cluster.join else None,
+        lambda settings: read_peer_key(settings.cluster.secret_file) if settings.cluster.secret_file else None,
+    ):
+        try:
+            check(settings)
+        except RewindError as error:
+            problems.append(str(error))
+    if problems:
+        raise BadSetting("\n".join(problems))
+
+
+def _check_logging(settings: Settings) -> None:
+    told = settings.logging
+    if told.config_file:
+        read_logging_config(told.config_file)
+    elif told.file:
+        _check_writable(Path(told.file), "logging.file")
+    if told.audit_file:
+        _check_writable(Path(told.audit_file), "logging.audit_file")
+
+
+def _check_writable(path: Path, setting: str) -> None:
+    place = path if path.exists() else path.parent
+    if path.is_dir() or not place.exists() or not os.access(place, os.W_OK):
+        raise BadSetting(f"{setting}: found {str(path)!r}; allowed: a file that can be written")
+
+
+def _check_directory_and_ports(settings: Settings) -> None:
+    try:
+        check_data_directory(Path(settings.server.data_dir))
+    except FolderInUse:
+        return  # presumably by the server with these settings, which also holds the ports
+    check_ports_free(settings)
+
+
+def _check_password(settings: Settings) -> None:
+    initial_password(settings.admin)
+    check_initial_password(settings)
+
+
+def _check_certificates(settings: Settings) -> None:
+    for section in (settings.driver, settings.cluster, settings.http):
+        if section.tls.is_on:
+            FileCertificate(section.tls.certificate_file, section.tls.key_file, section.tls.ca_file)

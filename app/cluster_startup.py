@@ -1,0 +1,74 @@
+"""Assigns a data directory to a cluster before startup: by recovery, by peer discovery, or from a vault."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING
+
+from rewinddb.app.new_cluster.separation import read_log_state, remove_other_members, separate
+from rewinddb.conf.settings import Settings
+from rewinddb.server.cluster.discovery import PeerDiscovery, find_cluster
+from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.cluster.quorum_recovery import FoundNewCluster, JoinNewCluster
+from rewinddb.server.cluster.startup_ports import StartupPorts
+from rewinddb.server.host.data_directory import DataDirectory
+
+if TYPE_CHECKING:
+    from rewinddb.app.new_cluster.bootstrap import Bootstrapper
+
+
+def resolve_cluster(
+    settings: Settings, folder: DataDirectory, loop: asyncio.AbstractEventLoop, say: Callable[[str], None]
+) -> Settings:
+    """Returns the updated settings. Raises Stopped or RewindError."""
+    from twisted.internet import reactor
+
+    ports = StartupPorts(settings, loop, reactor, say)
+    if folder.identity.is_separating:
+        remove_other_members(folder)  # resume after a crash
+    elif settings.cluster.as_new_cluster and settings.cluster.peers:
+        _recover_with_peers(ports, folder)
+    elif settings.cluster.as_new_cluster and (folder.has_cluster or not settings.bootstrap.vault):
+        separate(folder, say)
+    with ExitStack() as stack:
+        bootstrapper = None
+        if settings.bootstrap.vault and not folder.has_cluster:
+            from rewinddb.app.new_cluster.bootstrap import Bootstrapper
+
+            bootstrapper = stack.enter_context(closing(Bootstrapper(settings.bootstrap, folder, say)))
+        if settings.cluster.peers:
+            return find_cluster(ports, folder, None if bootstrapper is None else bootstrapper.attempt)
+        if bootstrapper is not None and ports.run(_bootstrap_alone(ports, bootstrapper)):
+            folder.adopt_staged()
+        elif bootstrapper is not None and settings.cluster.as_new_cluster:
+            folder.confirm()
+    return settings
+
+
+async def _bootstrap_alone(ports: StartupPorts, bootstrapper: Bootstrapper) -> bool:
+    while (is_staged := await ports.deferred(bootstrapper.attempt())) is None:
+        continue
+    return is_staged
+
+
+def _recover_with_peers(ports: StartupPorts, folder: DataDirectory) -> None:
+    """Handles `--as-new-cluster` when every server may have it. Does nothing for a directory without data."""
+    identity, say = folder.identity, ports.say
+    if not folder.has_cluster or (identity.peers and not identity.is_begun):
+        return
+    state = read_log_state(folder)
+    if state.conf.voters in ((), (identity.member_id,)) and not state.conf.voters_outgoing:
+        separate(folder, say)  # no quorum to lose: this is a copy, or was already separated
+        return
+    had_flag = read_discovery_state(folder).had_flag
+    is_flag_new = not (folder.is_own_cluster if had_flag is None else had_flag)
+    step = PeerDiscovery(ports, folder).decide_recovery(state.conf, state.raft_term, state.last_index, is_flag_new)
+    if isinstance(step, FoundNewCluster):
+        separate(folder, say, is_recovery=True)
+    elif isinstance(step, JoinNewCluster):
+        kept = folder.set_aside()
+        say(f"{step.founder} has founded a new cluster, which this server joins. Its old data are kept in {kept}")
+    else:
+        say(f"--as-new-cluster has no effect: {step.why}")

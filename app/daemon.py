@@ -1,0 +1,229 @@
+"""Runs the server process: installs the reactor, handles signals and determines the exit code.
+
+The reactor is chosen here, before anything imports it. The process exits with code 0 after a signal, once running
+queries have finished. It exits with code 1 and a message if it cannot start or after a fatal error, such as a failed
+fsync.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import signal
+import sys
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from rewinddb.app.disk_reserve import free_disk_space
+from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
+from rewinddb.app.password_checks import check_initial_password
+from rewinddb.conf.settings import Settings
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.escaping import escape_line
+from rewinddb.open_files import raise_open_file_limit
+from rewinddb.server import VERSION
+from rewinddb.server.cluster.data_loss_guard import DataMissing, check_data_expected
+from rewinddb.server.host import log_output
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
+from rewinddb.server.host.heap import limit_malloc_arenas
+from rewinddb.server.host.ports import check_ports_free
+from rewinddb.server.host.tls import reload_certificates
+
+if TYPE_CHECKING:
+    from rewinddb.app.lifecycle import Lifecycle
+
+log = logging.getLogger("rewinddb.server")
+
+ERROR_GRACE_S = 2.0  # time for drivers to read their errors after a fatal error
+FLUSH_TIMEOUT_S = 60.0  # time allowed for flushing at shutdown, in addition to the timeout for queries
+FATAL_EXIT_TIMEOUT_S = 20.0  # shutdown limit after a fatal error; unflushed data is in the WAL
+FORCED_EXIT_TIMEOUT_S = 6.0  # shutdown limit after a second signal
+
+
+def init_process(settings: Settings) -> None:
+    """Applies process-wide settings. Raises BadSetting if logging cannot be set up."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until there are files to reopen
+    _exit_on_sigterm()
+    gc.disable()  # startup objects are long-lived, and scanning them takes a tenth of the startup time
+    sys.setrecursionlimit(RECURSION_LIMIT)
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
+    limit_malloc_arenas()
+    raise_open_file_limit()
+    told = settings.logging
+    log_output.set_up(told.level, told.format, told.file, told.config_file)
+    log_output.capture_python_errors()
+
+
+def run(settings: Settings) -> int:
+    """Runs a server and returns its exit code. Raises RewindError if it cannot start."""
+    init_process(settings)
+    _print_line(f"Running rewinddb {VERSION}...")
+    check_data_expected(settings)
+    check_initial_password(settings)
+    path = Path(settings.server.data_dir)
+    if not (path / "identity.json").exists():
+        check_ports_free(settings)  # first, so that a failed start leaves no directory behind
+    folder = DataDirectory(path)
+    if folder.is_new:
+        _print_line(f"Initializing directory {folder.path}")
+    cluster = settings.cluster
+    is_separating = cluster.as_new_cluster or folder.identity.is_separating
+    if cluster.join:
+        from rewinddb.server.cluster.join import join
+
+        if is_separating:
+            raise BadSetting("cluster.as_new_cluster: found true beside a token in cluster.join; allowed: one of them")
+        settings = join(settings, folder, _print_line)
+    loop = install_reactor()
+    if is_separating or cluster.peers or (settings.bootstrap.vault and not folder.has_cluster):
+        from rewinddb.app.cluster_startup import resolve_cluster
+        from rewinddb.server.cluster.startup_ports import StartupInterrupted
+
+        try:
+            settings = resolve_cluster(settings, folder, loop, _print_line)
+        except StartupInterrupted:
+            _print_line("Server got a signal before it had a cluster; shutting down...")
+            return 0
+    if folder.identity.doubt:
+        raise DataMissing(folder.identity.doubt)
+    _print_line(f"Loading data from directory {folder.path}")
+    free_disk_space(folder)
+    try:
+        return Daemon(settings, folder, loop).run()
+    finally:
+        folder.close()
+
+
+def _exit_on_sigterm() -> None:
+    """Makes SIGTERM exit during startup. PID 1 in a container would otherwise ignore it."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+
+
+def _print_line(line: str) -> None:
+    """Prints a line to standard output. A write error does not stop the server."""
+    try:
+        click.echo(escape_line(line))
+    except BrokenPipeError:
+        # Discard buffered and later output, or Python would fail while flushing at exit.
+        nowhere = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(nowhere, sys.stdout.fileno())
+        os.close(nowhere)
+    except OSError as error:
+        log.warning("standard output takes nothing: %s", error)
+
+
+class Daemon:
+    """Runs one server in this process. `inherited` holds the resources passed by a parent server."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        folder: DataDirectory,
+        loop: asyncio.AbstractEventLoop,
+        inherited: Inherited = NOTHING_INHERITED,
+    ) -> None:
+        from twisted.internet import reactor
+
+        from rewinddb.app.assembly import Assembly
+        from rewinddb.app.lifecycle import Lifecycle
+
+        self._settings = settings
+        self._loop = loop
+        self._reactor: Any = reactor
+        self._exit_code = 0
+        self._is_stopping = False
+        self.assembly = Assembly(settings, folder, reactor, loop, self.fail, inherited)
+        self._server: Lifecycle = Lifecycle(self.assembly)
+
+    def refuse_writes(self, why: str) -> None:
+        """Makes the server read-only. `why` is the error message for writes."""
+        self._server.refuse_writes(why)
+
+    def run(self) -> int:
+        """Starts the server, serves until it stops, and returns the exit code."""
+        for number in (signal.SIGTERM, signal.SIGINT):
+            self._loop.add_signal_handler(number, self.stop, number.name)
+        self._loop.add_signal_handler(signal.SIGHUP, self.reopen)
+        self._reactor.callWhenRunning(self._start)
+        self._reactor.run(installSignalHandlers=False)
+        self._server.close()
+        log.info("stopped", extra={"exit_code": self._exit_code})
+        return self._exit_code
+
+    def stop(self, why: str) -> None:
+        """Shuts down gracefully. A second call does not wait for queries."""
+        if self._is_stopping:
+            self._force_exit_after(FORCED_EXIT_TIMEOUT_S)
+            self._reactor.callLater(0, self._stop_reactor)
+            return
+        self._is_stopping = True
+        _print_line(f"Server got {why}; shutting down...")
+        timeout_s = self._settings.server.shutdown_timeout_ms / 1000
+        self._force_exit_after(timeout_s + FLUSH_TIMEOUT_S)
+        drained = self._server.drain(timeout_s)
+        drained.addCallbacks(lambda _: self._stop_reactor(), lambda failure: self._fail(failure.value))
+
+    def reopen(self) -> None:
+        """Reopens log files and reloads certificates."""
+        log_output.reopen()
+        reload_certificates()
+        self._server.reopen()
+
+    def fail(self, error: Exception) -> None:
+        """Shuts down with exit code 1 after a fatal error. Thread-safe."""
+        self._reactor.callFromThread(self._fail, error)
+
+    def _start(self) -> None:
+        # Exclude startup objects from garbage collection, and collect less often than by default.
+        gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)
+        gc.enable()
+        self._server.start().addCallbacks(lambda _: self._announce(), lambda failure: self._fail(failure.value))
+
+    def _announce(self) -> None:
+        if self._is_stopping:
+            return
+        for line in self._server.announcements():
+            self._server.note(line)
+            _print_line(line)
+
+    def _fail(self, error: BaseException) -> None:
+        if self._exit_code:
+            return
+        self._exit_code = 1
+        is_known = isinstance(error, RewindError)
+        log.critical("the server stops: %s", error, exc_info=None if is_known else error)
+        self._force_exit_after(FATAL_EXIT_TIMEOUT_S)
+        if self._is_stopping:
+            self._reactor.callLater(
+                ERROR_GRACE_S, self._stop_reactor
+            )  # the shutdown in progress still needs the reactor
+            return
+        self._is_stopping = True
+        try:
+            self._server.abandon(error, ERROR_GRACE_S).addBoth(lambda _: self._stop_reactor())
+        except Exception:
+            log.exception("the server could not stop in good order")
+            self._stop_reactor()
+
+    def _force_exit_after(self, seconds: float) -> None:
+        """Forces an exit after `seconds`, because a thread blocked on a failed disk could hang the process forever."""
+
+        def end() -> None:
+            log.critical("the server did not end by itself within %.0f s: a disk may not answer", seconds)
+            logging.shutdown()
+            os._exit(1)
+
+        timer = threading.Timer(seconds, end)
+        timer.daemon = True
+        timer.start()
+
+    def _stop_reactor(self) -> None:
+        if self._reactor.running:
+            self._reactor.stop()

@@ -1,0 +1,29 @@
+"""Resources that a branch inherits from its parent server (branches) and that settings cannot express."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from rewinddb.server.data.disk_space import DISK_NAME, disk_usage
+
+
+@dataclass(frozen=True, slots=True)
+class Inherited:
+    """Inherited resources.
+
+    Attributes:
+        sockets: listening sockets of the driver port; see `proxy.listener.open_sockets`.
+        disk: like `disk_usage`, limited to the space that the server may use.
+        disk_name: the name of that space in error messages.
+    """
+
+    sockets: Sequence[socket.socket] = ()
+    disk: Callable[[Path], tuple[int, int]] = disk_usage
+    disk_name: str = DISK_NAME
+
+
+NOTHING_INHERITED: Final = Inherited()

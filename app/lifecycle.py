@@ -1,0 +1,215 @@
+"""Starts an assembled server and shuts it down, gracefully or after a fatal error.
+
+The driver port opens after all components are ready, and closes before they stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
+from twisted.internet.error import CannotListenError
+
+from rewinddb.app.assembly import Assembly
+from rewinddb.app.initial_data import initial_effects, read_password_file
+from rewinddb.app.new_cluster.separation import separation_effects
+from rewinddb.app.password_checks import check_password, warn_about_open_port
+from rewinddb.app.reset_password import reset_password
+from rewinddb.app.storage_files import close_storage
+from rewinddb.model.errors import LeadershipLost, NotLeader
+from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.host.cpu_timer import stop_cpu_timer
+from rewinddb.server.host.ports import cannot_listen
+
+
+class Lifecycle:
+    """Starts and stops one server."""
+
+    def __init__(self, server: Assembly) -> None:
+        self._server = server
+
+    def start(self) -> Deferred[None]:
+        """Starts Raft, replays the log, initializes a new cluster, then opens the driver port."""
+        return ensureDeferred(self._start())
+
+    async def _start(self) -> None:
+        server = self._server
+        file = server.settings.admin.reset_password_file
+        new_password = read_password_file(file, "reset_password_file") if file else ""
+        server.system.site = replace(server.system.site, cluster_port=server.wiring.listen())
+        if server.web is not None:  # it serves only health probes until startup is complete
+            await self._start_web(server.web)
+        await server.wiring.expected()
+        server.node.start()
+        server.wiring.start()
+        await server.wiring.caught_up()
+        server.replication.protect()
+        server.cutover.client_hold.sync()
+        server.drivers.update_server_name()
+        await self._separate()
+        await self._write_initial_data()
+        server.building.wake()
+        server.space.begin(server.node, server.replica)
+        server.periodic_tasks.start(1.0, now=False)
+        has_written = server.replica.writers.__contains__
+        server.drivers.guard_queries(server.memory, server.on_long_step, has_written)
+        check_password(server.settings, server.clients.login.needs_password())
+        driver = server.settings.driver
+        try:
+            await server.listener.start()
+        except OSError as error:
+            raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
+        server.system.site = replace(server.system.site, driver_port=server.listener.port)
+        server.wiring.ready()
+        if new_password:
+            await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
+        warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
+        if server.readers is not None:
+            server.readers.begin()
+        server.branches.begin()
+        server.is_started = True
+
+    async def _write_initial_data(self) -> None:
+        """Writes the initial data if this server leads. With several founders, any later leader may do it instead."""
+        server, wiring = self._server, self._server.wiring
+        while True:
+            effects = (
+                list(initial_effects(server.machine.catalog, server.settings.admin)) if server.node.can_serve else []
+            )
+            is_new = wiring.is_empty
+            if not effects and not is_new:
+                return
+            try:
+                if effects:
+                    await server.propose([*effects, *wiring.first_members()])
+                    return
+            except (NotLeader, LeadershipLost):
+                if not is_new:
+                    raise
+            await wiring.rest()
+
+    async def _separate(self) -> None:
+        """Marks the data as those of a new cluster, if the server was started with `--as-new-cluster`."""
+        server = self._server
+        identity = server.folder.identity
+        if identity.is_separating:
+            await server.wiring.leads()
+            machine, predecessor = server.machine, read_discovery_state(server.folder).predecessor
+            about = identity.cluster_id, machine.applied_index, server.time.now_ms(), predecessor
+            await server.propose(separation_effects(machine.catalog, *about))
+            server.folder.separated()
+
+    def refuse_writes(self, why: str) -> None:
+        """Makes the server read-only for drivers. `why` is the error message for writes."""
+        self._server.replica.refusal = why
+
+    def announcements(self) -> Iterator[str]:
+        """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""
+        server = self._server
+        applied = server.node.applied_index
+        recovered = server.recovered_to - server.recovered_from
+        automatically = "Automatically using" if server.settings.storage.cache_bytes == "auto" else "Using"
+        yield f"{automatically} cache size of {server.memory_plan.cache_bytes >> 20} MB"
+        yield f"Recovered to log position {applied} ({recovered} entries applied from the log)"
+        if server.settings.cluster.enabled:
+            yield f"Listening for intracluster connections on port {server.wiring.port}"
+        yield f"Listening for client driver connections on port {server.listener.port}"
+        if server.web is not None:
+            yield f"Listening for administrative HTTP connections on port {server.web.port}"
+        yield f'Server ready, "{server.system.site.name}" {server.folder.identity.server_id}'
+
+    def note(self, line: str) -> None:
+        """Adds a printed line to the system table `logs`."""
+        self._server.recent_log.note(line)
+
+    def drain(self, timeout_s: float) -> Deferred[None]:
+        """Shuts down gracefully: refuses new connections, lets queries finish and flushes to disk."""
+        return ensureDeferred(self._drain(timeout_s))
+
+    async def _drain(self, timeout_s: float) -> None:
+        server = self._server
+        server.is_stopping = True
+        await server.wiring.hand_over()
+        await self._stop_listening()
+        await server.branches.stop()
+        if server.web is not None:
+            await server.web.stop()
+        await self._drain_connections(timeout_s)
+        server.building.stop()
+        self._stop_tasks()
+        await server.node.stop()
+        await maybeDeferred(server.wiring.stop)
+
+    def abandon(self, error: BaseException, grace_s: float) -> Deferred[None]:
+        """Shuts down after a fatal error: fails waiting queries and closes all connections, without flushing."""
+        self._server.building.stop()
+        self._stop_tasks()
+        return ensureDeferred(self._abandon(grace_s))
+
+    async def _abandon(self, grace_s: float) -> None:
+        server = self._server
+        await self._stop_listening()
+        if server.web is not None:
+            await server.web.stop()
+        await self._drain_connections(grace_s)
+        await maybeDeferred(server.wiring.stop)
+
+    def close(self) -> None:
+        """Closes all files. Called after the reactor has stopped."""
+        server = self._server
+        stop_cpu_timer()
+        if server.readers is not None:
+            server.readers.stop()
+        server.recent_log.detach()
+        if server.audit is not None:
+            server.audit.close()
+        for helper in (server.scripts, server.fetcher, server.threads):
+            if helper is not None:
+                helper.close()
+        server.views.close_all()
+        server.moments.close_all()
+        close_storage(server.folder, server.machine)
+
+    def reopen(self) -> None:
+        """Makes branches and reader processes reopen their log files and certificates."""
+        self._server.branches.reopen()
+        if self._server.readers is not None:
+            self._server.readers.reopen()
+
+    # -- internals
+
+    async def _stop_listening(self) -> None:
+        """Stops accepting connections in all of the server's processes."""
+        if self._server.readers is not None:
+            self._server.readers.stop_accepting()
+        await self._server.listener.stop()
+
+    async def _drain_connections(self, timeout_s: float) -> None:
+        """Gives queries, including those in reader processes, `timeout_s` to finish."""
+        server = self._server
+        others = None if server.readers is None else server.readers.drain(timeout_s)
+        await server.clients.drain(timeout_s)
+        if others is not None:
+            await others
+
+    def _stop_tasks(self) -> None:
+        server = self._server
+        server.cutover.service.stop()
+        server.replication.stop()
+        server.images.stop()
+        server.backups.stop()
+        server.checkpoints.stop()
+        if server.periodic_tasks.running:
+            server.periodic_tasks.stop()
+
+    async def _start_web(self, web: Any) -> None:
+        server = self._server
+        http = server.settings.http
+        try:
+            await web.start()
+        except CannotListenError as error:
+            reason, advice = error.socketError, " set http.enabled to false,"
+            raise cannot_listen("HTTP", "http", http.address, http.port, reason, advice) from error
+        server.system.site = replace(server.system.site, http_port=web.port)

@@ -1,0 +1,99 @@
+"""`bootstrap.vault`: a server that would found an empty cluster restores the vault's data instead.
+
+The restore runs in a child process (`bootstrap_job`), so that the server answers probes and signals meanwhile and does
+not keep the memory. Until the vault was restored or found empty, the server stays unready and tries again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rewinddb.backup.vaults.access import VaultAccess, access_for_url
+from rewinddb.backup.vaults.locations import directory_url
+from rewinddb.conf.settings import Bootstrap
+from rewinddb.server.host.data_directory import STAGING, DataDirectory
+
+WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
+INITIAL_BACKOFF_S: Final = 5.0
+MAX_BACKOFF_S: Final = 60.0
+
+
+class BootstrapRequest(msgspec.Struct, frozen=True):
+    """The input of the child process."""
+
+    settings: Bootstrap
+    staging: str
+
+
+def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
+    """Returns the settings for opening the bootstrap vault. Raises BadSetting."""
+    url = settings.vault if "://" in settings.vault else directory_url(settings.vault)
+    return access_for_url(url, settings.key_file, settings.passphrase_file, settings.options_file)
+
+
+class Bootstrapper:
+    """Restores into the staging directory of an empty data directory. `DataDirectory.adopt_staged` activates it."""
+
+    def __init__(self, settings: Bootstrap, folder: DataDirectory, say: Callable[[str], None]) -> None:
+        """Raises BadSetting."""
+        self._url = bootstrap_vault_access(settings).url
+        self._staging = folder.path / STAGING
+        self._request = BootstrapRequest(settings, str(self._staging))
+        self._say = say
+        self._pause_s = INITIAL_BACKOFF_S
+        self._child: subprocess.Popen[bytes] | None = None
+
+    async def attempt(self) -> bool | None:
+        """Returns True if data was staged and False if the vault is empty.
+
+        After a failure, backs off and returns None.
+        """
+        self._discard_staged()
+        self._say(f"No server has data. Looking for backups in {self._url} ...")
+        code = await self._run_child()
+        if code == 0:
+            return self._staging.exists()
+        self._say(
+            f"Not ready: the restore from bootstrap.vault failed (exit code {code}), and is tried again in "
+            f"{self._pause_s:.0f} s. To start with an empty database instead, remove the setting"
+        )
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
+        return None
+
+    def close(self) -> None:
+        """Kills a running restore and removes any data that was not adopted."""
+        if self._child is not None and self._child.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self._child.pid, signal.SIGKILL)
+            self._child.wait()
+        self._discard_staged()
+
+    def _discard_staged(self) -> None:
+        for path in self._staging.parent.glob(f"{STAGING}*"):
+            shutil.rmtree(path)
+
+    async def _run_child(self) -> int:
+        pipe = subprocess.PIPE
+        child = self._child = subprocess.Popen(
+            [sys.executable, "-m", WORKER_MODULE], stdin=pipe, stdout=pipe, start_new_session=True
+        )
+        assert child.stdin is not None and child.stdout is not None
+        with suppress(BrokenPipeError):  # the exit code reports the failure
+            os.write(child.stdin.fileno(), msgspec.json.encode(self._request) + b"\n")
+        while line := await asyncio.to_thread(child.stdout.readline):
+            self._say(line.decode("utf-8", "replace").rstrip())
+        code = await asyncio.to_thread(child.wait)
+        child.stdin.close()
+        child.stdout.close()
+        return code

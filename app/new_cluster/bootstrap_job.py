@@ -1,0 +1,133 @@
+"""The child process that restores the newest state of `bootstrap.vault` into a staging directory.
+
+It reads a `BootstrapRequest` from the first line of standard input and exits when that is closed. Its output is shown to the
+operator. The exit code is 0 if the vault was restored or is empty; the staging directory exists only in the first case.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
+from rewinddb.app.new_cluster.lineage import ClusterArchive, base_url, current_archive, list_cluster_archives
+from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
+from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
+from rewinddb.backup.vaults.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
+from rewinddb.backup.vaults.locations import local_directory
+from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import list_segments
+from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.model.errors import RewindError
+
+QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
+PROGRESS_EVERY_S: Final = 30.0
+
+
+def restore_newest(
+    access: VaultAccess,
+    cluster: str,
+    staging: Path,
+    say: Callable[[str], None],
+    now_s: Callable[[], float] = time.time,
+    sleep: Callable[[float], None] = time.sleep,
+) -> NewCluster | None:
+    """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
+
+    For `cluster`, see `current_archive`. Raises RewindError.
+    """
+
+    def open_at(url: str) -> Vault:
+        return open_vault(replace(access, url=url))
+
+    def now_ms() -> int:
+        return int(1000 * now_s())
+
+    directory = local_directory(base_url(access.url))
+    if directory is not None and not Path(directory).is_dir():
+        raise VaultUnavailable(f"The directory {directory} does not exist.", "Mount it; for a first start, create it.")
+    archives = list_cluster_archives(access.url, open_at)
+    archive = current_archive(archives, access.url, cluster)
+    if archive is None:
+        say(f"The vault {access.url} is empty, so the cluster starts without data")
+        return None
+    if not archive.has_backup:
+        raise RewindError(
+            f"{archive.url} belongs to the cluster {archive.cluster_id}, but has no backup.",
+            "To start without data, name an empty vault.",
+        )
+    vault = open_at(archive.url)
+    sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
+    _check_no_writer(vault, archive)
+    for other in archives:
+        if not other.has_backup and other.end_ms > archive.end_ms:
+            say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
+
+    def restore(planned: RestorePlan) -> NewCluster:
+        say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {planned.stored_bytes >> 20} MiB")
+        return restore_to_directory(planned, staging, _progress(say), now_ms, archive.cluster_id)
+
+    latest = parse_recovery_target("latest", now_ms())
+    _, made = retry_with_older_image(lambda without: plan_from_vault(vault, latest, without=without), restore, say)
+    rebuilt = made.rebuilt
+    if rebuilt.log_index < (last := max((one.last_index for one in list_segments(vault)), default=0)):
+        say(f"Warning: the vault's log has a gap; entries {rebuilt.log_index + 1} to {last} are not restored")
+    say(
+        f"Restored {rebuilt.rows} rows in {made.tables} tables as of log index {rebuilt.log_index} "
+        f"({format_time(rebuilt.time_ms)}). Later writes of the cluster {archive.cluster_id} are lost"
+    )
+    return made
+
+
+def _check_no_writer(vault: Vault, archive: ClusterArchive) -> None:
+    if log_end_ms(vault) != archive.end_ms:
+        raise RewindError(
+            f"The cluster {archive.cluster_id} is still writing into {archive.url}.",
+            "Stop it, or name another vault. To copy a running cluster, use `rewinddb restore --data-dir`.",
+        )
+
+
+def _progress(say: Callable[[str], None]) -> Callable[[str, int, int], None]:
+    next_s = time.monotonic() + PROGRESS_EVERY_S
+
+    def report(what: str, done: int, total: int) -> None:
+        nonlocal next_s
+        if time.monotonic() >= next_s:
+            next_s = time.monotonic() + PROGRESS_EVERY_S
+            say(f"Restoring {what}: {done} of {total}")
+
+    return report
+
+
+def _exit_with_parent() -> None:
+    os.read(0, 1)
+    os.killpg(0, signal.SIGKILL)  # includes the worker processes
+
+
+def main() -> int:
+    """Must run as the leader of its own process group."""
+    request = msgspec.json.decode(sys.stdin.buffer.readline(), type=BootstrapRequest)
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    say = partial(print, flush=True)
+    try:
+        restore_newest(bootstrap_vault_access(request.settings), request.settings.cluster, Path(request.staging), say)
+    except RewindError as error:
+        say(" ".join(str(error).split()))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,148 @@
+"""Restores a recovery target into the data directory of a new cluster.
+
+    <folder>.restoring/    locked; identity.json with fresh ids, rows/, log/   ──renamed──►   <folder>/
+
+Invariant: a restored server can never join its old cluster. The cluster, server and log get new IDs, and the log starts
+as described in `new_log`. Schedules are kept but disabled.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.backup.images.image_loading import Progress, max_worker_count
+from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
+from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
+from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
+from rewinddb.backup.service.restore.request import check_definitions
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import BadSetting, DiskFull
+from rewinddb.os_calls import sync_path
+from rewinddb.server.cluster.new_log import copy_effects, create_log, successor_effects
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.storage.catalog_documents import load_catalog
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+
+MIN_FREE_BYTES: Final = 256 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class NewCluster:
+    """The result of a restore into a directory.
+
+    Attributes:
+        seconds: duration of the whole restore.
+        not_back: what could not be restored, if the vault has no full backup.
+    """
+
+    data_dir: Path
+    cluster_id: str
+    server_id: str
+    rebuilt: RebuildResult
+    tables: int
+    seconds: float
+    not_back: MissingData | None = None
+
+
+def check_empty(data_dir: Path) -> None:
+    """Raises BadSetting unless `data_dir` is absent or an empty directory."""
+    if data_dir.exists() and (not data_dir.is_dir() or any(data_dir.iterdir())):
+        raise BadSetting(
+            f"{data_dir} is there already and not an empty folder.", "Give --data-dir a folder that does not exist."
+        )
+
+
+def restore_to_directory(
+    planned: RestorePlan | PartialRestorePlan,
+    data_dir: Path,
+    progress: Progress,
+    now_ms: Callable[[], int],
+    predecessor: str = "",
+) -> NewCluster:
+    """Atomically creates `data_dir` for a new cluster with the data at the planned recovery target.
+
+    `predecessor` is the ID of a lost cluster whose vaults, schedules and alerts the new one takes over. Raises
+    BadSetting, FolderInUse (a concurrent restore into the directory), UnfitArchive, VaultUnavailable or DiskFull.
+    """
+    began_s = time.monotonic()
+    data_dir = data_dir.absolute()
+    check_empty(data_dir)
+    folder = _lock_staging(data_dir)
+    try:
+        _check_space(folder.path, planned.stored_bytes)
+        not_back = None
+        if isinstance(planned, PartialRestorePlan):
+            rebuilt, not_back = rebuild_from_partial_backups(planned, folder.rows, progress)
+        else:
+            with suggesting_workarounds(planned):
+                rebuilt = rebuild(planned.source, folder.rows, progress, workers=max_worker_count())
+        catalog = _read_catalog(folder.rows)
+        check_definitions(_table_definitions(catalog))
+        cluster_id = folder.identity.cluster_id
+        if predecessor:
+            effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
+        else:
+            effects = copy_effects(catalog, cluster_id)
+        create_log(folder.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
+        sync_path(folder.path)
+        check_empty(data_dir)
+        folder.path.rename(data_dir)
+        sync_path(data_dir.parent)
+    except BaseException:
+        shutil.rmtree(folder.path, ignore_errors=True)
+        raise
+    finally:
+        folder.close()
+    identity = folder.identity
+    seconds = time.monotonic() - began_s
+    return NewCluster(
+        data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), seconds, not_back
+    )
+
+
+def _lock_staging(data_dir: Path) -> DataDirectory:
+    """Locks the staging directory next to `data_dir` and removes the leftovers of an interrupted restore."""
+    folder = DataDirectory(data_dir.with_name(data_dir.name + ".restoring"))
+    for entry in folder.path.iterdir():
+        if entry.name not in ("lock", "identity.json"):
+            shutil.rmtree(entry, ignore_errors=True)
+    return folder
+
+
+def _check_space(folder: Path, needed: int) -> None:
+    free = shutil.disk_usage(folder).free
+    if needed + MIN_FREE_BYTES > free:
+        raise DiskFull(f"The restore needs {needed >> 20} MiB and more; {folder.parent} has {free >> 20} MiB free.")
+
+
+def _read_catalog(rows: Path) -> Catalog:
+    engine = RocksEngine(rows, RocksSettings(cache_bytes=8 << 20))
+    try:
+        catalog = Catalog()
+        load_catalog(engine, catalog)
+        return catalog
+    finally:
+        engine.close()
+
+
+def _table_definitions(catalog: Catalog) -> list[dict[str, Any]]:
+    """Describes the tables in the form that `check_definitions` takes."""
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    return [
+        {
+            "db": catalog.databases_by_uuid[table.database].name,
+            "table": table.name,
+            "primary_key": table.primary_key,
+            "write_hook": table.write_hook,
+            "indexes": [{"name": index.name, "definition": index.definition} for index in table.indexes.values()],
+        }
+        for table in catalog.tables.values()
+    ]

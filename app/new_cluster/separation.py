@@ -1,0 +1,193 @@
+"""`rewinddb serve --as-new-cluster`: turns a data directory into a new single-member cluster.
+
+It is meant for a copy of a running server, and for the last member of a cluster that has permanently lost its quorum.
+The whole log is kept, including entries not known to be committed, since they may have been acknowledged.
+
+The directory gets new IDs before anything else changes, and every step can be repeated after a crash:
+
+1. identity.json gets new IDs and a new secret, so that no member of the old cluster can connect.
+2. Entries that remove all other members from the Raft configuration are appended to the log without consensus.
+3. Once this server leads, the old cluster's members and jobs are deleted and the vaults get new locations. A base
+   backup is queued, without which the log archived there could not be restored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from rewinddb.app.new_cluster.lineage import cluster_location
+from rewinddb.backup.service.untyped_rows import BACKUPS, RESTORES, TASKS, UNDOS, VAULTS, backup_document
+from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.backup.vaults.replication_gaps import COPY_STATES
+from rewinddb.consensus.confchange import state_after
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import (
+    ChangeKind,
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    MemberChange,
+    decode_conf_change,
+    encode_conf_change,
+)
+from rewinddb.migration.replication.ownership import OWNERSHIP
+from rewinddb.migration.replication.schema import COMPARISONS, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.server.cluster.discovery_state import update_discovery_state
+from rewinddb.server.cluster.members import delete_foreign_members
+from rewinddb.server.cluster.snapshot_files import installed_snapshot
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.system_tables.alert_documents import ALERTS
+from rewinddb.server.system_tables.server_info import SERVERS
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+
+CLUSTER_LOCAL_COLLECTIONS: Final = (
+    BACKUPS,
+    RESTORES,
+    TASKS,
+    UNDOS,
+    SERVERS,
+    SOURCES,
+    REPLICATED_TABLES,
+    REPLICATED_USERS,
+    COPY_STATES,
+    OWNERSHIP,
+    COMPARISONS,
+    ALERTS,
+)
+"""Collections of system documents that are meaningless outside the old cluster."""
+READ_BYTES: Final = 8 << 20
+FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
+
+
+def separate(folder: DataDirectory, say: Callable[[str], None], is_recovery: bool = False) -> None:
+    """Turns a directory into a new cluster, unless that was done before. Raises Corrupt, DiskFull or SyncFailed.
+
+    With `is_recovery`, the old cluster is known to have lost its quorum. The new one is then its successor, and is
+    created even if the directory was separated before.
+    """
+    if not is_recovery and (folder.is_new or folder.is_own_cluster):
+        folder.confirm()
+        return
+    before = folder.identity
+    update_discovery_state(folder, predecessor=before.cluster_id if is_recovery else "")
+    folder.separate(before.name if is_recovery else "")
+    last_index, last_ms, others = remove_other_members(folder)
+    say(f"This data folder belongs to a new cluster, {folder.identity.cluster_id}, with this server alone")
+    when = f" of {format_time(last_ms)}" if last_ms else ""
+    say(f"It holds everything up to entry {last_index} of the log{when}")
+    if others:
+        names = " and ".join([", ".join(map(str, others[:-1])), str(others[-1])] if others[1:] else [str(others[0])])
+        say(
+            f"What the cluster {before.cluster_id} acknowledged after that is not here. Never start its other "
+            f"members ({names}) for the same applications again: they know nothing of what is written here"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class LogEnd:
+    """The end of a log. `conf` includes unapplied changes; `last_ms` is the last timestamp, or 0."""
+
+    conf: ConfState
+    raft_term: int
+    last_index: int
+    last_ms: int
+
+
+def read_log_state(folder: DataDirectory) -> LogEnd:
+    """Reads the end of a stopped server's log. Raises Corrupt."""
+    with _opened_log(folder) as (_, state):
+        return state
+
+
+@contextmanager
+def _opened_log(folder: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
+    engine = RocksEngine(folder.rows, RocksSettings(cache_bytes=8 << 20))
+    applied_index = engine.applied_index
+    engine.close()
+    store = LogStore(folder.log, applied_index, installed=installed_snapshot(folder.rows))
+    try:
+        last_index, last_ms = store.last_index(), 0
+        changes = []
+        for entry in _entries(store, max(min(applied_index, last_index - 100), store.first_index() - 1)):
+            if entry.kind is EntryKind.NORMAL:
+                last_ms = time_of(entry.data) if entry.data else last_ms
+            elif entry.index > applied_index:
+                changes.append(decode_conf_change(entry.data))
+        conf = state_after(store.initial_state()[1], changes)
+        yield store, LogEnd(conf, store.term(last_index), last_index, last_ms)
+    finally:
+        store.close()
+    if store.failed is not None:
+        raise store.failed
+
+
+def remove_other_members(folder: DataDirectory) -> tuple[int, int, list[int]]:
+    """Appends entries that remove all other members from the Raft configuration.
+
+    Returns the previous last index, its timestamp or 0, and the removed members.
+    """
+    with _opened_log(folder) as (store, state):
+        hard_state, conf, last_index = store.initial_state()[0], state.conf, state.last_index
+        me, raft_term = folder.identity.member_id, hard_state.raft_term + 1
+        steps = [
+            Entry(last_index + number, raft_term, EntryKind.CONF_CHANGE_V2, encode_conf_change(change))
+            for number, change in enumerate(changes_to_single_member(me, conf), 1)
+        ]
+        if steps:
+            store.append(steps, HardState(raft_term, me, steps[-1].index), None)
+    everybody = {*conf.voters, *conf.voters_outgoing, *conf.learners, *conf.learners_next}
+    return last_index, state.last_ms, sorted(everybody - {me})
+
+
+def changes_to_single_member(me: int, conf: ConfState) -> Iterator[ConfChange]:
+    """Yields the configuration changes that leave `me` as the only member."""
+    if conf.voters_outgoing:
+        yield ConfChange()
+        conf = state_after(conf, [ConfChange()])
+    if me not in conf.voters:
+        yield ConfChange((MemberChange(ChangeKind.ADD_VOTER, me),))
+    for member in sorted({*conf.voters, *conf.learners} - {me}):
+        yield ConfChange((MemberChange(ChangeKind.REMOVE, member),))
+
+
+def _entries(store: LogStore, after: int) -> Iterator[Entry]:
+    while after < store.last_index():
+        found = store.entries(after + 1, store.last_index() + 1, READ_BYTES)
+        yield from found
+        after = found[-1].index
+
+
+def separation_effects(
+    catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = ""
+) -> list[Effect]:
+    """Returns the effects of the new cluster's first entry. They can be repeated after a crash.
+
+    `predecessor` is the ID of the lost cluster that this one succeeds. Its open alerts are resolved at their targets.
+    """
+    effects = delete_foreign_members(catalog, cluster_id)
+    for collection in CLUSTER_LOCAL_COLLECTIONS:
+        for key, document in catalog.documents(collection).items():
+            if collection == ALERTS and predecessor:
+                ended = {"cluster_id": predecessor, **document, "until": document["until"] or now_ms}
+                effects.append((int(Kind.PUT_SYSTEM), ALERTS, key, ended))
+            else:
+                effects.append((int(Kind.DELETE_SYSTEM), collection, key))
+    vaults = catalog.documents(VAULTS)
+    for key, vault in vaults.items():
+        place = cluster_location(vault["url"], cluster_id, predecessor)
+        if place != vault["url"]:
+            new = {"url": place, "claimed": False, "missing": None, "since_index": log_index, "noted_index": log_index}
+            effects.append((int(Kind.PUT_SYSTEM), VAULTS, key, {**vault, **new, "label": None}))
+    if active := sorted(vault["name"] for vault in vaults.values() if not vault["pause"]):
+        job, _ = backup_document(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)
+        # As the job of a schedule, it is repeated if a change of leader interrupts it.
+        effects.append((int(Kind.PUT_SYSTEM), BACKUPS, cluster_id, {**job, "schedule": FIRST_BACKUP}))
+    return effects

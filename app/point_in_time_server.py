@@ -1,0 +1,89 @@
+"""`rewinddb at`: serves the data at a recovery target, read-only, over the driver protocol.
+
+It is an ordinary server on a temporary restore that rejects writes, so every read behaves as it did at that time.
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
+from rewinddb.backup.recovery.restore_plan import RestorePlan
+from rewinddb.backup.service.time_travel.indexes import build_indexes
+from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.conf.settings import load
+
+
+@dataclass(frozen=True, slots=True)
+class PointInTimeOptions:
+    """Options of `rewinddb at`. `scratch` is the parent directory of the copy; None for the system's default."""
+
+    driver_port: int
+    address: str
+    scratch: Path | None
+
+
+def serve_point_in_time(
+    planned: RestorePlan | PartialRestorePlan,
+    place: PointInTimeOptions,
+    progress: Progress,
+    now_ms: Callable[[], int],
+    on_ready: Callable[[NewCluster], None],
+) -> int:
+    """Restores the target, builds its indexes and serves it until stopped. Returns the exit code."""
+    with scratch_directory(place.scratch) as scratch:
+        made = restore_to_directory(planned, scratch / "data", progress, now_ms)
+        build_indexes(made.data_dir / "rows", progress)
+        on_ready(made)
+        return _serve(made, place)
+
+
+@contextmanager
+def scratch_directory(parent: Path | None) -> Iterator[Path]:
+    """Creates a temporary directory that is removed on exit, even on SIGTERM during the restore."""
+
+    def stop(number: int, frame: Any) -> None:
+        raise KeyboardInterrupt
+
+    before = signal.signal(signal.SIGTERM, stop)
+    scratch = Path(tempfile.mkdtemp(prefix="rewinddb-at-", dir=parent))
+    try:
+        yield scratch
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+        signal.signal(signal.SIGTERM, before)
+
+
+def _serve(made: NewCluster, place: PointInTimeOptions) -> int:
+    from rewinddb.app.daemon import Daemon
+    from rewinddb.server.host import log_output
+    from rewinddb.server.host.data_directory import DataDirectory
+    from rewinddb.server.host.event_loop import RECURSION_LIMIT, install_reactor
+
+    sys.setrecursionlimit(RECURSION_LIMIT)
+    log_output.set_up("warning", "text", "", "")
+    flags: dict[str, Any] = {
+        "server.data_dir": str(made.data_dir),
+        "driver.port": place.driver_port,
+        "driver.address": place.address,
+        "cluster.port": 0,
+        "http.enabled": False,
+    }
+    folder = DataDirectory(made.data_dir)
+    try:
+        daemon = Daemon(load(None, flags), folder, install_reactor())
+        when = format_time(made.rebuilt.time_ms)
+        daemon.refuse_writes(f"This server shows the past, as of {when}, and cannot be written to.")
+        return daemon.run()
+    finally:
+        folder.close()

@@ -1,0 +1,208 @@
+"""`rewinddb backups export`: writes a recovery target of a vault as a dump archive.
+
+`rethinkdb restore` and `rewinddb restore FILE` accept it. It is what `rewinddb dump` would have written at that time,
+and the same code writes it.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any, Final
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
+from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
+from rewinddb.backup.recovery.restore_plan import RestorePlan
+from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.service.restore.request import check_definitions
+from rewinddb.backup.vaults.replication_gaps import GapReport
+from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
+from rewinddb.dump.codec import get_codec
+from rewinddb.dump.dump import DumpSummary, default_top_directory, now_iso, open_destination, write_rows
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.tar_writer import TarWriter
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.selection import TableName
+from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
+from rewinddb.reql.terms.indexes import index_status_row, write_hook_row
+from rewinddb.server import VERSION
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.server.monitoring.listed_tables import listed_system_tables
+from rewinddb.server.system_tables.permissions import permissions_table
+from rewinddb.server.system_tables.table import system_table_uuid
+from rewinddb.server.system_tables.users import credentials_table, derive_inline, users_table
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+DOC_COUNT: Final = "doc_count_estimates"
+
+
+@dataclass(frozen=True)
+class DumpExportOptions:
+    """Options of an export.
+
+    Attributes:
+        file: None for standard output.
+        wanted: databases and tables; empty for everything, including users and permissions.
+    """
+
+    file: Path | None
+    wanted: tuple[TableName, ...]
+    codec: str
+    level: int | None
+    threads: int
+    temp_dir: Path | None
+
+
+class _CatalogEnv:
+    """The minimal query environment for formatting system table rows: a catalog whose indexes are all ready."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self.data = self
+        self.catalog = catalog
+
+    def index_ready(self, index_id: int) -> bool:
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class RebuiltTable:
+    """A table and its row count at the recovery target."""
+
+    name: TableName
+    table: Table
+    rows: int
+
+
+def export(
+    planned: RestorePlan, options: DumpExportOptions, progress: Progress, bar: ProgressBar
+) -> tuple[DumpSummary, list[GapReport]]:
+    """Writes the archive and returns its summary and any replication gaps. On RewindError, no archive is left."""
+    began_s = time.monotonic()
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    source = planned.source
+    surveyed = scan_to_target(source)
+    tables = select_tables(surveyed, options.wanted)
+    check_definitions([describe_table(surveyed.state.catalog, table) for table in tables])
+    names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
+    gaps = format_gaps(
+        surveyed.state.replication_gaps, names, resolve_target_time(planned, surveyed.state, source.read)
+    )
+    scratch = Path(tempfile.mkdtemp(prefix="rewinddb-export-", dir=options.temp_dir))
+    try:
+        rebuilt = rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))
+        bar.start_phase("writing", rebuilt.rows)
+        with open_destination(options.file) as raw, CheckpointReader(scratch / "rows") as image:
+            catalog, log_index = surveyed.state.catalog, surveyed.state.log_index
+            found = [RebuiltTable(surveyed.table_name(table), table, image.count(table.table_id)) for table in tables]
+            summary = _write(raw, image, found, catalog, log_index, options, bar)
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    summary.seconds = time.monotonic() - began_s
+    return summary, gaps
+
+
+def describe_table(catalog: Catalog, table: Table) -> dict[str, Any]:
+    """Describes a table in the form that `check_definitions` takes."""
+    return {
+        "db": catalog.databases_by_uuid[table.database].name,
+        "table": table.name,
+        "primary_key": table.primary_key,
+        "write_hook": table.write_hook,
+        "indexes": [{"name": index.name, "definition": index.definition} for index in table.indexes.values()],
+    }
+
+
+def _write(
+    raw: IO[bytes],
+    image: CheckpointReader,
+    tables: Sequence[RebuiltTable],
+    catalog: Catalog,
+    log_index: int,
+    options: DumpExportOptions,
+    bar: ProgressBar,
+) -> DumpSummary:
+    top = default_top_directory()
+    output = TarWriter(
+        raw,
+        get_codec(options.codec, options.level),
+        int(time.time()),
+        threads=options.threads,
+        temp_dir=None if options.temp_dir is None else str(options.temp_dir),
+        is_seekable=options.file is not None,
+    )
+    try:
+        counts = {str(table.name): table.rows for table in tables}
+        output.add(
+            f"{top}/{CONTENTS}", encode_member(DumpContents(now_iso(), f"rewinddb {VERSION}", True, counts, log_index))
+        )
+        for table in tables:
+            output.add(f"{_path(top, table)}.info", encode_table_info(catalog, table))
+        sums = {
+            str(table.name): write_rows(output, f"{_path(top, table)}.json", _rows(image, table), bar)
+            for table in tables
+        }
+        manifest = DumpManifest(sums, finished=now_iso())
+        if not options.wanted:
+            manifest.users, manifest.permissions = _accounts(catalog)
+        output.add(f"{top}/{MANIFEST}", encode_member(manifest))
+        output.close()
+    except BaseException:
+        output.abort()
+        raise
+    return DumpSummary(
+        rows=sum(table_sum.rows for table_sum in sums.values()),
+        tables=len(tables),
+        indexes=sum(len(table.table.indexes) for table in tables),
+        hooks=sum(table.table.write_hook is not None for table in tables),
+        is_one_point=True,
+        bytes=output.compressed_length,
+    )
+
+
+def _path(top: str, table: RebuiltTable) -> str:
+    return f"{top}/{table.name.database}/{table.name.table}"
+
+
+def _rows(image: CheckpointReader, table: RebuiltTable) -> Iterator[list[bytes]]:
+    for block in image.blocks(table.table.table_id):
+        yield block.rows
+
+
+def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
+    """Encodes a table's .info file."""
+    table = rebuilt.table
+    database = catalog.databases_by_uuid[table.database]
+    info = {
+        "db": {"id": database.uuid, "name": database.name, "type": "DB"},
+        DOC_COUNT: [rebuilt.rows],
+        "id": table.uuid,
+        "name": table.name,
+        "primary_key": table.primary_key,
+        "type": "TABLE",
+    }
+    env: Any = _CatalogEnv(catalog)
+    indexes = [index_status_row(env, table.indexes[name]) for name in sorted(table.indexes)]
+    settings: dict[str, Any] = {key: table.options[key] for key in ("durability", "write_acks") if key in table.options}
+    return encode_info(info, indexes, write_hook_row(table.write_hook), settings)
+
+
+def _accounts(catalog: Catalog) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Users with their credentials, and permissions, as `dump` reads them from a server."""
+    env = _CatalogEnv(catalog)
+    credentials = {row["id"]: row for row in _table_rows(credentials_table().rows(env, "name"))}
+    users = [dict(row) for row in users_table(derive_inline).rows(env, "name")]
+    for user in users:
+        if user["id"] in credentials:
+            user["credentials"] = {key: value for key, value in credentials[user["id"]].items() if key != "id"}
+    names = {system_table_uuid(name): name for name in listed_system_tables()}
+    return users, _table_rows(permissions_table(names.get).rows(env, "name"))
+
+
+def _table_rows(rows: Any) -> list[dict[str, Any]]:
+    return [dict(row) for row in rows]

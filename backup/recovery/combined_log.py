@@ -1,0 +1,154 @@
+"""Combines a vault's archived log with the server's local log, which has the newest entries and any that were lost.
+
+Invariant: the local log is used only after an entry that is identical in both. A vault that another server wrote to, or
+that is newer than the server, is read alone.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import groupby
+
+from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LocalSegment
+from rewinddb.backup.recovery.log_entries import LogEntry
+from rewinddb.backup.recovery.sources import AvailableHistory
+from rewinddb.backup.vaults.manifest import SliceName
+from rewinddb.backup.vaults.plan import IdleMark, ReadEntries, ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.recovery_target import RecoveryTarget
+from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import VaultContents
+from rewinddb.model.errors import UnfitArchive
+
+log = logging.getLogger("rewinddb.backup")
+
+
+class DivergedHistory(UnfitArchive):
+    """A vault's entries differ from this server's log."""
+
+
+def extend_with_local_log(known: AvailableHistory, place: LocalLogInfo, *moments: RecoveryTarget) -> AvailableHistory:
+    """Returns a vault's history extended with the local log at `place`.
+
+    The local log is read only if the vault does not reach the targets or a part of it is unreadable.
+    """
+    contents = known.contents
+    if not any(image.cluster_id == place.cluster_id for image in contents.images):
+        return known
+    own = LocalLog(place)
+    reader = _CombinedReader(known.read, own)
+    needed = max(_last_needed_index(moment, place.last_index, contents.segments) for moment in moments)
+    missing = _missing_ranges(contents, needed)
+    if not missing:
+        return replace(known, contents=replace(contents, clock_steps=place.clock_steps), read=reader.read)
+    ranges = [(max(first, own.first_index), min(last, own.last_index)) for first, last in missing]
+    parts = [own.segment(first, last) for first, last in ranges if first <= last]
+    together = replace(
+        contents,
+        segments=(*contents.segments, *parts),
+        marks=(*contents.marks, IdleMark(own.last_index, place.now_ms)),
+        clock_steps=place.clock_steps,
+    )
+    return replace(known, contents=together, read=reader.read)
+
+
+def with_local_fallback(vault: AvailableHistory | None, place: LocalLogInfo | None) -> AvailableHistory | None:
+    """Returns a vault's history, falling back to the local log for unreadable entries."""
+    if vault is None or place is None:
+        return vault
+    contents = replace(vault.contents, clock_steps=place.clock_steps)
+    return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(place)).read)
+
+
+def check_same_history(vault: AvailableHistory, own: AvailableHistory, last_index: int = sys.maxsize) -> None:
+    """Raises OtherHistory if the last entry that both have, up to `last_index`, differs.
+
+    The check is skipped if that entry is unreadable.
+    """
+    ends = [max((piece.last_index for piece in known.contents.segments), default=0) for known in (vault, own)]
+    last, found = min(last_index, *ends), []
+    for known in (vault, own) if vault.contents.images else ():
+        pieces = [piece for piece in known.contents.segments if piece.first_index <= last <= piece.last_index]
+        steps = [ReplayStep(piece, last, last) for piece in pieces[:1]]
+        with suppress(UnfitArchive, VaultUnavailable):
+            found += list(known.read(ReplayPlan(known.contents.images[0], tuple(steps), None)))
+    if len(found) == 2 and found[0] != found[1]:
+        raise _diverged_error(last)
+
+
+def _last_needed_index(moment: RecoveryTarget, last_index: int, segments: Iterable[SliceName]) -> int:
+    """Returns the last log index needed to reach a recovery target."""
+    if moment.image is not None:
+        return 0
+    if moment.time_ms is not None:
+        later = [segment.first_index for segment in segments if segment.first_ms > moment.time_ms]
+        return min(later) - 1 if later else last_index  # a gap may precede that segment
+    return last_index if moment.index is None else min(moment.index, last_index)
+
+
+def _missing_ranges(contents: VaultContents, needed: int) -> list[tuple[int, int]]:
+    """Returns the ranges up to `needed` that the vault lacks after its newest full backup."""
+    end = max((image.log_index for image in contents.images if image.is_full and image.log_index <= needed), default=0)
+    if not end:
+        end = min(image.log_index for image in contents.images)
+    found = []
+    for segment in sorted(contents.segments, key=lambda segment: segment.first_index):
+        if end >= needed:
+            break
+        if segment.first_index > end + 1:
+            found.append((end + 1, min(segment.first_index - 1, needed)))
+        end = max(end, segment.last_index)
+    return [*found, (end + 1, needed)] if end < needed else found
+
+
+class _CombinedReader:
+    def __init__(self, read: ReadEntries, own: LocalLog) -> None:
+        self._read = read
+        self._own = own
+
+    def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
+        """Yields the entries of a plan's replays in order, from the vault or the local log."""
+        before: LogEntry = (plan.image.log_index, plan.image.raft_term, 0, b"")
+        is_entry = False
+        for is_own, run in groupby(plan.replays, lambda step: isinstance(step.segment, LocalSegment)):
+            steps: Sequence[ReplayStep] = tuple(run)
+            last_index = steps[-1].last_index
+            if not is_own:
+                try:
+                    for entry in self._read(replace(plan, replays=tuple(steps))):
+                        yield entry
+                        before, is_entry = entry, True
+                    steps = ()
+                except (UnfitArchive, VaultUnavailable) as error:
+                    steps = _replays_after(steps, before[0])
+                    if self._own.first_index > steps[0].first_index:
+                        raise
+                    log.warning("entries of the log from %s on are read from this server's: %s", before[0] + 1, error)
+            if steps:
+                _check_same_entry(self._own, before, is_entry)
+                for entry in self._own.read(replace(plan, replays=tuple(steps))):
+                    yield entry
+                    before, is_entry = entry, True
+            if before[0] < last_index:
+                return  # reached the target
+
+
+def _replays_after(steps: Iterable[ReplayStep], index: int) -> Sequence[ReplayStep]:
+    return [replace(step, first_index=max(step.first_index, index + 1)) for step in steps if step.last_index > index]
+
+
+def _check_same_entry(own: LocalLog, before: LogEntry, is_entry: bool) -> None:
+    """Raises OtherHistory if the local log still has the entry `before` and it differs."""
+    index, raft_term, _, payload = before
+    known = own.entry(index)
+    if own.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):
+        raise _diverged_error(index, f"Name the moment that is meant: `--to index:{index}`.")
+
+
+def _diverged_error(index: int, hint: str = "") -> DivergedHistory:
+    return DivergedHistory(
+        f"The vault holds another entry {index} of the log than this server: another one wrote into it.", hint
+    )

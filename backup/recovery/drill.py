@@ -1,0 +1,77 @@
+"""A restore drill: restores a vault's latest state, times it, checks the rows and deletes them.
+
+It runs a complete restore, so its duration is the real RTO for this vault on this machine.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.gap_report import gaps_at_restore
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.verify import VerifyReport, check_free_space, compare_with_manifest, rebuild_and_compare
+from rewinddb.backup.vaults.history_choice import select_history
+from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.replication_gaps import gaps_field
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+
+def drill(vault: Vault, scratch: Path, progress: Progress) -> dict[str, Any]:
+    """Runs a drill and returns its report. Raises the errors of a restore.
+
+    In the report, `restore_seconds` is the measured restore time, `problems` lists differences from the manifests, and
+    `not_in_step` lists replicated tables that were out of sync.
+    """
+    began_s = time.monotonic()
+    contents = select_history(list_contents(vault))
+    plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
+    source = vault_source(vault, plan)
+    check_free_space(scratch, plan.image.row_bytes)
+    scratch.parent.mkdir(parents=True, exist_ok=True)
+    report = VerifyReport("rows")
+    try:
+        rebuilt = rebuild(source, scratch, progress)
+        restore_s = time.monotonic() - began_s
+        with CheckpointReader(scratch) as found:
+            counted = {table_id: sum(len(part.rows) for part in found.blocks(table_id)) for table_id in found.counts}
+            for table_id, count in found.counts.items():
+                if counted[table_id] != count:
+                    report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
+            if found.applied_index == plan.image.log_index:
+                report.problems += compare_with_manifest(found, plan.image)
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    steps = _plan_from_previous_image(contents, plan.image)
+    if steps is not None:
+        rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
+    return {
+        "image": plan.image.image,
+        "log_index": rebuilt.log_index,
+        "time_ms": rebuilt.time_ms,
+        "rows": rebuilt.rows,
+        "bytes": plan.image.row_bytes,
+        "entries": rebuilt.entries,
+        "restore_seconds": round(restore_s, 3),
+        "compared_with_log": steps is not None,
+        "problems": report.problems,
+        **gaps_field(gaps_at_restore(rebuilt, source, contents.segments)),
+    }
+
+
+def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:
+    """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
+    before = [older for older in contents.images if older.is_full and older.log_index < image.log_index]
+    if not before:
+        return None
+    try:
+        return plan_restore(before[-1:], contents.segments, StopPoint(index=image.log_index))
+    except (LogGap, LogEndsEarly):
+        return None

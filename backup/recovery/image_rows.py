@@ -1,0 +1,188 @@
+"""A common interface to the rows of a base state: a backup in a vault, a local checkpoint, or the empty state.
+
+A checkpoint is hard-linked and never modified, so using one costs the same for any number of rows.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Final, Protocol
+from weakref import finalize
+
+from rewinddb.backup.images.block_writer import spare_worker_count
+from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block, read_content
+from rewinddb.backup.images.image_loading import ImageLoader, Progress
+from rewinddb.backup.recovery.checkpoints import lock_checkpoint
+from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.storage.bulk_load import BulkLoad
+from rewinddb.storage.engine import scan
+from rewinddb.storage.layout import prefix_end, table_prefix
+from rewinddb.storage.rocks import RocksReader
+from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
+
+SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
+KEYS_PER_READ: Final = 256
+SCAN_THRESHOLD_BLOCKS: Final = 8  # with more than one key per this many blocks, scan instead of searching
+NOT_LINKED: Final = ("LOCK", "LOG")  # per-directory RocksDB files
+
+RowReducer = Callable[[bytes], bytes]
+"""Reduces a row to what the caller needs, such as a digest, so that the rows are not all in memory at once."""
+
+
+class ImageRows(Protocol):
+    """The rows of one base backup or checkpoint."""
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        """Fills `folder` with the catalog and at least the rows of `tables`, or of all tables if None.
+
+        `workers` is the number of processes to use when loading everything.
+        """
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        """Returns a table's compressed blocks, or None if the rows are not stored as blocks."""
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        """Returns the existing rows for `keys`, each reduced by `keep`."""
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        """All primary keys of a table."""
+
+
+def image_catalog(image: ImageManifest) -> Catalog:
+    """Builds the catalog of a base backup."""
+    catalog = Catalog()
+    for effect in image.catalog:
+        catalog.apply(effect)
+    catalog.next_id = max(catalog.next_id, image.next_id)
+    return catalog
+
+
+class VaultRows:
+    """The rows of a base backup in a vault. Blocks are verified as they are read."""
+
+    def __init__(self, vault: Vault, image: ImageManifest) -> None:
+        self._vault = vault
+        self._image = image
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        images, settings, is_packed = self._image.tables, DEFAULT_SETTINGS, True
+        if tables is not None:  # a short-lived scratch copy
+            wanted = {(table.table_id, table.uuid) for table in tables}
+            images = tuple(image for image in images if (image.table_id, image.uuid) in wanted)
+            settings, is_packed, workers = SCRATCH_SETTINGS, False, spare_worker_count()
+        load = BulkLoad(folder, settings, is_packed)
+        try:
+            ImageLoader(self._vault, workers, settings, is_packed).load(images, load, progress)
+            load.finish(image_catalog(self._image), self._image.log_index)
+        except BaseException:
+            load.cancel()
+            raise
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        return read_ahead(read_content, self._vault, table.blocks)
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        """Uses binary search over the blocks if there are few keys."""
+        found: dict[bytes, bytes] = {}
+        blocks = table.blocks
+        if len(keys) * SCAN_THRESHOLD_BLOCKS > len(blocks):
+            for block in blocks:
+                found.update(_matching_rows(read_block(self._vault, block), keys, keep))
+            return found
+
+        @lru_cache(maxsize=len(blocks).bit_length() + 1)  # one search path; the next key's starts the same way
+        def read(position: int) -> tuple[list[bytes], list[bytes]]:
+            return read_block(self._vault, blocks[position])
+
+        for key in sorted(keys):
+            low, high = 0, len(blocks)
+            while low < high:
+                middle = (low + high) // 2
+                part = read(middle)
+                if part[0] and key < part[0][0]:
+                    high = middle
+                elif part[0] and key > part[0][-1]:
+                    low = middle + 1
+                else:
+                    found.update(_matching_rows(part, (key,), keep))
+                    break
+        return found
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return (key for block in table.blocks for key in read_block(self._vault, block)[0])
+
+
+def _matching_rows(
+    part: tuple[Sequence[bytes], Sequence[bytes]], keys: Collection[bytes], keep: RowReducer
+) -> Iterator[tuple[bytes, bytes]]:
+    return ((key, keep(row)) for key, row in zip(*part, strict=True) if key in keys)
+
+
+class CheckpointRows:
+    """The rows of a local checkpoint, which stays locked for the lifetime of this object."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._reader: RocksReader | None = None
+        finalize(self, os.close, lock_checkpoint(folder))
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        folder.mkdir(parents=True, mode=0o700)
+        for path in self._folder.iterdir():
+            if path.name.startswith(NOT_LINKED):
+                continue
+            if path.suffix == ".sst":
+                link_or_copy(path, folder / path.name)
+            else:  # the engine appends to the other files
+                shutil.copyfile(path, folder / path.name)
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        return None
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
+        ordered, prefix = sorted(keys), table_prefix(table.table_id)
+        found: dict[bytes, bytes] = {}
+        for start in range(0, len(ordered), KEYS_PER_READ):
+            chunk = ordered[start : start + KEYS_PER_READ]
+            rows = reader.get_many([prefix + key for key in chunk])
+            found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
+        return found
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
+        prefix = table_prefix(table.table_id)
+        return (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
+
+
+def link_or_copy(path: Path, to: Path) -> None:
+    """Hard-links a file, or copies it if that fails, as it does across file systems."""
+    try:
+        os.link(path, to)
+    except OSError:
+        shutil.copyfile(path, to)
+
+
+class EmptyRows:
+    """The empty or unknown state before the first entry of a log."""
+
+    def __init__(self, image: ImageManifest) -> None:
+        self._image = image
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        BulkLoad(folder, SCRATCH_SETTINGS).finish(image_catalog(self._image), self._image.log_index)
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        return None
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        return {}
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return iter(())

@@ -1,0 +1,151 @@
+"""Finds the queries that changed or deleted unusually many rows, for `rethinkdb.activity`.
+
+Each origin is reported once per day, by its largest query, so that a frequent job does not hide a single mistake.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.origin import UNKNOWN, OriginReader, OriginReaderState, QueryEffects
+from rewinddb.model.scratch_databases import is_scratch
+
+MIN_ROWS: Final = 20  # rows that a query must change or delete to count as large
+MAX_PER_DAY: Final = 20
+MAX_REPORTED: Final = 50
+IDLE_ENTRIES: Final = 4096  # a query counts as finished after this many entries without a write
+DAY_MS: Final = 86_400_000
+ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
+
+INSERTED, CHANGED, DELETED = range(3)
+
+
+class LargeWrite(msgspec.Struct, array_like=True):
+    """The writes of one query.
+
+    Attributes:
+        tables: name -> rows inserted, changed and deleted.
+        times: number of large queries of its origin on that day.
+    """
+
+    query: str
+    time_ms: int
+    user: str
+    address: str
+    text: str
+    tables: dict[str, list[int]] = {}
+    last_index: int = 0
+    times: int = 1
+
+    @property
+    def rows(self) -> int:
+        """The number of existing rows that were changed or deleted."""
+        return sum(counts[CHANGED] + counts[DELETED] for counts in self.tables.values())
+
+    def as_plain(self) -> dict[str, Any]:
+        inserted, changed, deleted = (sum(counts[kind] for counts in self.tables.values()) for kind in range(3))
+        return {
+            "query": self.query,
+            "time": format_time(self.time_ms),
+            "user": self.user,
+            "address": self.address,
+            "text": self.text,
+            "tables": list(self.tables),
+            "inserted": inserted,
+            "changed": changed,
+            "deleted": deleted,
+            "times": self.times,
+        }
+
+
+class LargeWrites(msgspec.Struct):
+    """The large writes up to some log entry.
+
+    Attributes:
+        origins: the state of the `OriginReader`.
+        running: multi-row queries that may continue, by query ID.
+        days: Unix day -> its largest writes.
+    """
+
+    origins: OriginReaderState = (0, {}, {})
+    running: dict[str, LargeWrite] = {}
+    days: dict[int, list[LargeWrite]] = {}
+
+    def within(self, from_ms: int, to_ms: int) -> list[dict[str, Any]]:
+        """Returns the largest writes in a time range, largest first."""
+        days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
+        found = [
+            one for day, writes in self.days.items() if day in days for one in writes if from_ms <= one.time_ms < to_ms
+        ]
+        return [one.as_plain() for one in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
+
+
+class LargeWriteDetector:
+    """Updates `LargeWrites` entry by entry."""
+
+    def __init__(self, known: LargeWrites) -> None:
+        self._known = known
+        self._reader = OriginReader(known.origins)
+
+    def read(self, log_index: int, time_ms: int, effects: Sequence[Effect], catalog: Catalog) -> None:
+        """Processes the next entry. `catalog` is the catalog after it."""
+        known = self._known
+        for part in self._reader.read(log_index, effects):
+            if part.origin == UNKNOWN:
+                continue  # older logs record neither the query nor which rows were new
+            if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
+                continue  # the common case; a query that continues is picked up at its next write
+            name = str(part.query)
+            one = known.running.get(name)
+            if one is None:
+                one = known.running[name] = LargeWrite(name, time_ms, *part.origin)
+                if part.query.entry != log_index:  # its first row was skipped; assume that it was like this one
+                    _add(one.tables, part._replace(effects=part.effects[:1]), catalog)
+            one.last_index = log_index
+            was_large = one.rows >= MIN_ROWS
+            _add(one.tables, part, catalog)
+            if one.rows >= MIN_ROWS:
+                _record(known.days.setdefault(one.time_ms // DAY_MS, []), one, was_large)
+        if log_index % IDLE_ENTRIES == 0:
+            over = log_index - IDLE_ENTRIES
+            known.running = {name: one for name, one in known.running.items() if one.last_index > over}
+        known.origins = self._reader.known
+
+
+def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> None:
+    """Counts an entry's rows. If a query writes to several tables, inserts are attributed to the first."""
+    new = part.new
+    for effect in part.effects:
+        if effect[0] not in ROW_KINDS or (table := catalog.tables.get(effect[1])) is None:
+            continue
+        database = catalog.databases_by_uuid[table.database]
+        if is_scratch(database):
+            continue
+        counts = tables.setdefault(f"{database.name}.{table.name}", [0, 0, 0])
+        if effect[0] == DELETE_ROW:
+            counts[DELETED] += 1
+        elif new:
+            counts[INSERTED] += 1
+            new -= 1
+        else:
+            counts[CHANGED] += 1
+
+
+def _record(of_day: list[LargeWrite], one: LargeWrite, was_large: bool) -> None:
+    """Adds a query to the largest of its day, or merges it with the existing record of its origin."""
+    for at, other in enumerate(of_day):
+        if (other.user, other.text) == (one.user, one.text):
+            times = other.times + (not was_large)
+            of_day[at] = one if one.query == other.query or one.rows > other.rows else other
+            of_day[at].times = times
+            return
+    of_day.append(one)
+    if len(of_day) > MAX_PER_DAY:
+        of_day.remove(min(of_day, key=attrgetter("rows")))

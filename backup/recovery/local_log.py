@@ -1,0 +1,243 @@
+"""Presents a server's local WAL and checkpoints as a source for point-in-time recovery.
+
+They are read alongside the running server, and only up to the entry that it reports as committed. They have a vault's
+interface: checkpoints are the base backups, and the log between them the segments.
+
+A log that starts at index 1 needs no base backup. For one that starts later, and before the oldest checkpoint, a
+placeholder with today's databases and no tables is assumed, so only tables created since are known. `timeline.Walk`
+corrects the databases from the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.backup.recovery.checkpoints import RETAINED_LOG_DIR, Checkpoint, parse_checkpoint_name
+from rewinddb.backup.recovery.image_rows import CheckpointRows, EmptyRows, ImageRows
+from rewinddb.backup.recovery.log_entries import LogEntry
+from rewinddb.backup.recovery.sources import AvailableHistory
+from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName, TableImage
+from rewinddb.backup.vaults.plan import IdleMark, ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.vault_contents import VaultContents
+from rewinddb.model.clock_steps import ClockStep, parse_steps
+from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.errors import RewindError
+from rewinddb.storage.catalog_documents import creation_effects
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.wal.inspection import scan
+from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
+from rewinddb.wal.record import FIRST_ENTRY_KIND
+
+READ_BYTES: Final = 4 << 20
+
+
+class LogSegmentReleased(RewindError):
+    """The server released the part of its log that was being read."""
+
+    is_of_source = True
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSegment(SliceName):
+    """A range of the local log, standing in for an archived segment."""
+
+    @property
+    def name(self) -> str:
+        return "this server's log"
+
+
+@dataclass(frozen=True, slots=True)
+class LocalLogInfo:
+    """The location and extent of a server's local log and checkpoints.
+
+    Attributes:
+        folder: the WAL directory.
+        terms: (first entry, raft_term) runs from `first_index` on.
+        databases: (UUID, name) of the current databases.
+    """
+
+    folder: Path
+    first_index: int
+    last_index: int
+    terms: tuple[tuple[int, int], ...]
+    now_ms: int
+    databases: tuple[tuple[str, str], ...] = ()
+    cluster_id: str = ""
+    clock_steps: tuple[ClockStep, ...] = ()
+    checkpoints_folder: Path | None = None
+    checkpoints: tuple[Checkpoint, ...] = ()
+
+    @classmethod
+    def parse(cls, plain: Mapping[str, Any]) -> LocalLogInfo:
+        """Parses the field `log` of a job. Without `terms`, the WAL is scanned for its extent."""
+        folder, last, kept = Path(plain["folder"]), int(plain["last_index"]), plain.get("checkpoints")
+        if "terms" in plain:
+            first, terms = int(plain["first_index"]), [(int(entry), int(term)) for entry, term in plain["terms"]]
+        else:
+            log_state = scan(folder).log_state
+            first, last = log_state.first_index, min(last, log_state.last_index)
+            terms = log_state.terms.runs(first - 1, last)
+        found = () if kept is None else map(parse_checkpoint_name, kept["names"])
+        return cls(
+            folder,
+            first,
+            last,
+            tuple(terms),
+            int(plain["now_ms"]),
+            tuple((str(uuid), str(name)) for uuid, name in plain["databases"]),
+            str(plain.get("cluster_id", "")),
+            tuple(parse_steps(plain.get("clock_steps", ()))),
+            None if kept is None else Path(kept["folder"]),
+            tuple(sorted(checkpoint for checkpoint in found if checkpoint is not None)),
+        )
+
+
+class LocalLog:
+    """Reads entries from a server's WAL."""
+
+    def __init__(self, place: LocalLogInfo) -> None:
+        self.first_index = place.first_index
+        self.last_index = place.last_index
+        self._known = Known(place.first_index, place.last_index, place.terms)
+        self._folder = place.folder
+        self._older = None if place.checkpoints_folder is None else place.checkpoints_folder / RETAINED_LOG_DIR
+
+    def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
+        """Yields the entries of a plan's replays. Raises LogMoved."""
+        with closing(LogTail(self._folder, read_bytes=READ_BYTES, older=self._older)) as tail:
+            for step in plan.replays:
+                low = step.first_index
+                known = self._known._replace(last_index=min(step.last_index, self.last_index))
+                while low <= step.last_index:
+                    try:
+                        records = tail.read(low, known, READ_BYTES)
+                    except (EntriesGone, FileNotFoundError) as error:
+                        raise LogSegmentReleased(
+                            "The server has released the log that was being read.", "Try again."
+                        ) from error
+                    if not records:
+                        raise LogSegmentReleased(
+                            f"The server's log ends before entry {low}, which it should have.", "Try again."
+                        )
+                    for kind, raft_term, log_index, data in records:
+                        payload = data if kind == FIRST_ENTRY_KIND else b""
+                        time_ms = time_of(payload) if payload else 0
+                        if plan.until_ms is not None and time_ms > plan.until_ms:
+                            return
+                        yield log_index, raft_term, time_ms, payload
+                    low = records[-1].log_index + 1
+
+    def term(self, index: int) -> int | None:
+        """Returns the raft_term of an entry, including the one just before the log; None if unknown."""
+        return self._known.term(index) if self.first_index - 1 <= index <= self.last_index else None
+
+    def entry(self, index: int) -> LogEntry | None:
+        """Returns one entry, or None if it is not in the log."""
+        if not self.first_index <= index <= self.last_index:
+            return None
+        place = LocalSegment(index, index, 0, 0)
+        return next(
+            iter(
+                self.read(
+                    ReplayPlan(_manifest(OWN_LOG, Checkpoint(index, 0, 0)), (ReplayStep(place, index, index),), None)
+                )
+            )
+        )
+
+    def first_time_ms(self) -> int:
+        """Returns the first timestamp in the log, or 0 if there is none."""
+        place = LocalSegment(self.first_index, self.last_index, 0, 0)
+        plan = ReplayPlan(
+            _manifest(OWN_LOG, Checkpoint(0, 0, 0)), (ReplayStep(place, self.first_index, self.last_index),), None
+        )
+        return next((entry[2] for entry in self.read(plan) if entry[2]), 0)
+
+    def segment(self, first: int, last: int) -> LocalSegment:
+        """Describes a range of entries as a segment, with its first and last timestamps."""
+        indexes = range(first, last + 1)
+        first_ms, last_ms = (
+            next((entry[2] for index in order if (entry := self.entry(index)) and entry[2]), 0)
+            for order in (indexes, reversed(indexes))
+        )
+        return LocalSegment(first, last, first_ms, last_ms)
+
+
+def local_history(place: LocalLogInfo, without: Collection[str] = ()) -> AvailableHistory:
+    """Returns a server's local history, except the damaged checkpoints in `without`."""
+    log, kept = LocalLog(place), _OpenCheckpoints(place)
+    images = [
+        _manifest(checkpoint.name, checkpoint, place.cluster_id)
+        for checkpoint in place.checkpoints
+        if checkpoint.name not in without
+    ]
+    before = log.first_index - 1
+    if before < min((image.log_index for image in images), default=before + 1):
+        databases = place.databases if before else ()
+        catalog: tuple[Effect, ...] = tuple((int(Kind.CREATE_DATABASE), uuid, name) for uuid, name in databases)
+        first = _manifest(
+            OWN_LOG, Checkpoint(before, log.term(before) or 0, log.first_time_ms() if before else 0), place.cluster_id
+        )
+        images.insert(0, replace(first, catalog=catalog))
+    contents = VaultContents(
+        tuple(images),
+        tuple(_segments(place, log.first_index)),
+        frozenset(),
+        (IdleMark(log.last_index, place.now_ms),),
+        (),
+        clock_steps=place.clock_steps,
+        has_all_clock_steps=True,
+        describe=kept.describe,
+    )
+    return AvailableHistory(contents, log.read, kept.open_rows, is_own=True)
+
+
+def _manifest(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageManifest:
+    index, raft_term, time_ms = checkpoint.log_index, checkpoint.raft_term, checkpoint.time_ms
+    return ImageManifest(name, cluster_id, index, raft_term, time_ms, time_ms, time_ms, "", (), (), ())
+
+
+def _segments(place: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
+    """Splits the log at the checkpoints, whose times are known."""
+    first_ms = 0
+    for checkpoint in place.checkpoints:
+        if checkpoint.log_index >= first:
+            yield LocalSegment(first, checkpoint.log_index, first_ms, checkpoint.time_ms)
+        first, first_ms = max(first, checkpoint.log_index + 1), checkpoint.time_ms
+    if first <= place.last_index:
+        yield LocalSegment(first, place.last_index, first_ms, max(place.now_ms, first_ms))
+
+
+class _OpenCheckpoints:
+    """Opens checkpoints on demand and keeps them locked."""
+
+    def __init__(self, place: LocalLogInfo) -> None:
+        self._folder = place.checkpoints_folder
+        self._open = lru_cache(maxsize=None)(lambda name: CheckpointRows(self._path(name)))
+
+    def _path(self, name: str) -> Path:
+        assert self._folder is not None
+        return self._folder / name
+
+    def open_rows(self, image: ImageManifest) -> ImageRows:
+        return EmptyRows(image) if image.image == OWN_LOG else self._open(image.image)
+
+    def describe(self, image: ImageManifest) -> ImageManifest:
+        """Fills in a manifest's catalog and tables from the checkpoint."""
+        if image.image == OWN_LOG:
+            return image
+        self._open(image.image)
+        with CheckpointReader(self._path(image.image)) as found:
+            catalog, names = found.catalog, found.catalog.databases_by_uuid
+            tables = tuple(
+                TableImage(
+                    table_id, table.uuid, names[table.database].name, table.name, found.count(table_id), 0, "", ()
+                )
+                for table_id, table in sorted(catalog.tables.items())
+            )
+            effects = tuple(creation_effects(catalog))
+            return replace(image, catalog=effects, tables=tables, next_id=catalog.next_id)

@@ -1,0 +1,235 @@
+"""Plans a restore from a vault, describes the plan, and handles damaged base backups.
+
+Restores and time-travel queries share this planning, so that a recovery target means the same everywhere.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final, TypeVar
+
+from rewinddb.backup.recovery.combined_log import extend_with_local_log
+from rewinddb.backup.recovery.local_log import LocalLogInfo
+from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, vault_history
+from rewinddb.backup.vaults.history_choice import history_at
+from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, NoBaseImage, ReplayPlan, StopPoint, covers, plan_restore
+from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, format_time, plan_recovery
+from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import IMAGES, VaultContents, list_contents
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import RewindError, UnfitArchive
+
+_IMAGE_PATH: Final = re.compile(rf"\b{IMAGES}/([^/]+)/")
+MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
+
+
+P = TypeVar("P")
+T = TypeVar("T")
+
+
+class DamagedImage(UnfitArchive):
+    """Part of a base backup is damaged or missing. `image` is its name if a retry without it may succeed."""
+
+    def __init__(self, message: str, hint: str = "", image: str = "") -> None:
+        super().__init__(message, hint)
+        self.image = image
+
+    def as_plain(self) -> dict[str, str | bool]:
+        return {**super().as_plain(), "image": self.image}
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """A restore plan with its target and source. `is_own` means that this cluster is known to have made the backup."""
+
+    moment: RecoveryTarget
+    known: AvailableHistory
+    plan: ReplayPlan
+    is_own: bool = False
+
+    @property
+    def contents(self) -> VaultContents:
+        return self.known.contents
+
+    @property
+    def source(self) -> RestoreSource:
+        """The readers for this plan."""
+        return self.known.source(self.plan, self.is_own)
+
+    @property
+    def base(self) -> RestorePlan:
+        """This plan itself, for compatibility with `parts.Parts`."""
+        return self
+
+    @property
+    def stored_bytes(self) -> int:
+        return self.plan.stored_bytes
+
+    def describe(self) -> list[str]:
+        """Describes the plan, one line per step."""
+        steps = self.plan.describe()
+        if len(self.plan.replays) > MAX_SHOWN:
+            first, last = self.plan.replays[0], self.plan.replays[-1]
+            count = len(self.plan.replays)
+            together = f"replay {count} slices of the log: entries {first.first_index} to {last.last_index}"
+            steps = [steps[0], together, *steps[1 + count :]]
+        lines = [f"moment: {self.moment.text}", *steps]
+        lines += [f"left aside, since it is damaged: {name} ({why})" for name, why in self.contents.damaged]
+        return lines
+
+    def as_plain(self) -> dict[str, Any]:
+        """Returns the plan as JSON."""
+        image = self.plan.image
+        log_slices = [replay.segment for replay in self.plan.replays]
+        return {
+            "moment": self.moment.text,
+            "image": image.image,
+            "image_log_index": image.log_index,
+            "image_time": format_time(image.time_ms),
+            "image_rows": image.rows,
+            "image_bytes": image.row_bytes,
+            "last_log_index": self.plan.last_index,
+            "until_time": None if self.plan.until_ms is None else format_time(self.plan.until_ms),
+            "log_slices": len(log_slices),
+            "stored_bytes": self.plan.stored_bytes,
+            "damaged": [name for name, _ in self.contents.damaged],
+        }
+
+
+def plan_from_vault(
+    vault: Vault,
+    moment: RecoveryTarget,
+    base: str | None = None,
+    wanted: Collection[str] = (),
+    history: str | None = None,
+    without: Collection[str] = (),
+    own_log: LocalLogInfo | None = None,
+) -> RestorePlan:
+    """Plans a restore from a vault. Raises SeveralHistories or the errors of `plan_restore`.
+
+    Args:
+        base: name of the base backup to start from.
+        wanted: "db" and "db.table" names; empty for everything.
+        history: the history to use if the log has forked.
+        without: base backups that are known to be damaged.
+        own_log: the local log of the server that writes to the vault.
+    """
+    contents = history_at(list_contents(vault), moment, base, history)
+    if base is not None:
+        contents = replace(contents, images=(find_image(contents, base),))
+    elif without:
+        contents = contents.without(without)
+    known = vault_history(vault, contents)
+    if own_log is not None:
+        known = extend_with_local_log(known, own_log, moment)
+    return plan_from_history(known, moment, wanted)
+
+
+def plan_from_history(known: AvailableHistory, moment: RecoveryTarget, wanted: Collection[str] = ()) -> RestorePlan:
+    """Plans a restore from a known history. Raises the errors of `plan_restore`."""
+    with reporting_damaged_manifests(known):
+        return RestorePlan(moment, known, plan_recovery(known.contents, moment, known.read, wanted))
+
+
+@contextmanager
+def reporting_damaged_manifests(
+    known: AvailableHistory | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
+) -> Iterator[None]:
+    """Adds any damaged manifests to errors of the given `kinds`, since they are the likely cause."""
+    damaged = () if known is None else known.contents.damaged
+    try:
+        yield
+    except kinds as error:
+        if damaged:
+            name, why = damaged[0]
+            error.message += f" (Left aside, since damaged: {len(damaged)}, first {name}: {why})"
+            error.hint = ""
+        raise
+
+
+def retry_with_older_image(
+    plan: Callable[[Collection[str]], P], work: Callable[[P], T], tell: Callable[[str], None]
+) -> tuple[P, T]:
+    """Plans and runs `work`, retrying with the previous base backup after a DamagedImage.
+
+    `plan` receives the backups to exclude, and `tell` the reason for each retry.
+    """
+    without: list[str] = []
+    while True:
+        planned = plan(without)
+        try:
+            return planned, work(planned)
+        except DamagedImage as error:
+            if not error.image:
+                raise
+            tell(f"{error.message} The image before it is used.")
+            without.append(error.image)
+
+
+@contextmanager
+def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
+    """Adds a workaround to errors caused by damage: another base backup, or the last target before the bad segment."""
+    try:
+        yield
+    except (UnfitArchive, VaultUnavailable) as error:
+        image = planned.plan.image.image
+        if f"{IMAGES}/{image}/" in error.message and (other := _older_image(planned)) is not None:
+            hint = f"The image {other} and the log lead there, too: begin with it (--image {other})."
+            raise DamagedImage(error.message, hint, image) from error
+        for replay in planned.plan.replays:
+            if replay.segment.name in error.message:
+                error.hint = f"The log before it can be restored: `--to index:{replay.first_index - 1}`."
+        raise
+
+
+@contextmanager
+def reporting_damaged_images() -> Iterator[None]:
+    """Converts errors about a base backup's objects to DamagedImage, so that the job is retried without it."""
+    try:
+        yield
+    except (UnfitArchive, VaultUnavailable) as error:
+        if damaged := _IMAGE_PATH.search(error.message):
+            raise DamagedImage(error.message, error.hint, damaged[1]) from error
+        raise
+
+
+def _older_image(planned: RestorePlan) -> str | None:
+    """Returns the newest older base backup that covers the same tables and can reach the plan's end."""
+    plan, contents = planned.plan, planned.contents
+    older = [
+        image
+        for image in contents.images
+        if covers(image.selection, plan.image.selection) and image.log_index < plan.image.log_index
+    ]
+    for image in reversed(older):
+        with suppress(LogGap, LogEndsEarly):
+            plan_restore([image], contents.segments, StopPoint(index=plan.last_index), wanted=plan.image.selection)
+            return image.image
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class TargetState:
+    """The catalog and log position at a recovery target."""
+
+    catalog: Catalog
+    log_index: int
+    raft_term: int
+    time_ms: int
+    replication_gaps: ReplicationGaps
+
+
+def final_state(walk: LogWalk) -> TargetState:
+    """Finishes a walk and returns its final state."""
+    exhaust(walk)
+    return TargetState(walk.catalog, walk.log_index, walk.raft_term, walk.time_ms, walk.replication_gaps)
+
+
+def exhaust(steps: Iterable[object]) -> None:
+    """Consumes an iterator for its side effects."""
+    for _ in steps:
+        continue

@@ -1,0 +1,278 @@
+"""Reads from the log the history of each row that an undo targets.
+
+    undo_targets    which writes are targeted, and which rows they touch
+    table_lineage   which tables replaced theirs in restores
+    key_sorter      all writes to these rows, by key
+    here            the rows before these writes, and the histories, in key order
+
+Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, groupby
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.chunk_transfer import send_chunks
+from rewinddb.backup.recovery.combined_log import with_local_fallback
+from rewinddb.backup.recovery.history import HistorySpan, combined_spans
+from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter, RowWrite
+from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.restore_plan import reporting_damaged_images
+from rewinddb.backup.recovery.row_chunks import RowChunk
+from rewinddb.backup.recovery.sources import job_vault_history
+from rewinddb.backup.recovery.table_lineage import TableFamily
+from rewinddb.backup.recovery.undo_targets import (
+    PROGRESS_EVERY,
+    ROW_KINDS,
+    NotInLog,
+    UndoFilter,
+    UndoTargets,
+    write_position,
+)
+from rewinddb.backup.vaults.plan import StopPoint
+from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.model import datum as d
+from rewinddb.model.clock_steps import skewed_ranges
+from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_for_tables
+from rewinddb.model.origin import WINDOW_ENTRIES
+from rewinddb.model.packed_rows import encode_rows
+from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
+from rewinddb.server.jobs.pipe import ServerPipe
+
+CHUNK_ROWS: Final = 500
+CHUNK_BYTES: Final = 1 << 20
+BATCH_ROWS: Final = 20_000  # rows whose earlier versions are looked up in one batch
+BATCH_BYTES: Final = 16 << 20
+UNDOS: Final = "undos"
+REVERTED: Final = "reverted"
+
+
+class _RowWrites(NamedTuple):
+    """The writes to a row: `head` holds the first ones, and `rest` streams any others."""
+
+    key: bytes
+    head: list[RowWrite]
+    rest: Iterable[RowWrite]
+
+
+def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
+    """Job: sends the histories of the targeted rows to the server, by table and key. `decode_history` decodes them.
+
+    Before the first row it sends {"event": "surveyed", "log_index", ...} with `UndoTargets.as_plain`. Tables that
+    replaced each other are sent as one, under the lowest ID that the queries wrote to.
+
+    Fields, in addition to those of `UndoFilter`, scratch, vault or None, and log:
+        successors: UUID of a current or replaced table -> ID of the current one.
+        done: (table, key in hex) of the last row already processed, or None.
+    """
+    undo_filter = UndoFilter.parse(job)
+    spans = _spans_for_filter(job, undo_filter)
+    last_index = spans[-1].plan.last_index
+    targets = UndoTargets(undo_filter, skewed_ranges(LocalLogInfo.parse(job["log"]).clock_steps))
+    targets.read(spans, last_index, line.step)
+    line.send_event("surveyed", log_index=last_index, **targets.as_plain())
+    if not targets.positions:
+        return {"log_index": last_index}
+    scratch = Path(job["scratch"])
+    scratch.mkdir(parents=True, exist_ok=True)
+    spans = _spans_from_first_target(spans, targets)
+    families = targets.lineage.families(targets.tables, job.get("successors", {}))
+    sorter = KeySorter(scratch)
+    _sort_writes(spans, targets, families, sorter, line.step)
+    done = None if job["done"] is None else (job["done"][0], bytes.fromhex(job["done"][1]))
+    rows = (row for row in sorter.rows() if done is None or row[:2] > done)
+    with rejecting_malformed_effects(), reporting_damaged_images():
+        send_chunks(line, scratch, _chunks(_histories(rows, families, spans[0])))
+    return {"log_index": last_index}
+
+
+def decode_history(row: bytes) -> RowHistory:
+    """Decodes a row that `read_changes` sent."""
+    return _DECODER.decode(row)
+
+
+def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
+    """Encodes the field REVERTED of an undo's document: what each row effect of the same entry reverted."""
+    return d.dumps([[[first, last - first, *path] for first, last, path in row] for row in by_row]).decode()
+
+
+def _decode_reverted(effects: Sequence[Effect]) -> list[list[list[Any]]]:
+    """Decodes what `encode_reverted` stored in an entry. Returns [] unless an undo wrote it."""
+    last = effects[-1]
+    is_undo = last[0] == Kind.PUT_SYSTEM and last[1] == UNDOS and REVERTED in last[3]
+    return list(d.loads(last[3][REVERTED])) if is_undo else []
+
+
+_ENCODER: Final = msgspec.msgpack.Encoder()
+_DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
+
+
+def _spans_for_filter(job: Mapping[str, Any], undo_filter: UndoFilter) -> list[HistorySpan]:
+    """Returns the spans from CHAPTER_ENTRIES before the queries, so that their origins are known.
+
+    For a filter by time, raises NotInLog unless the log is complete since `from_ms`.
+    """
+    first = undo_filter.first_index
+    if not undo_filter.names:
+        spans = _spans(job, StopPoint(time_ms=undo_filter.from_ms))
+        first = spans[0].plan.image.log_index
+        begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].plan.image.time_ms
+        if begin_ms > undo_filter.from_ms:
+            raise NotInLog(
+                f"Not all that was written before {format_time(begin_ms)} is known, so it cannot be undone.",
+                "Undo what was written since then, or single queries by their IDs.",
+            )
+    return _spans(job, StopPoint(index=max(first - WINDOW_ENTRIES, 0)))
+
+
+def _spans(job: Mapping[str, Any], since: StopPoint) -> list[HistorySpan]:
+    place = LocalLogInfo.parse(job["log"])
+    return combined_spans(with_local_fallback(job_vault_history(job), place), local_history(place), since)
+
+
+def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> list[HistorySpan]:
+    """Returns the spans from the last one that starts before the first target. Raises NotInLog if there is a gap."""
+    first = targets.positions[0]
+    begin = max(
+        (at for at, span in enumerate(spans) if write_position(span.plan.image.log_index + 1, 0) <= first), default=None
+    )
+    if begin is None:
+        raise NotInLog("The rows that there were before the query are not known.")
+    needed = spans[begin:]
+    if not all(span.is_contiguous for span in needed[1:]):
+        raise NotInLog("A part of the log since the query is not known, so nobody can say what was changed since.")
+    return needed
+
+
+def _sort_writes(
+    spans: Sequence[HistorySpan],
+    targets: UndoTargets,
+    families: Mapping[int, TableFamily],
+    sorter: KeySorter,
+    progress: Progress,
+) -> None:
+    """Sorts all writes to the touched rows. An undo's revert records sort first, under the negated position."""
+    first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
+    family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
+    places = iter(targets.positions)
+    following = next(places)
+    for span in spans:
+        with rejecting_malformed_effects():
+            for log_index, _, _, payload in span.read(span.plan):
+                effects = decode_for_tables(payload, family_of).effects if payload else ()
+                reverted = _decode_reverted(effects) if effects else ()
+                rows = (effect for effect in effects if effect[0] in ROW_KINDS)
+                begin = write_position(log_index, 0)
+                for position, effect in enumerate(rows, begin):
+                    is_target = position == following
+                    if is_target:
+                        following = next(places, 0)
+                    table_id, key = effect[1], effect[2]
+                    if table_id in family_of and targets.touched.may_contain(key):
+                        row = effect[3] if effect[0] == PUT_ROW else None
+                        sorter.add((family_of[table_id], key, position, row, table_id, is_target))
+                        if reverted:
+                            record = d.dumps(reverted[position - begin])
+                            sorter.add((family_of[table_id], key, -position, record, table_id, False))
+                if log_index % PROGRESS_EVERY == 0:
+                    progress("rows", log_index - first, last - first)
+
+
+def _histories(
+    rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]], families: Mapping[int, TableFamily], span: HistorySpan
+) -> Iterator[tuple[int, bytes, RowHistory]]:
+    """Yields the history of each row that the targeted writes changed."""
+    for number, of_family in groupby(rows, itemgetter(0)):
+        family = families[number]
+        images = [image for image in span.plan.image.tables if image.table_id in family.table_ids]
+        for batch in _batches(of_family):
+            keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
+            stood = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
+            for key, head, rest in batch:
+                history = _history(chain(head, rest), {table: found.get(key) for table, found in stood.items()}, family)
+                if history is not None and any(run.before != run.after for run in history.runs):
+                    yield number, key, history
+
+
+def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[list[_RowWrites]]:
+    """Batches the touched rows. A row with more writes than fit ends its batch, and the rest is streamed."""
+    batch: list[_RowWrites] = []
+    size = 0
+    for _, key, items in rows:
+        head: list[RowWrite] = []
+        for item in items:
+            head.append(item)
+            size += ITEM_BYTES + len(item[3] or b"")
+            if size >= BATCH_BYTES:
+                break
+        if size >= BATCH_BYTES or any(item[5] for item in head):
+            batch.append(_RowWrites(key, head, items if size >= BATCH_BYTES else ()))
+        if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def _needs_image(row: _RowWrites) -> bool:
+    """Whether the log may lack the version before the first targeted write."""
+    return next((item[5] for item in row.head if item[2] > 0), True)
+
+
+def _history(items: Iterable[RowWrite], rows: dict[int, bytes | None], family: TableFamily) -> RowHistory | None:
+    """Builds a row's history from its first targeted write, or returns None. `rows` is its base version by table."""
+    reverts: dict[int, list[Reverted]] = {}
+    builder, current = None, 0
+    restores = [
+        (write_position(one.log_index, 0), one.table_id, write_position(one.source_index + 1, 0))
+        for one in reversed(family.restores)
+    ]
+    for _, _, position, row, table_id, is_target in items:
+        if position < 0:
+            reverts[-position] = [
+                Reverted(first, first + more, tuple(path)) for first, more, *path in d.loads(row or b"")
+            ]
+            continue
+        while restores and restores[-1][0] < position:
+            restored_at, current, discarded_from = restores.pop()
+            if builder is not None:
+                builder.history.replace(rows.get(current), restored_at, discarded_from)
+        if is_target:
+            if builder is None:
+                builder = HistoryBuilder(rows.get(table_id), list(chain(*reverts.values())) if reverts else ())
+            builder.history.replace(rows.get(table_id), position - 1)
+            current = table_id
+        if builder is not None and table_id == current:
+            builder.add(row, position, is_target, reverts.get(position, ()))
+        rows[table_id] = row
+    if builder is None:
+        return None
+    for restored_at, table_id, discarded_from in reversed(restores):
+        builder.history.replace(rows.get(table_id), restored_at, discarded_from)
+    return builder.history
+
+
+def _chunks(changed: Iterator[tuple[int, bytes, RowHistory]]) -> Iterator[RowChunk]:
+    """Packs the histories into chunks that the server can process in one step."""
+    for table_id, of_table in groupby(changed, itemgetter(0)):
+        keys: list[bytes] = []
+        rows: list[bytes] = []
+        size = 0
+        for _, key, history in of_table:
+            row = _ENCODER.encode(history)
+            if keys and (len(keys) == CHUNK_ROWS or size + len(row) > CHUNK_BYTES):
+                yield RowChunk(table_id, b"", encode_rows(keys, rows), len(keys), size)
+                keys, rows, size = [], [], 0
+            keys.append(key)
+            rows.append(row)
+            size += len(row)
+        if keys:
+            yield RowChunk(table_id, b"", encode_rows(keys, rows), len(keys), size)

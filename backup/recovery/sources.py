@@ -1,0 +1,83 @@
+"""The common interface for reading past states from a vault, a server's local log and checkpoints, or both."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from rewinddb.backup.recovery.image_rows import ImageRows, VaultRows
+from rewinddb.backup.recovery.log_entries import read_entries
+from rewinddb.backup.vaults.access import open_job_vault
+from rewinddb.backup.vaults.history_choice import common_prefix
+from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreSource:
+    """A restore plan and its readers.
+
+    Attributes:
+        read: reads log entries.
+        rows: the rows of the plan's base backup.
+        is_own: this cluster is known to have made the base backup.
+        is_trusted: this server wrote both the base state and the log.
+    """
+
+    plan: ReplayPlan
+    read: ReadEntries
+    rows: ImageRows
+    is_own: bool = False
+    is_trusted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AvailableHistory:
+    """The available history: base backups, their rows and the log. `is_own` marks a server's local history."""
+
+    contents: VaultContents
+    read: ReadEntries
+    open_rows: Callable[[ImageManifest], ImageRows]
+    is_own: bool = False
+
+    def plan(self, stop: StopPoint, wanted: Collection[str] = ()) -> ReplayPlan:
+        """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
+        contents = self.contents
+        return self.with_manifest(plan_restore(contents.images, contents.segments, stop, contents.marks, wanted))
+
+    def with_manifest(self, plan: ReplayPlan) -> ReplayPlan:
+        """Returns the plan with its base backup's catalog and tables filled in."""
+        return replace(plan, image=self.contents.describe(plan.image))
+
+    def source(self, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
+        """Attaches this history's readers to a plan."""
+        return RestoreSource(plan, self.read, self.open_rows(plan.image), is_own or self.is_own, self.is_own)
+
+
+def vault_history(vault: Vault, contents: VaultContents | None = None) -> AvailableHistory:
+    """Returns a vault's history. Pass `contents` to reuse a listing."""
+    return AvailableHistory(contents or list_contents(vault), partial(read_entries, vault), partial(VaultRows, vault))
+
+
+def job_vault_history(job: Mapping[str, Any]) -> AvailableHistory | None:
+    """Returns the history in a job's vault, except the damaged backups in `without`; None if it has no vault.
+
+    Of a forked log only the common part is used; the rest is in the server's local log. Raises NoBaseImage if no base
+    backup remains.
+    """
+    if not job.get("vault"):
+        return None
+    vault, without = open_job_vault(job), job.get("without", ())
+    contents = common_prefix(list_contents(vault)).without(without)
+    if without and not contents.images:
+        raise NoBaseImage("All images in the vault are damaged.")
+    return vault_history(vault, contents)
+
+
+def vault_source(vault: Vault, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
+    """Attaches a vault's readers to a plan."""
+    return RestoreSource(plan, partial(read_entries, vault), VaultRows(vault, plan.image), is_own)

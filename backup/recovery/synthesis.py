@@ -1,0 +1,52 @@
+"""Creates a synthetic base backup from an older one and the archived log, without reading the server's data.
+
+It uses the ordinary restore and backup code, and records the older backup as its parent.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.verify import check_free_space
+from rewinddb.backup.vaults.history_choice import select_history
+from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.plan import StopPoint, plan_restore
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.errors import RewindError
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+
+def synthesise(
+    vault: Vault, scratch: Path, name: Callable[[int, int], str], version: str, progress: Progress
+) -> ImageManifest:
+    """Creates a base backup of the vault's latest state, named by `name(time_ms, log_index)`.
+
+    Raises RewindError if there is no log after the newest backup.
+    """
+    contents = select_history(list_contents(vault))
+    plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
+    if not plan.replays:
+        raise RewindError(f"The newest image {plan.image.image} is the newest moment that {vault.url} holds.")
+    check_free_space(scratch, plan.image.row_bytes)
+    scratch.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        rebuilt = rebuild(vault_source(vault, plan), scratch, progress)
+        order = CaptureRequest(
+            name(rebuilt.time_ms, rebuilt.log_index),
+            plan.image.cluster_id,
+            rebuilt.raft_term,
+            rebuilt.time_ms,
+            version,
+            parent=plan.image.image,
+        )
+        with CheckpointReader(scratch) as image:
+            return capture(image, vault, order, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)

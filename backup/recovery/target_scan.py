@@ -1,0 +1,126 @@
+"""Scans the log up to a recovery target for its catalog, and for which parts of the log touch which table.
+
+Names are resolved at the target. In the base backup, tables may have had other names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.restore_plan import TargetState, final_state
+from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.vaults.plan import ReplayPlan
+from rewinddb.backup.vaults.recovery_target import LogWalk
+from rewinddb.model.catalog import Table
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.errors import RewindError
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.selection import TableName
+from rewinddb.model.suggestions import did_you_mean
+
+BUCKET_ENTRIES: Final = 256  # number of entries per bucket
+MAX_SUGGESTED: Final = 10
+
+
+class NotFoundAtTarget(RewindError):
+    """The table or database did not exist at the recovery target."""
+
+
+@dataclass(frozen=True, slots=True)
+class TargetScan:
+    """What one pass over the log shows about a recovery target, without rows.
+
+    Attributes:
+        touched: table_id -> buckets of entries that change its rows.
+        dropped: tables dropped on the way, including those that the base backup does not have.
+        of_catalog: buckets of entries that change the catalog.
+        last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
+    """
+
+    state: TargetState
+    touched: dict[int, set[int]]
+    dropped: set[int] = field(default_factory=set)
+    catalog_buckets: set[int] = field(default_factory=set)
+    last_written: dict[int, int] = field(default_factory=dict)
+
+    def table_name(self, table: Table) -> TableName:
+        """Returns a table's name at the target."""
+        return TableName(self.state.catalog.databases_by_uuid[table.database].name, table.name)
+
+
+def scan_to_target(source: RestoreSource) -> TargetScan:
+    """Scans the log up to the target. Raises UnfitArchive or VaultUnavailable."""
+    touched: dict[int, set[int]] = {}
+    dropped: set[int] = set()
+    catalog_buckets: set[int] = set()
+    last_written: dict[int, int] = {}
+    walk = LogWalk(source.plan, source.read(source.plan), expand_rows=False)
+    with rejecting_malformed_effects():
+        for step in walk:
+            if step.catalog_effects:
+                catalog_buckets.add(step.log_index // BUCKET_ENTRIES)
+            for effect in step.effects:
+                if effect[0] in (PUT_ROW, DELETE_ROW, PUT_ROWS):
+                    touched.setdefault(effect[1], set()).add(step.log_index // BUCKET_ENTRIES)
+                    last_written[effect[1]] = step.log_index
+                elif effect[0] == Kind.DROP_TABLE:
+                    dropped.add(effect[1])
+        return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)
+
+
+def select_tables(survey: TargetScan, wanted: Collection[TableName]) -> list[Table]:
+    """Returns the tables that `wanted` selects at the target, or all if it is empty, by ID. Raises NotThen."""
+    catalog = survey.state.catalog
+    databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
+    named = {survey.table_name(table): table for table in catalog.tables.values()}
+    tables = {name: table for name, table in named.items() if name.database in databases}
+    chosen = []
+    for name in wanted:
+        if name.database not in databases:
+            known = sorted(databases)
+            raise NotFoundAtTarget(
+                f"There was no database {name.database} at that moment.", _suggest("databases", known, name.database)
+            )
+        if name.table is not None and name not in tables:
+            known = sorted(str(other) for other in tables if other.database == name.database)
+            raise NotFoundAtTarget(f"There was no table {name} at that moment.", _suggest("tables", known, str(name)))
+        chosen += [table for other, table in tables.items() if name in (other, TableName(other.database))]
+    found = {table.table_id: table for table in (chosen if wanted else tables.values())}
+    return sorted(found.values(), key=lambda table: table.table_id)
+
+
+def _suggest(what: str, names: Sequence[str], given: str) -> str:
+    if near := did_you_mean(given, names):
+        return near
+    if not names:
+        return f"There were no {what}."
+    more = ", ..." if len(names) > MAX_SUGGESTED else ""
+    return f"There were the {what} {', '.join(names[:MAX_SUGGESTED])}{more}."
+
+
+def narrow_plan(
+    source: RestoreSource, survey: TargetScan, table_ids: Collection[int], with_catalog: bool = False
+) -> ReplayPlan:
+    """Restricts the plan to the segments up to the target that change these tables' rows.
+
+    `with_catalog` also keeps the segments that change the catalog.
+    """
+    buckets = set().union(*(survey.touched.get(table_id, set()) for table_id in table_ids))
+    if with_catalog:
+        buckets |= survey.catalog_buckets
+    last_index = survey.state.log_index
+    kept = []
+    for step in source.plan.replays:
+        last = min(step.last_index, last_index)
+        span = range(step.first_index // BUCKET_ENTRIES, last // BUCKET_ENTRIES + 1)
+        is_touched = (
+            any(bucket in buckets for bucket in span)
+            if len(span) < len(buckets)
+            else any(bucket in span for bucket in buckets)
+        )
+        if is_touched and step.first_index <= last:
+            kept.append(replace(step, last_index=last))
+    return replace(source.plan, replays=tuple(kept), until_ms=None)

@@ -1,0 +1,289 @@
+"""Finds in the log the writes that an undo targets: by query ID, or all of a user or an address.
+
+A query is known by its origin mark (model/origin). Writes without one are found only by their ID.
+"""
+
+from __future__ import annotations
+
+import mmap
+from array import array
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.history import HistorySpan
+from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.table_lineage import TableLineage
+from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk, format_time
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.clock_steps import SkewedRange, corrected_ms
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
+from rewinddb.model.selection import TableName, parse_name
+
+ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
+FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
+ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
+MAX_SUMMARIES: Final = 1000  # origins that are summarized
+MAX_LISTED: Final = 20  # queries that are described one by one
+PROGRESS_EVERY: Final = 1000  # entries
+
+
+class NotInLog(RewindError):
+    """The log that is known does not hold what is asked for."""
+
+    is_of_source = True
+
+
+@dataclass(frozen=True, slots=True)
+class UndoFilter:
+    """Selects the writes to undo: by query ID, or by user and/or address between two times.
+
+    Attributes:
+        tables, keys: only writes to these tables or databases, and to these rows.
+        table_uuids: the tables that have one of those names now, and those that they replaced.
+        owner: the queries must belong to this user.
+    """
+
+    names: tuple[QueryId, ...] = ()
+    user: str | None = None
+    address: str | None = None
+    from_ms: int = 0
+    to_ms: int = 0
+    tables: Collection[TableName] = ()
+    table_uuids: Collection[str] = ()
+    keys: Collection[bytes] = ()
+    owner: str | None = None
+
+    @classmethod
+    def parse(cls, job: Mapping[str, Any]) -> UndoFilter:
+        """Parses the fields of a job. Raises BadSetting."""
+        return cls(
+            tuple(QueryId.parse(name) for name in job["queries"]),
+            job["user"],
+            job["address"],
+            job["from_ms"],
+            job["to_ms"],
+            frozenset(map(parse_name, job.get("tables", ()))),
+            frozenset(job.get("table_uuids", ())),
+            frozenset(map(bytes.fromhex, job.get("keys", ()))),
+            job.get("owner"),
+        )
+
+    @property
+    def first_index(self) -> int:
+        """The first entry that can be targeted; 0 for a filter by time."""
+        return min((name.entry for name in self.names), default=0)
+
+
+class TouchedKeys:
+    """A fixed-size filter of the touched keys, with false positives but no false negatives."""
+
+    def __init__(self) -> None:
+        self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
+
+    def add(self, key: bytes) -> None:
+        self._slots[hash(key) % FILTER_SLOTS] = 1
+
+    def may_contain(self, key: bytes) -> bool:
+        """Always true for a key that was added."""
+        return self._slots[hash(key) % FILTER_SLOTS] == 1
+
+
+@dataclass(slots=True)
+class QuerySummary:
+    """The summary of one query ID, or of all queries of one origin."""
+
+    query: str
+    origin: Origin
+    first_ms: int
+    newest: QueryId
+    last_ms: int = 0
+    queries: int = 0
+    rows: int = 0
+
+    def as_plain(self) -> dict[str, Any]:
+        user, address, text = self.origin
+        return {
+            "query": self.query,
+            "time": format_time(self.first_ms),
+            "until": format_time(self.last_ms),
+            "user": user,
+            "address": address,
+            "text": text,
+            "queries": self.queries,
+            "rows": self.rows,
+        }
+
+
+class UndoTargets:
+    """Collects the targeted writes. `positions` holds their positions (see `write_position`) in log order."""
+
+    def __init__(self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange]) -> None:
+        self.positions = array("Q")
+        self.touched = TouchedKeys()
+        self.tables: dict[int, dict[str, Any]] = {}  # as of the time of the writes
+        self.lineage = TableLineage()
+        self._summaries: dict[Hashable, QuerySummary] = {}
+        self._more_queries = 0  # queries beyond MOST_KNOWN, which are only counted
+        self._filter = undo_filter
+        self._corrections = corrections
+        self._singles: dict[QueryId, list[QueryId]] = {}  # query -> the IDs that name it
+        for name in undo_filter.names:
+            if not name.last:
+                self._singles.setdefault(QueryId(name.entry, name.position), []).append(name)
+        self._ranges = [name for name in undo_filter.names if name.last]
+        self._origins: dict[QueryId, Origin] = {}  # of the first query of each range
+        self._seen: set[Hashable] = set()  # IDs whose queries are in the log
+        self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
+        self._packed: set[Hashable] = set()  # IDs that wrote packed rows
+        self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
+
+    def read(self, spans: Iterable[HistorySpan], last_index: int, progress: Progress) -> None:
+        """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
+        origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
+        for span in spans:
+            walk = LogWalk(span.plan, span.read(span.plan), expand_rows=False)
+            self.lineage.add_tables(walk.catalog)
+            with rejecting_malformed_effects():
+                for step in walk:
+                    if step.catalog_effects:
+                        self.lineage.add_entry(step, walk.catalog)
+                        self._selected.clear()
+                    if step.log_index >= first:
+                        self._match_entry(step, origins.read(step.log_index, step.effects), walk.catalog)
+                    if step.log_index % PROGRESS_EVERY == 0:
+                        progress("log", step.log_index - first, last_index - first)
+        for name in self._filter.names:
+            if name not in self._with_rows or (name.last and name in self._packed):
+                raise self._not_found(name)
+
+    def as_plain(self) -> dict[str, Any]:
+        """The summary for the server."""
+        known = list(self._summaries.values())
+        return {
+            "queries": [summary.as_plain() for summary in known[:MAX_LISTED]],
+            "more_queries": self._more_queries + sum(summary.queries for summary in known[MAX_LISTED:]),
+            "tables": self.tables,
+            "changes": len(self.positions),
+            "unattributed": [summary.query for summary in known if summary.origin == UNKNOWN][:MAX_LISTED],
+        }
+
+    def _match_entry(self, step: DecodedEntry, parts: Sequence[QueryEffects], catalog: Catalog) -> None:
+        time_ms = corrected_ms(self._corrections, step.log_index, step.time_ms) if self._corrections else step.time_ms
+        matches = [self._matching_ids(part, time_ms) for part in parts]
+        if not any(matches):
+            return
+        position = write_position(step.log_index, 0)
+        for part, names in zip(parts, matches, strict=True):
+            rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
+            position += len(rows)
+            if names and self._filter.owner not in (None, part.origin.user):
+                raise BadSetting("Only `admin` may undo queries of others.")
+            if self._filter.names:
+                self._seen.update(names)
+                if part.effects and part.effects[0][0] == PUT_ROWS:
+                    self._packed.update(names)
+            targeted: dict[int, Effect] = {}
+            for name in names:
+                found = self._matching_rows(name, rows, step.log_index, catalog)
+                if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
+                    self._summarize(name, part, time_ms, len(new), step.log_index)
+                    targeted.update(new)
+            self.positions.extend(sorted(targeted))
+            self._touch(targeted.values(), catalog, part.query)
+
+    def _matching_ids(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
+        """Returns the IDs that cover a query or, for a filter by user or address, its origin if that matches."""
+        undo_filter = self._filter
+        if undo_filter.names:
+            names = self._singles.get(part.query, [])
+            for name in self._ranges:
+                if part.query[:2] == name[:2]:
+                    self._origins[name] = part.origin
+                if self._origins.get(name) == part.origin and name.covers(part.query):
+                    names = [*names, name]
+            return names
+        origin = part.origin
+        is_match = (
+            undo_filter.from_ms <= time_ms <= undo_filter.to_ms
+            and undo_filter.user in (None, origin.user)
+            and undo_filter.address in (None, origin.address)
+        )
+        return (origin,) if is_match and origin.user else ()
+
+    def _matching_rows(
+        self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog
+    ) -> list[tuple[int, Effect]]:
+        """Filters a query's (position, effect) pairs by the limits of its ID and of the filter."""
+        undo_filter = self._filter
+        if isinstance(name, QueryId):
+            if name.tables or name.key or name.entries:
+                rows = [row for row in rows if name.includes(log_index, row[1][1], row[1][2])]
+            if rows:
+                self._with_rows.add(name)
+        if undo_filter.keys:
+            rows = [row for row in rows if row[1][2] in undo_filter.keys]
+        return [row for row in rows if self._has_table(row[1][1], catalog)] if undo_filter.tables else rows
+
+    def _has_table(self, table_id: int, catalog: Catalog) -> bool:
+        if table_id not in self._selected:
+            table = catalog.tables.get(table_id)
+            self._selected[table_id] = (
+                table is None  # it may match; `_touch` reports that its rows are not known
+                or table.uuid in self._filter.table_uuids
+                or any(name in self._filter.tables for name in _names_of_table(catalog, table))
+            )
+        return self._selected[table_id]
+
+    def _summarize(self, name: Hashable, part: QueryEffects, time_ms: int, rows: int, log_index: int) -> None:
+        summary = self._summaries.get(name)
+        is_new = summary is None or part.query.entry == log_index or part.query > summary.newest
+        if summary is None:
+            if len(self._summaries) >= MAX_SUMMARIES and not self._filter.names:
+                self._more_queries += 1
+                return
+            query = str(name if isinstance(name, QueryId) else part.query)
+            summary = self._summaries[name] = QuerySummary(query, part.origin, time_ms, part.query)
+        summary.last_ms = time_ms
+        summary.newest = max(summary.newest, part.query)
+        summary.queries += is_new
+        summary.rows += rows
+
+    def _touch(self, rows: Iterable[Effect], catalog: Catalog, query: QueryId) -> None:
+        for effect in rows:
+            self.touched.add(effect[2])
+            known = self.tables.get(effect[1])
+            if known is None:
+                table = catalog.tables.get(effect[1])
+                if table is None:
+                    raise NotInLog(f"The rows that there were before query {query} are not known.")
+                self.tables[effect[1]] = known = {
+                    "uuid": table.uuid,
+                    "database": table.database,
+                    "name": str(_names_of_table(catalog, table)[0]),
+                    "primary_key": table.primary_key,
+                    "rows": 0,
+                }
+            known["rows"] += 1
+
+    def _not_found(self, name: QueryId) -> NotInLog:
+        if name in self._seen:
+            return NotInLog(
+                f"Query {name} did not write rows that an undo can revert.",
+                "`rewinddb undrop` restores dropped tables and databases, `rewinddb restore` any earlier state.",
+            )
+        return NotInLog(f"The log knows of no query {name}.", "`rewinddb writes` lists those that can be undone.")
+
+
+def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:
+    """The names that select a table: its own, and that of its database."""
+    database = catalog.databases_by_uuid[table.database].name
+    return TableName(database, table.name), TableName(database)
+
+
+def write_position(log_index: int, number: int) -> int:
+    """Returns the global position of the `number`th row effect of an entry."""
+    return log_index * ENTRY_ROWS + number

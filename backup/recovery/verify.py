@@ -1,0 +1,307 @@
+"""Verifies that a vault's base backups and archived log are complete, intact and consistent.
+
+    manifest   every manifest opens, every block and segment is listed with its size, and the log has no gap
+    files      also reads every object (or the k-th of n parts of them) and checks its hash and content
+    rows       also rebuilds each base backup, from the previous one and the log where possible, and compares rows
+
+Damage is listed in the report, not raised. An unreachable vault raises an error.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.backup.images.blocks import read_block
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.integrity import clear_checks
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.vaults.history_choice import describe_fork, select_history
+from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage
+from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.retention import missing_entries
+from rewinddb.backup.vaults.sealing import content_hash
+from rewinddb.backup.vaults.shipping import covered_segments
+from rewinddb.backup.vaults.vault import DamagedLabel, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import (
+    IMAGES,
+    LOG,
+    VaultContents,
+    list_contents,
+    missing_blocks,
+    read_segment,
+    unfinished_images,
+)
+from rewinddb.model.errors import DiskFull, RewindError, SyncFailed, UnfitArchive
+from rewinddb.model.packed_rows import encode_rows
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
+
+MANIFEST: Final = "manifest"
+FILES: Final = "files"
+ROWS: Final = "rows"
+DEPTHS: Final = (MANIFEST, FILES, ROWS)
+READ_THREADS: Final = 3
+MAX_PROBLEMS: Final = 1000
+SPARE_BYTES: Final = 256 << 20
+
+
+@dataclass(slots=True)
+class VerifyReport:
+    """What was checked, and the problems found."""
+
+    depth: str
+    images: int = 0
+    segments: int = 0
+    objects: int = 0
+    bytes: int = 0
+    rows: int = 0
+    problems: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    damaged: set[str] = field(default_factory=set)  # names of base backups
+
+    def add(self, problem: str, image: str = "") -> None:
+        """Records a problem. `image` is the base backup that it makes unrestorable, if any."""
+        if image:
+            self.damaged.add(image)
+        if len(self.problems) < MAX_PROBLEMS:
+            self.problems.append(problem)
+
+    def as_plain(self) -> dict[str, Any]:
+        return {
+            "depth": self.depth,
+            "images": self.images,
+            "slices": self.segments,
+            "objects": self.objects,
+            "bytes": self.bytes,
+            "rows": self.rows,
+            "problems": self.problems,
+            "notes": self.notes,
+        }
+
+
+def verify(
+    vault: Vault, depth: str, progress: Progress, scratch: Path | None = None, part: tuple[int, int] | None = None
+) -> VerifyReport:
+    """Verifies a vault to the given depth. Raises VaultUnavailable.
+
+    Args:
+        scratch: a directory for the depth `rows`; it is created and removed.
+        part: (k, n) to read only the k-th of n parts of the objects.
+    """
+    report = VerifyReport(depth)
+    contents = list_contents(vault)
+    report.images, report.segments = len(contents.images), len(contents.segments)
+    for name, why in contents.damaged:
+        report.add(why if name in why else f"{name}: {why}")
+    try:
+        vault.label()
+    except DamagedLabel as error:
+        report.add(str(error))
+    if contents.histories:
+        report.add(describe_fork(contents.histories))
+    _check_listing(vault, contents, report)
+    if depth in (FILES, ROWS):
+        _check_objects(vault, contents, report, progress, part)
+    if depth == ROWS:
+        assert scratch is not None, "the depth `rows` needs a scratch folder"
+        for one in [select_history(contents, history.history) for history in contents.histories] or [contents]:
+            _check_rows(vault, one, report, progress, scratch)
+    try:
+        clear_checks(vault, report.damaged)
+    except VaultUnavailable as error:  # the vault may be read-only
+        report.notes.append(f"it cannot be noted that images are damaged, so `expire` may count them: {error}")
+    return report
+
+
+# -- manifest
+
+
+def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) -> None:
+    for image in contents.images:
+        for problem in islice(missing_blocks(vault, contents, image), MAX_PROBLEMS):
+            report.add(problem, image.image)
+    for name in unfinished_images(contents):
+        report.notes.append(f"the image {name} was never finished; `expire` removes it once it is old")
+    for segment in contents.truncated:
+        report.add(f"{segment.name} has {segment.stored_bytes} bytes, so it does not hold what its name says")
+    known = {segment.name for segment in (*contents.segments, *contents.truncated)}
+    strange = [name for name, _ in vault.names(LOG) if name not in known]
+    report.notes += [f"{name} is no slice of the log" for name in strange]
+    report.notes += filter(None, [vault.permissions_warning()])
+    _check_chain(contents, report)
+
+
+def _blocks(image: ImageManifest) -> Iterator[ImageBlock]:
+    for table in image.tables:
+        yield from table.blocks
+
+
+def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
+    """Checks that the log has no gap after the oldest full backup."""
+    whole = [image for image in contents.images if image.is_full]
+    if not contents.images:
+        report.add("there is no image, so that nothing can be restored: take one with `rewinddb backup`")
+    elif not whole:
+        report.notes.append("there is no image of the whole server: what the images hold can be restored, and no more")
+    if not whole:
+        return
+    for first, last in missing_entries(contents.images, contents.segments, contents.marks, contents.expired_index):
+        is_bridged = any(image.log_index >= last for image in whole)
+        later = "; later images begin anew after it" if is_bridged else ""
+        report.add(f"the log lacks the entries {first} to {last}: moments in between cannot be restored{later}")
+
+
+# -- files
+
+
+def _check_objects(
+    vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, part: tuple[int, int] | None
+) -> None:
+    wanted: list[tuple[str, Callable[[], tuple[int, int]]]] = []
+    for image in contents.images:
+        for block in _blocks(image):
+            if block.name in contents.sizes:  # otherwise already reported as missing
+                wanted.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
+    for segment in contents.segments:
+        wanted.append((segment.name, lambda segment=segment: _read_slice(vault, segment)))  # type: ignore[misc]
+    chosen = [(name, read) for name, read in wanted if part is None or is_in_part(name, *part)]
+
+    def check(item: tuple[str, Callable[[], tuple[int, int]]]) -> tuple[str, tuple[int, int] | RewindError]:
+        name, read = item
+        try:
+            return name, read()
+        except VaultUnavailable as error:
+            if vault.exists(name):
+                raise
+            return name, error
+        except UnfitArchive as error:
+            return name, error
+
+    with ThreadPoolExecutor(READ_THREADS, thread_name_prefix="vault") as pool:
+        for name, outcome in pool.map(check, chosen):
+            report.objects += 1
+            if isinstance(outcome, RewindError):
+                of_image = name.split("/")[1] if name.startswith(f"{IMAGES}/") else ""
+                report.add(str(outcome) if name in outcome.message else f"{name}: {outcome}", of_image)
+            else:
+                report.rows += outcome[0]
+                report.bytes += outcome[1]
+            progress("files", report.objects, len(chosen))
+
+
+def is_in_part(name: str, number: int, parts: int) -> bool:
+    """Whether an object is in the given part. The result depends only on its name, so it is stable across runs."""
+    return int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8).digest(), "big") % parts == number - 1
+
+
+def _read_block(vault: Vault, block: ImageBlock) -> tuple[int, int]:
+    _, rows = read_block(vault, block)
+    return len(rows), block.stored_bytes
+
+
+def _read_slice(vault: Vault, segment: SliceName) -> tuple[int, int]:
+    read_segment(vault, segment)
+    return 0, segment.stored_bytes
+
+
+# -- rows
+
+
+def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, scratch: Path) -> None:
+    """Rebuilds every full backup, from the previous one and the log where possible."""
+    whole = [image for image in contents.images if image.is_full]
+    inside = covered_segments(contents.segments)
+    segments = [segment for segment in contents.segments if segment.name not in inside]
+    for at, image in enumerate(whole):
+        base = whole[at - 1] if at else image
+        try:
+            plan = plan_restore([base], segments, StopPoint(index=image.log_index))
+        except RewindError:
+            plan = plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
+        try:
+            rebuild_and_compare(vault, plan, image, scratch, progress, report)
+        except (VaultUnavailable, DiskFull, SyncFailed):
+            raise  # not a fault of the backup
+        except RewindError as error:
+            problem = f"the image {image.image} does not come back from {plan.image.image}: {error}"
+            report.add(problem, _blamed_image(plan, image))
+
+
+def rebuild_and_compare(
+    vault: Vault, plan: Any, image: ImageManifest, scratch: Path, progress: Progress, report: VerifyReport
+) -> None:
+    """Rebuilds a plan in `scratch` and compares every table with the manifest `image`."""
+    check_free_space(scratch, plan.image.row_bytes)
+    scratch.parent.mkdir(parents=True, exist_ok=True)
+    shutil.rmtree(scratch, ignore_errors=True)
+    try:
+        rebuild(vault_source(vault, plan), scratch, progress)
+        with CheckpointReader(scratch) as found:
+            for problem in compare_with_manifest(found, image):
+                report.add(f"the image {image.image} from {plan.image.image}: {problem}", _blamed_image(plan, image))
+            report.rows += sum(found.counts.values())
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _blamed_image(plan: ReplayPlan, image: ImageManifest) -> str:
+    """Returns the backup's name if the plan reads nothing else, so that any damage must be in it; otherwise ""."""
+    return image.image if plan.image.image == image.image and not plan.replays else ""
+
+
+def compare_with_manifest(found: CheckpointReader, image: ImageManifest) -> Iterator[str]:
+    """Yields the differences between a rebuilt directory and a manifest."""
+    if found.applied_index != image.log_index:
+        yield f"it is of log index {found.applied_index}, not {image.log_index}"
+    tables = {table.table_id: table for table in image.tables}
+    for table_id in sorted({*tables, *found.catalog.tables}):
+        table = tables.get(table_id)
+        if table is None or table_id not in found.catalog.tables:
+            yield f"table number {table_id} is in one and not in the other"
+            continue
+        count, is_same = _compare_table(found, table)
+        if count != table.rows or not is_same:
+            yield f"table {table.database}.{table.name} has {count} rows for {table.rows}, or other contents"
+
+
+def _compare_table(found: CheckpointReader, table: TableImage) -> tuple[int, bool]:
+    """Returns a rebuilt table's row count, and whether its rows match the manifest's hashes."""
+    parts = found.blocks(table.table_id)
+    if table.row_hash:
+        total = count = 0
+        for part in parts:
+            total += sum_of_digests(part.keys, part.rows)
+            count += len(part.rows)
+        return count, f"{total % HASH_MODULUS:064x}" == table.row_hash
+    keys: list[bytes] = []
+    rows: list[bytes] = []
+    count, is_same = 0, True
+    for block in table.blocks:
+        while len(rows) < block.rows and (following := next(parts, None)) is not None:
+            keys += following.keys
+            rows += following.rows
+        plain = encode_rows(keys[: block.rows], rows[: block.rows])
+        is_same = is_same and content_hash(plain) == block.content_hash
+        count += min(block.rows, len(rows))
+        del keys[: block.rows], rows[: block.rows]
+    return count + len(rows) + sum(len(part.rows) for part in parts), is_same
+
+
+def check_free_space(folder: Path, row_bytes: int) -> None:
+    """Raises DiskFull unless `row_bytes` of rows can be rebuilt in `folder` with space to spare."""
+    place = next(parent for parent in (folder, *folder.parents) if parent.exists())
+    free = shutil.disk_usage(place).free
+    needed = row_bytes + row_bytes // 4 + SPARE_BYTES
+    if free < needed:
+        raise DiskFull(
+            f"{place} has {free >> 20} MiB free; rebuilding a backup there needs about {needed >> 20} MiB.",
+            "Make space, or verify on another machine with `rewinddb verify --vault URL`.",
+        )

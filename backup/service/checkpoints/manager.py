@@ -1,0 +1,336 @@
+"""Takes local checkpoints periodically and deletes old ones.
+
+Invariant: the log is complete from each checkpoint to the present. A checkpoint for which it is not, as after a
+snapshot was installed or the log was released, is deleted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.python.failure import Failure
+
+from rewinddb.backup.recovery.checkpoints import EMPTY_STATE, Checkpoint
+from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.checkpoints.policy import (
+    MAX_INTERVAL_S,
+    CheckpointUsage,
+    PositionedCheckpoint,
+    ReplayPosition,
+    is_due,
+    select_retained,
+)
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.errors import Overloaded
+from rewinddb.server.data.disk_space import reserved_bytes
+from rewinddb.storage.machine import Machine
+
+log = logging.getLogger("rewinddb.backup")
+
+DAY_MS: Final = 86_400_000
+MEASURE_INTERVAL_S: Final = 30.0  # interval between disk usage measurements
+RETRY_S: Final = 300.0  # after a failure
+FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
+MAX_FREE_BYTES: Final = 4 << 30  # but at most this much,
+RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
+RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engine may need this long to write again
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointLimits:
+    """`disk_percent` is the checkpoints' share of the disk (0 disables them), `keep_ms` how far back they reach."""
+
+    disk_percent: int
+    keep_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointClocks:
+    """The keeper's clocks.
+
+    Attributes:
+        seconds: a monotonic clock.
+        aged_ms: the time used for retention.
+        written_ms: returns the newest timestamp up to a log index, or 0 if unknown.
+        began_ms: when the data directory was created.
+    """
+
+    seconds: Callable[[], float]
+    retention_ms: Callable[[], int]
+    written_ms: Callable[[int], int]
+    began_ms: int = 0
+
+
+class CheckpointManager:
+    """The checkpoints of one server. Call `tick` once per second on the reactor thread.
+
+    `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls.
+    """
+
+    def __init__(
+        self,
+        folder: CheckpointDirectory,
+        rows: Machine,
+        store: LogStore,
+        clocks: CheckpointClocks,
+        limits: CheckpointLimits,
+        disk: Callable[[], tuple[int, int]],
+        in_thread: Callable[..., Deferred[Any]],
+    ) -> None:
+        self._folder = folder
+        self._rows = rows
+        self._store = store
+        self._clocks = clocks
+        self._limits = limits
+        self._disk = disk
+        self._in_thread = in_thread
+        self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
+        self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
+        self._freed_s = float("-inf")
+        self._snapshots_installed = 0  # number of snapshots installed
+        self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
+        if store.segments and store.first_index() > store.segments[0].first_index:
+            self._restart_log_at(store.first_index())
+        self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
+        self._refresh()
+        self._measured_s = clocks.seconds()
+        self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
+        self._failed_s = self._measured_s - RETRY_S
+
+    # -- public interface
+
+    def link_rows(self, folder: Path) -> Deferred[Checkpoint]:
+        """Creates `folder` as a hard-linked copy of the current rows and indexes.
+
+        Fails with Overloaded while the storage engine is behind; the caller should retry.
+        """
+
+        async def link() -> Checkpoint:
+            def checkpoint() -> int:
+                self._folder.check_links(folder.parent)
+                return self._rows.checkpoint(folder)
+
+            return self._checkpoint_at(await self._in_thread(checkpoint))
+
+        return ensureDeferred(link())
+
+    @property
+    def oldest(self) -> Checkpoint | None:
+        """The oldest usable checkpoint; None if there is none or checkpoints are disabled."""
+        return self.available[0] if self.available and self._limits.disk_percent else None
+
+    @property
+    def since_ms(self) -> int | None:
+        """The start of the local recovery window."""
+        oldest = self.oldest
+        return None if oldest is None else oldest.time_ms or self._clocks.began_ms
+
+    @property
+    def desired_since_ms(self) -> int | None:
+        """The start of the recovery window that should be available; None if checkpoints are disabled."""
+        if not self._limits.disk_percent:
+            return None
+        return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
+
+    def as_plain(self) -> dict[str, Any]:
+        """Describes the checkpoints and their log for child processes; see `own_log.LocalLogInfo.parse`."""
+        self._record_terms()
+        names = [checkpoint.name for checkpoint in self.available if checkpoint != EMPTY_STATE]
+        return {
+            "first_index": self._first_index(),
+            "terms": self._folder.terms,
+            "checkpoints": {"folder": str(self._folder.path), "names": names},
+        }
+
+    def replaced(self) -> None:
+        """Called after a snapshot has replaced the applied state."""
+        self._snapshots_installed += 1
+        self._restart_log_at(self._rows.applied_index + 1)
+        self._refresh()
+        self._measured_s -= MEASURE_INTERVAL_S
+        self._taken_s -= MAX_INTERVAL_S
+
+    def reclaim(self) -> bool:
+        """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
+        self._folder.retains_log = False
+        if not self._is_deleting and not self._has_delete_failed and self._has_files():
+            self._start_pruning(everything=True)
+            return True
+        return self._is_deleting
+
+    @property
+    def has_just_freed_space(self) -> bool:
+        """Whether history was deleted within `RECOVERY_S`."""
+        return self._clocks.seconds() - self._freed_s < RECOVERY_S
+
+    def stop(self) -> None:
+        """Called at shutdown. Failures of work in progress are ignored from then on."""
+        self._is_stopped = True
+
+    # -- periodic work
+
+    def tick(self) -> None:
+        now_s = self._clocks.seconds()
+        if self._is_deleting:
+            return
+        if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
+            self._start_pruning()
+        elif self._is_taking:
+            return
+        elif self._is_due(now_s):
+            self._taken_s, self._is_taking = now_s, True
+            ensureDeferred(self._take()).addBoth(self._on_taken)
+        elif now_s - self._measured_s >= MEASURE_INTERVAL_S:
+            self._start_pruning()
+
+    def _is_over_limit(self) -> bool:
+        """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
+        if self._spare_bytes() < 0:
+            return self._has_files() or self._folder.retains_log
+        log_bytes = sum(file.size for file in self._folder.log_files())
+        return self._has_files() and self._row_bytes + log_bytes > self._max_bytes()
+
+    def _has_files(self) -> bool:
+        return bool(self._folder.checkpoints() or self._folder.log_files())
+
+    def _max_bytes(self) -> int:
+        return self._disk()[1] * self._limits.disk_percent // 100
+
+    def _start_pruning(self, everything: bool = False) -> None:
+        self._measured_s, self._is_deleting = self._clocks.seconds(), True
+        ensureDeferred(self._prune(everything)).addBoth(self._on_pruned)
+
+    def _on_taken(self, failure: Failure | None) -> None:
+        self._is_taking = False
+        self._log_failure(failure)
+
+    def _on_pruned(self, failure: Failure | None) -> None:
+        self._is_deleting, self._has_delete_failed = False, failure is not None
+        self._log_failure(failure)
+
+    def _log_failure(self, failure: Failure | None) -> None:
+        if failure is not None and not self._is_stopped:
+            self._failed_s = self._clocks.seconds()
+            log.error("checkpoints cannot be kept: %s", failure.value)
+
+    def _is_due(self, now_s: float) -> bool:
+        if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
+            return False
+        applied = self._rows.applied_index
+        if applied > self._store.last_index():
+            return False  # a snapshot is installed, but the log has not been reset yet
+        newest = self._with_position(self.available[-1]) if self.available else None
+        return is_due(newest, self._position(applied), now_s - self._taken_s)
+
+    async def _take(self) -> None:
+        """Takes a checkpoint, unless the storage engine is behind."""
+        replaced = self._snapshots_installed
+
+        def checkpoint() -> int:
+            return self._rows.checkpoint(self._folder.begin())
+
+        try:
+            made = self._checkpoint_at(await self._in_thread(checkpoint))
+        except Overloaded as error:
+            log.info("no checkpoint was taken: %s", error.message)
+            return
+        if replaced == self._snapshots_installed:
+            await self._in_thread(self._folder.add, made)
+            self._refresh()
+
+    async def _prune(self, everything: bool) -> None:
+        """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
+        existing = self._folder.checkpoints()  # excludes any that is completed meanwhile
+        self._refresh()
+        placed = [] if everything else [self._with_position(checkpoint) for checkpoint in self.available]
+        now_ms, keep_ms, spare_bytes = self._clocks.retention_ms(), self._limits.keep_ms, self._spare_bytes()
+        max_bytes = self._max_bytes()
+
+        def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
+            return self._folder.measure([one.checkpoint for one in some])
+
+        def prune() -> bool:
+            """Returns whether anything was deleted."""
+            room = min(max_bytes, measure(placed).size + spare_bytes)
+            stay = {one.checkpoint for one in select_retained(placed, now_ms, keep_ms, room, measure)}
+            for checkpoint in existing:
+                if checkpoint not in stay and not self._folder.remove(checkpoint, force=everything):
+                    stay.add(checkpoint)  # locked by a reader
+            has_released = self._folder.release_log(min(stay).log_index if stay else None)
+            self._row_bytes = self._folder.measure(stay).row_bytes
+            return has_released or not stay.issuperset(existing)
+
+        if await self._in_thread(prune):
+            self._freed_s = self._clocks.seconds()
+            if everything:
+                log.warning("all checkpoints were deleted, because the disk is full")
+        self._refresh()
+
+    # -- state
+
+    def _record_terms(self) -> None:
+        first = self._store.first_index()
+        self._folder.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
+
+    def _refresh(self) -> None:
+        """Updates `available`, the checkpoints from which the log is complete."""
+        self._record_terms()
+        first = self._first_index()
+        self._folder.discard_terms(first - 1)
+        found = [one for one in self._folder.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
+        self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
+        self._folder.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
+
+    def _restart_log_at(self, log_index: int) -> None:
+        """Records that the log restarts at `log_index`, within its current segments."""
+        self._history_start = log_index
+        self._folder.refused_number = self._store.segments[-1].number
+
+    def _first_index(self) -> int:
+        """Returns the first index from which the log is complete, including the retained segments."""
+        if not self._store.segments:
+            return self._store.first_index()
+        first, number = self._store.segments[0].first_index, self._store.segments[0].number
+        if first < self._history_start:
+            return self._history_start
+        for file in reversed(self._folder.log_files()):
+            if file.number == number - 1 and self._folder.terms[0][0] <= file.first_index:
+                first, number = file.first_index, file.number
+        return first
+
+    def _matches_log(self, checkpoint: Checkpoint) -> bool:
+        index = checkpoint.log_index
+        if index > self._store.last_index():
+            return False
+        return index < self._store.first_index() - 1 or self._store.term(index) == checkpoint.raft_term
+
+    def _checkpoint_at(self, log_index: int) -> Checkpoint:
+        time_ms = self._clocks.written_ms(log_index) or self._clocks.retention_ms()
+        return Checkpoint(log_index, self._store.term(log_index), time_ms)
+
+    def _with_position(self, checkpoint: Checkpoint) -> PositionedCheckpoint:
+        return PositionedCheckpoint(checkpoint, self._position(checkpoint.log_index))
+
+    def _position(self, log_index: int) -> ReplayPosition:
+        """Estimates an entry's position in the log, assuming that a segment's entries have equal sizes."""
+        files = [(file.first_index, file.size) for file in self._folder.log_files()]
+        files += [(segment.first_index, segment.end) for segment in self._store.segments]
+        files.append((self._store.last_index() + 1, 0))
+        size = 0.0
+        for (first, bytes_in), (end, _) in pairwise(files):
+            if log_index >= end - 1:
+                size += bytes_in
+            elif log_index >= first:
+                size += bytes_in * (log_index + 1 - first) / max(end - first, 1)
+        return ReplayPosition(log_index, int(size))
+
+    def _spare_bytes(self) -> int:
+        """Returns how many more bytes checkpoints may use; negative if they must free space."""
+        free, disk_bytes = self._disk()
+        return free - max(min(disk_bytes // FREE_SHARE, MAX_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))

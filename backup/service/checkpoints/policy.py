@@ -1,0 +1,102 @@
+"""Decides when a checkpoint is due and which to delete. Does no I/O.
+
+A recovery target is reached by replaying the log from the previous checkpoint, so checkpoints are spaced by replay
+time, which should be a few seconds. The first to be deleted is one between two close neighbors, with wider gaps allowed
+further back. The oldest goes last, since that shortens the recovery window.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from rewinddb.backup.recovery.checkpoints import Checkpoint
+
+MAX_INTERVAL_S: Final = 3600.0
+MIN_INTERVAL_S: Final = 20.0  # more frequent flushes would cost too much
+REPLAY_ENTRY_S: Final = 8e-6  # estimated replay time per log entry
+REPLAY_BYTE_S: Final = 20e-9  # and per byte
+MAX_LINKS: Final = 100_000  # more files would make the periodic measurement too slow
+TARGET_REPLAY_S: Final = 2.0  # replay time that justifies a new checkpoint
+MAX_REPLAY_S: Final = 120.0  # the window is shortened rather than allowing a longer replay between checkpoints
+MIN_AGE_MS: Final = 60_000
+
+
+class ReplayPosition(NamedTuple):
+    """A position in the log, in entries and in bytes."""
+
+    entries: int
+    size: int
+
+    def replay_s_until(self, other: ReplayPosition) -> float:
+        """Estimates the seconds needed to replay the log from here to `other`."""
+        return REPLAY_ENTRY_S * (other.entries - self.entries) + REPLAY_BYTE_S * (other.size - self.size)
+
+
+@dataclass(frozen=True, slots=True)
+class PositionedCheckpoint:
+    """A checkpoint and its position in the log."""
+
+    checkpoint: Checkpoint
+    position: ReplayPosition
+
+
+class CheckpointUsage(NamedTuple):
+    """The disk usage of checkpoints.
+
+    Attributes:
+        row_bytes: files that only checkpoints link.
+        log_bytes: the log retained for them.
+        links: number of storage files in all checkpoints, shared or not.
+    """
+
+    row_bytes: int
+    log_bytes: int
+    links: int = 0
+
+    @property
+    def size(self) -> int:
+        return self.row_bytes + self.log_bytes
+
+
+def is_due(newest: PositionedCheckpoint | None, now: ReplayPosition, elapsed_s: float) -> bool:
+    """Whether to take a checkpoint now, `elapsed_s` after the last one."""
+    if newest is None:
+        return elapsed_s >= MIN_INTERVAL_S
+    if now.entries <= newest.position.entries:
+        return False
+    return elapsed_s >= MAX_INTERVAL_S or (
+        elapsed_s >= MIN_INTERVAL_S and newest.position.replay_s_until(now) >= TARGET_REPLAY_S
+    )
+
+
+def select_retained(
+    kept: Sequence[PositionedCheckpoint],
+    now_ms: int,
+    keep_ms: int,
+    max_bytes: int,
+    measure: Callable[[Sequence[PositionedCheckpoint]], CheckpointUsage],
+) -> list[PositionedCheckpoint]:
+    """Returns the checkpoints to keep. Both `kept` and the result are oldest first.
+
+    `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset.
+    """
+    left = list(kept)
+    while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
+        del left[0]
+    while left and max_bytes > 0 and ((held := measure(left)).size > max_bytes or held.links > MAX_LINKS):
+        del left[_next_to_delete(left, now_ms, held)]
+    return left if max_bytes > 0 else []
+
+
+def _next_to_delete(kept: Sequence[PositionedCheckpoint], now_ms: int, held: CheckpointUsage) -> int:
+    """Returns the position of the checkpoint to delete next."""
+    if held.log_bytes > held.row_bytes:
+        return 0  # only deleting the oldest releases log
+
+    def work(at: int) -> float:
+        return kept[at - 1].position.replay_s_until(kept[at + 1].position)
+
+    between = [at for at in range(1, len(kept) - 1) if work(at) <= MAX_REPLAY_S]
+    return min(between, key=lambda at: work(at) / max(now_ms - kept[at].checkpoint.time_ms, MIN_AGE_MS), default=0)

@@ -1,0 +1,107 @@
+"""The messages between the leader and the member that takes a base backup for it.
+
+    leader ──► ImageRequest    repeated every second; carries the backup's name once there is a checkpoint
+    leader ◄── ImageProgress   after each request, and on every change of state
+
+Each message carries its sender's whole state, so loss and duplication are harmless. If the requests stop, the member
+abandons the backup. If the reports stop, the leader tries another server.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+
+REQUEST_PREFIX: Final = CONTROL_PREFIX + b"I"
+PROGRESS_PREFIX: Final = CONTROL_PREFIX + b"J"
+
+PREPARING: Final = "preparing"  # opening the vaults, catching up with the log, taking the checkpoint
+READY: Final = "ready"  # there is a checkpoint
+CAPTURING: Final = "taking"
+DONE: Final = "done"  # with an outcome for each vault
+FAILED: Final = "failed"  # the attempt failed
+
+
+class ImageDestination(msgspec.Struct, array_like=True, frozen=True):
+    """A destination vault. `access` is a serialized `VaultAccess`, `label` its vault.json as the leader sees it."""
+
+    access: dict[str, Any]
+    is_known: bool
+    label: dict[str, Any] | None = None
+    lease_token: str = ""
+    """The leader's newest lease token (`backup.vaults.fence`)."""
+
+
+class ImageSpec(msgspec.Struct, array_like=True, frozen=True):
+    """The requested backup. `selection` is as in `backups`; `from_index` is the lowest acceptable log index."""
+
+    vaults: list[ImageDestination]
+    selection: list[str]
+    max_bytes_per_s: int
+    hold: bool
+    from_index: int
+
+
+class ImageOutcome(msgspec.Struct, array_like=True, frozen=True):
+    """The result in one vault: an error, or the totals of the complete backup."""
+
+    error: str = ""
+    rows: int = 0
+    bytes: int = 0
+    stored_bytes: int = 0
+    tables: list[str] = []
+    selection: list[str] = []
+    manifest_sha256: str = ""
+
+
+class ImageRequest(msgspec.Struct, array_like=True, frozen=True):
+    """A request for the attempt `attempt`.
+
+    `image` and `time_ms` (the leader's clock) follow once the member is READY.
+    """
+
+    attempt: str
+    asked: ImageSpec | None = None
+    image: str = ""
+    time_ms: int = 0
+    is_over: bool = False
+    """Ends this attempt."""
+
+
+class ImageProgress(msgspec.Struct, array_like=True, frozen=True):
+    """A progress report. `rows` and `bytes` are those of the furthest vault, `rows_in_all` the sum over all vaults."""
+
+    attempt: str
+    state: str
+    log_index: int = 0
+    rows_in_all: int = 0
+    rows: int = 0
+    bytes: int = 0
+    outcomes: list[ImageOutcome] = []
+    error: str = ""
+
+
+_encoder: Final = msgspec.msgpack.Encoder()
+_request_decoder: Final = msgspec.msgpack.Decoder(ImageRequest)
+_progress_decoder: Final = msgspec.msgpack.Decoder(ImageProgress)
+
+
+def encode_request(order: ImageRequest) -> bytes:
+    return REQUEST_PREFIX + _encoder.encode(order)
+
+
+def encode_progress(report: ImageProgress) -> bytes:
+    return PROGRESS_PREFIX + _encoder.encode(report)
+
+
+def decode_request(message: bytes) -> ImageRequest:
+    """Decodes a message that starts with ORDER. Raises msgspec.DecodeError."""
+    return _request_decoder.decode(message[len(REQUEST_PREFIX) :])
+
+
+def decode_progress(message: bytes) -> ImageProgress:
+    """Decodes a message that starts with REPORT. Raises msgspec.DecodeError."""
+    return _progress_decoder.decode(message[len(PROGRESS_PREFIX) :])

@@ -1,0 +1,83 @@
+"""Shares backup state between the members of a cluster.
+
+The leader sends its summary, and its lease tokens so that the next leader can take over at once. Followers report which
+vaults they can write to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.backup.service.summary import BackupSummary, decode_summary, encode_summary
+from rewinddb.backup.vaults.lease import save_token
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.members import role_of
+from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.jobs.documents import log
+
+BACKUPS: Final = "backups"
+VAULTS: Final = "vaults"
+VOTER: Final = "voter"
+LEASE_TOKEN_PREFIX: Final = (
+    CONTROL_PREFIX + b"S"
+)  # message with a vault's `fence.Memory` key and its newest lease token
+
+
+class BackupPeers:
+    """The other members; empty until `connect`. Received lease tokens are stored in `data_dir`."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._cluster: Cluster | None = None
+        self._shared_status: SharedStatus
+
+    def connect(
+        self,
+        cluster: Cluster,
+        shared_status: SharedStatus,
+        own_summary: Callable[[], BackupSummary | None],
+        found: Callable[[], Mapping[str, Any]],
+    ) -> None:
+        """Must be called before the server runs. `found` returns this server's results of `vault_checks`."""
+        self._cluster = cluster
+        self._shared_status = shared_status
+        shared_status.publish(BACKUPS, lambda: encode_summary(own_summary()))
+        shared_status.publish(VAULTS, found)
+        cluster.add_handler(LEASE_TOKEN_PREFIX, self._hear_sign)
+
+    def summary_of_leader(self) -> BackupSummary | None:
+        """Returns None if there is no leader or it has not reported yet."""
+        leader = None if self._cluster is None else self._cluster.leader_id
+        return None if leader is None else decode_summary(self._shared_status.of(leader, BACKUPS))
+
+    def access_errors(self, vault_id: str) -> dict[str, str | None]:
+        """Maps each other voter's name to why it cannot write to a vault: "" if it can, None if not yet known."""
+        cluster, found = self._cluster, {}
+        if cluster is None:
+            return {}
+        for member_id, member in cluster.members.items():
+            told = self._shared_status.of(member_id, VAULTS)
+            may_lead = member_id != cluster.member_id and role_of(member_id, cluster.conf) == VOTER
+            if told is not None and may_lead:  # otherwise unreachable, or a version that does not report
+                found[member.name] = told.get(vault_id)
+        return found
+
+    def broadcast_token(self, key: str, token: str) -> None:
+        """Sends this server's new lease token (`backup.vaults.fence`) to the other members."""
+        if self._cluster is None:
+            return
+        for member_id in self._cluster.members:
+            if member_id != self._cluster.member_id:
+                self._cluster.send(member_id, LEASE_TOKEN_PREFIX + f"{key} {token}".encode())
+
+    def _hear_sign(self, member: int, message: bytes) -> None:
+        key, _, token = message[len(LEASE_TOKEN_PREFIX) :].decode().partition(" ")
+        if not key.isalnum():
+            raise ValueError("no key of a vault's memory")
+        try:
+            save_token(self._data_dir, key, token)
+        except OSError as error:
+            log.warning("what member %d says of a vault cannot be kept: %s", member, error)

@@ -1,0 +1,113 @@
+"""Computes the recovery window: how far back undo and restore can reach, for `rethinkdb.restorable` and issues.
+
+It is based on what a restore would use: the local checkpoints and each vault's latest listing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.model.issue import Issue
+from rewinddb.model.pseudo_time import make_time
+from rewinddb.reql.env import Env
+from rewinddb.server.system_tables import Row, SystemTable
+
+TOLERANCE_MS: Final = 2 * 3_600_000  # tolerance: checkpoints are up to an hour apart, and the first follows startup
+UNITS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000))
+EVERYTHING: Final = "everything"  # ID of the row for all tables
+
+
+class RecoveryWindow(msgspec.Struct, frozen=True):
+    """The recovery window.
+
+    Attributes:
+        since_ms: the oldest restorable time; None if nothing can be restored.
+        less: tables with a shorter window, and its start, or None if they have none.
+    """
+
+    since_ms: int | None
+    less: dict[str, int | None] = {}
+
+
+def compute_recovery_window(
+    kept_since_ms: int | None, inventories: Iterable[Mapping[str, Any]], tables: Iterable[tuple[str, str]]
+) -> RecoveryWindow:
+    """Computes the window from the checkpoints' `kept_since_ms` and the results of `backup.vaults.inventory`."""
+    found = [reached for inventory in inventories for reached in inventory.get("reaches", ())]
+    whole = [reached["since_ms"] for reached in found if not reached["selection"]]
+    if kept_since_ms is not None:
+        whole.append(kept_since_ms)
+    if whole:
+        return RecoveryWindow(min(whole))
+    of_name = {
+        f"{database}.{table}": min(
+            (one["since_ms"] for one in found if {database, f"{database}.{table}"} & {*one["selection"]}), default=None
+        )
+        for database, table in tables
+    }
+    since_ms = min((since_ms for since_ms in of_name.values() if since_ms is not None), default=None)
+    return RecoveryWindow(
+        since_ms, {name: later for name, later in of_name.items() if since_ms is not None and later != since_ms}
+    )
+
+
+def span_in_words(span_ms: int) -> str:
+    """Formats a duration in the largest unit of which it has at least two: `9 days`, `26 hours`."""
+    unit, unit_ms = next((unit for unit in UNITS if span_ms >= 2 * unit[1]), UNITS[-1])
+    count = span_ms // unit_ms
+    return unit if count <= 1 else f"{count} {unit}s"
+
+
+def describe_window(reach: RecoveryWindow, now_ms: int) -> str:
+    """Describes the recovery window for users."""
+    if reach.since_ms is None:
+        return "Nothing can be taken back: no checkpoint and no backup in a vault has the log behind it up to now."
+    told = f"Single queries of the last {span_in_words(now_ms - reach.since_ms)} can be taken back."
+    return " ".join([told, *(_describe_table_window(name, since_ms, now_ms) for name, since_ms in reach.less.items())])
+
+
+def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
+    if since_ms is None:
+        return f"Those on {name} cannot: no backup has that table."
+    return f"On {name} only those of the last {span_in_words(now_ms - since_ms)}."
+
+
+def recovery_window_issues(reach: RecoveryWindow, now_ms: int, wanted_ms: int) -> Iterator[Issue]:
+    """Yields issues where the recovery window does not reach back to `wanted_ms`."""
+    advice = (
+        "Give checkpoints more of the disk (`checkpoints.disk_percent`), or add a vault and take a backup: "
+        "`rewinddb vault add`, `rewinddb backup`."
+    )
+    late_ms = wanted_ms + TOLERANCE_MS
+    if reach.since_ms is None or reach.since_ms > late_ms:
+        info = {"since": _time(reach.since_ms)}
+        yield Issue("past_short", EVERYTHING, False, f"{describe_window(reach, now_ms)} {advice}", info)
+    for name, since_ms in reach.less.items():
+        if since_ms is None or since_ms > late_ms:
+            text = f"{_describe_table_window(name, since_ms, now_ms)} {advice}"
+            yield Issue("past_short", name, False, text, {"table": name, "since": _time(since_ms)})
+
+
+def restorable_table(reach: Callable[[], RecoveryWindow | None], now_ms: Callable[[], int]) -> SystemTable:
+    """Builds `rethinkdb.restorable`: the overall recovery window, and the tables with a shorter one."""
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        known = reach()
+        if known is None:
+            return  # there is no leader
+        yield {"id": EVERYTHING, "since": _time(known.since_ms), "description": describe_window(known, now_ms())}
+        for name, since_ms in known.less.items():
+            yield {
+                "id": name,
+                "since": _time(since_ms),
+                "description": _describe_table_window(name, since_ms, now_ms()),
+            }
+
+    return SystemTable("restorable", rows, admin_only=True)
+
+
+def _time(time_ms: int | None) -> Any:
+    return None if time_ms is None else make_time(time_ms / 1000)

@@ -1,0 +1,214 @@
+"""Receives past rows from a child process, for restores and undos.
+
+    survey   the child reports what it found, which the job checks before anything is written
+    write    a fiber writes rows while the child reads the next ones
+    result   the child's final result
+
+Chunks are consumed in order, and a child's error is raised after them, so the fiber always ends. The child sends each
+chunk compressed and uncompressed (`backup/recovery/chunk_transfer`). The two are not compared, since the child is this server's
+own code.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.service.images.local_capture import kill_stalled
+from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
+from rewinddb.backup.service.untyped_rows import Row
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.packed_rows import decode_rows
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.responses import DoneCallback, Fibers
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.sleeper import Sleeper
+from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.storage.compactions import Compactions
+
+STALL_CHECK_S: Final = 1.0
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePorts:
+    """The server components that restores use. `stall_s` is the timeout for a silent child."""
+
+    data: PipelinedData
+    fibers: FiberPool
+    launcher: WorkerLauncher
+    compactions: Compactions
+    sleeper: Sleeper
+    stall_s: float
+
+
+class RowReceiver:
+    """Runs one child process and receives its rows.
+
+    Args:
+        scratch: directory for the chunk files.
+        hear: receives the child's other events.
+        on_read: called when the child has exited; rows may still be being written.
+    """
+
+    def __init__(
+        self,
+        ports: RestorePorts,
+        job: Job,
+        scratch: Path,
+        hear: Callable[[Row], None],
+        on_read: Callable[[], object] = lambda: None,
+    ) -> None:
+        self._ports = ports
+        self._job = job
+        self._on_progress = hear
+        self._on_read = on_read
+        self._rows = ChunkQueue(scratch, ports.fibers, self._acknowledge)
+        self.next_chunk = self._rows.next_chunk
+        self._is_writing = False
+        self._surveyed: Deferred[Row] = Deferred()
+        self._ended: Deferred[None] = Deferred()
+        self._outcome: Row | WorkerFailed
+        self._worker: Worker
+
+    async def survey(self, order: Mapping[str, Any], is_watched: bool = True) -> Row:
+        """Starts the job `order` and returns its `surveyed` event. Raises ChildFailed.
+
+        With `is_watched`, the child is killed if it stalls.
+        """
+        self._worker = worker = self._ports.launcher.start(order, self._on_event)
+        self._job.on_cancel = worker.kill
+        worker.done.addBoth(self._on_end)
+        if is_watched:
+            self._ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
+        return await self._surveyed
+
+    async def write(self, work: Callable[[], T]) -> T:
+        """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises ChildFailed or RewindError."""
+        self._is_writing = True
+        try:
+            return await self._ports.fibers.run_task(work)
+        except ReqlError as error:
+            raise RewindError(error.message) from error
+
+    async def result(self) -> Row:
+        """Waits for the child's result. Raises ChildFailed."""
+        await self._ended
+        if isinstance(self._outcome, WorkerFailed):
+            raise self._outcome
+        return self._outcome
+
+    async def close(self) -> None:
+        """Kills the child if it is still running and waits for it, after which the scratch directory is unused."""
+        if not self._ended.called:
+            self._worker.kill("Its result is not needed any more.")
+        await self._ended
+
+    # -- child events
+
+    def _on_event(self, event: Row) -> None:
+        if event["event"] == "chunk":
+            self._rows.arrived(event)
+        elif event["event"] == "surveyed":
+            self._surveyed.callback(event)
+        else:
+            self._on_progress(event)
+
+    def _on_end(self, outcome: Row | Failure) -> None:
+        self._job.on_cancel = None
+        self._on_read()
+        if isinstance(outcome, Failure):
+            assert isinstance(outcome.value, WorkerFailed)
+            self._outcome = outcome.value
+        else:
+            self._outcome = outcome
+        error = self._outcome if isinstance(self._outcome, WorkerFailed) else None
+        self._rows.ended(error)
+        self._ended.callback(None)
+        if not self._surveyed.called:
+            self._surveyed.errback(error or WorkerFailed("The child process ended before it had looked at the past."))
+
+    def _check_stall(self) -> None:
+        """Kills a child that is silent while it is awaited, so that the next source is tried."""
+        if self._ended.called:
+            return
+        launcher = self._ports.launcher
+        if not self._is_writing or self._rows.is_awaited:
+            kill_stalled([self._worker], launcher.seconds(), self._ports.stall_s)
+        launcher.call_later(STALL_CHECK_S, self._check_stall)
+
+    def _acknowledge(self, count: int) -> None:
+        self._worker.send({"taken": count})
+        self._worker.last_output_s = self._ports.launcher.seconds()  # until now the child was waiting for the server
+
+
+class ChunkQueue:
+    """The chunks that a child has put in `folder`. `taken` is called with the number consumed so far."""
+
+    def __init__(self, folder: Path, fibers: Fibers, taken: Callable[[int], None]) -> None:
+        self._folder = folder
+        self._fibers = fibers
+        self._taken = taken
+        self._waiting: deque[dict[str, Any]] = deque()
+        self._waiter: DoneCallback | None = None
+        self._is_over = False
+        self._error: RewindError | None = None
+        self._plain = bytearray()  # reused for every chunk to avoid allocations
+
+    # -- child events
+
+    def arrived(self, event: dict[str, Any]) -> None:
+        """Handles a `chunk` event."""
+        self._waiting.append(event)
+        self._wake()
+
+    def ended(self, error: RewindError | None = None) -> None:
+        """Marks the end of the chunks. `error` is set if the child failed."""
+        self._is_over, self._error = True, error
+        self._wake()
+
+    def _wake(self) -> None:
+        more, self._waiter = self._waiter, None
+        if more is not None:
+            more(None)
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the fiber is waiting for a chunk."""
+        return self._waiter is not None
+
+    # -- called in the fiber
+
+    def next_chunk(self) -> ReceivedChunk | None:
+        """Waits for the next chunk. Returns None at the end, or raises the child's error."""
+        while not self._waiting:
+            if self._error is not None:
+                raise self._error
+            if self._is_over:
+                return None
+            self._fibers.wait_for(self._set_waiter)
+        event = self._waiting.popleft()
+        packed, (keys, rows) = self._read(chunk_file(self._folder, event["number"]), event["packed"], event["plain"])
+        self._taken(event["number"] + 1)
+        return ReceivedChunk(event["table_id"], packed, keys, rows, event["bytes"])
+
+    def _read(self, file: Path, packed_bytes: int, plain_bytes: int) -> tuple[bytes, tuple[list[bytes], list[bytes]]]:
+        if len(self._plain) < plain_bytes:
+            self._plain = bytearray(plain_bytes)
+        plain = memoryview(self._plain)[:plain_bytes]
+        with file.open("rb") as handle:
+            packed = handle.read(packed_bytes)
+            if len(packed) != packed_bytes or handle.readinto(plain) != plain_bytes:
+                raise RewindError(f"{file.name} is shorter than the child process said.")
+        return packed, decode_rows(plain)
+
+    def _set_waiter(self, more: DoneCallback) -> None:
+        self._waiter = more

@@ -1,0 +1,287 @@
+"""Writes restored tables into the running server through the log, as packed rows in a scratch database.
+
+    restoring_<id>   tables, rows, indexes   ──one entry──►   final names, write hooks
+
+Invariant: all tables get their names at one log index, after they are complete. A restore that fails or is cancelled
+leaves nothing, and the next leader drops what a crash left.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, Protocol
+from uuid import uuid4
+
+from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
+from rewinddb.backup.service.restore.request import TableToRestore, check_names_free, table_exists
+from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
+from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
+from rewinddb.model.origin import WritingQuery
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.model.selection import TableName
+from rewinddb.reql.env import Data
+from rewinddb.reql.historical_permissions import HistoricalTable
+from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.server.jobs.untyped_queue import Job
+
+MAX_IN_FLIGHT: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
+MAX_BYTES_IN_FLIGHT: Final = 16 << 20  # bytes of rows in flight; a single entry may exceed it
+MAX_SHARDS: Final = 64
+POLL_S: Final = 0.02
+
+
+class ReceivedChunk(NamedTuple):
+    """Rows of a table in key order, both decoded and packed as in model/packed_rows."""
+
+    table_id: int
+    packed: bytes
+    keys: list[bytes]
+    rows: list[bytes]
+    row_bytes: int
+
+
+class PipelinedData(Data, Protocol):
+    """`Data` with commits that can be awaited later."""
+
+    def commit_later(
+        self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None
+    ) -> Callable[[], None]: ...
+    def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
+
+
+def drop_effects(database: Database) -> list[Effect]:
+    """Returns the effects that drop a database and its tables."""
+    tables: list[Effect] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
+    return [*tables, (int(Kind.DROP_DATABASE), database.uuid)]
+
+
+class TableRestore:
+    """One restore of tables. Must run in a fiber.
+
+    Args:
+        take: waits for the next chunk; returns None at the end.
+        on_rows: called with the total rows and bytes written.
+        query: the origin under which the writes are logged.
+    """
+
+    def __init__(
+        self,
+        data: PipelinedData,
+        fibers: Fibers,
+        targets: Sequence[TableToRestore],
+        take: Callable[[], ReceivedChunk | None],
+        replace: bool,
+        job: Job,
+        on_rows: Callable[[int, int], None],
+        query: WritingQuery,
+    ) -> None:
+        self._data = data
+        self._fibers = fibers
+        self._targets = targets
+        self._take = take
+        self._replace = replace
+        self._job = job
+        self._on_rows = on_rows
+        self.scratch_uuid = SCRATCH_UUID + str(uuid4())[len(SCRATCH_UUID) :]
+        self._query = query
+        self._ids: dict[int, int] = {}  # table ID in the source -> new table ID
+        self._sindexes: list[int] = []
+        self.opened: list[str] = []  # see `grants.exposure_warnings`
+
+    def run(self) -> tuple[int, int]:
+        """Restores the tables and returns (rows, bytes). On failure, drops what was written."""
+        self._data.change_catalog(self._begin, self._query)
+        try:
+            written = self._write_rows()
+            self._job.update(phase="indexes")
+            self._build_indexes()
+            self._data.change_catalog(self._finish, self._query)
+        except BaseException:
+            with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
+                self._data.change_catalog(self._undo, self._query)
+            raise
+        return written
+
+    # -- steps
+
+    def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+        self._check(catalog)
+        effects: list[Effect] = [
+            (int(Kind.CREATE_DATABASE), self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")
+        ]
+        for at, target in enumerate(self._targets):
+            source = target.source
+            table_id = self._ids[source["table_id"]] = allocate_id()
+            uuid = source["uuid"] if self._may_keep_uuid(catalog, target) else str(uuid4())
+            options = table_options(source["options"])
+            name = f"{at}_{source['table']}"
+            effects.append(
+                (int(Kind.CREATE_TABLE), table_id, uuid, self.scratch_uuid, name, source["primary_key"], options)
+            )
+        return effects, None
+
+    def _check(self, catalog: Catalog) -> None:
+        if not self._replace:
+            check_names_free(catalog, self._targets)
+
+    def _may_keep_uuid(self, catalog: Catalog, target: TableToRestore) -> bool:
+        """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
+        source = target.source
+        is_same = target.name == TableName(source["db"], source["table"])
+        return is_same and _is_uuid(source["uuid"]) and source["uuid"] not in catalog.tables_by_uuid
+
+    def _write_rows(self) -> tuple[int, int]:
+        rows = size = 0
+        names = {target.source["table_id"]: target.name for target in self._targets}
+        in_flight: deque[tuple[Callable[[], None], int]] = deque()
+        bytes_in_flight = 0
+        table_id = None
+        while (chunk := self._take()) is not None:
+            if chunk.table_id != table_id:
+                table_id = chunk.table_id
+                self._job.update(phase=f"rows of {names[table_id]}")
+            self._stop_if_cancelled()
+            while in_flight and (
+                len(in_flight) == MAX_IN_FLIGHT or bytes_in_flight + chunk.row_bytes > MAX_BYTES_IN_FLIGHT
+            ):
+                wait, waited_bytes = in_flight.popleft()
+                bytes_in_flight -= waited_bytes
+                wait()
+            in_flight.append((self._commit(chunk), chunk.row_bytes))
+            bytes_in_flight += chunk.row_bytes
+            self._fibers.maybe_yield()
+            rows += len(chunk.rows)
+            size += chunk.row_bytes
+            self._on_rows(rows, size)
+        for wait, _ in in_flight:
+            wait()
+        return rows, size
+
+    def _commit(self, chunk: ReceivedChunk) -> Callable[[], None]:
+        """Proposes a chunk, retrying while the log is overloaded. Returns a function that waits for the commit."""
+        effect = (PUT_ROWS, self._ids[chunk.table_id], chunk.packed)
+        made = with_rows(effect, chunk.keys, chunk.rows)
+        while True:
+            try:
+                return self._data.commit_later([effect], self._query, [made])
+            except Overloaded:
+                self._stop_if_cancelled()
+                self._pause()
+
+    def _build_indexes(self) -> None:
+        self._data.change_catalog(self._declare_indexes, self._query)
+        for index_id in self._sindexes:
+            while not self._data.index_ready(index_id):
+                self._stop_if_cancelled()
+                self._pause()
+
+    def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+        effects: list[Effect] = []
+        for target in self._targets:
+            for index in target.source["indexes"]:
+                index_id = allocate_id()
+                self._sindexes.append(index_id)
+                table_id = self._ids[target.source["table_id"]]
+                effects.append((int(Kind.CREATE_INDEX), table_id, index_id, index["name"], index["definition"]))
+        return effects, None
+
+    def _finish(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+        """Renames all tables into place and drops those that they replace, in one entry."""
+        self._check(catalog)
+        self._job.disable_cancel()
+        effects: list[Effect] = []
+        databases = {name: database.uuid for name, database in catalog.databases.items()}
+        for target in self._targets:
+            database = target.name.database
+            if database not in databases:
+                databases[database] = _database_uuid(catalog, target, set(databases.values()))
+                effects.append((int(Kind.CREATE_DATABASE), databases[database], database))
+        moved: dict[str, str] = {}
+        for target in self._targets:
+            table_id = self._ids[target.source["table_id"]]
+            if table_exists(catalog, target.name):
+                old = catalog.databases[target.name.database].tables[str(target.name.table)]
+                effects.append((int(Kind.DROP_TABLE), old.table_id))
+                moved[old.uuid] = catalog.tables[table_id].uuid
+            place = {"database": databases[target.name.database], "name": target.name.table}
+            effects.append((int(Kind.ALTER_TABLE), table_id, place))
+            if target.source["write_hook"] is not None:
+                effects.append((int(Kind.SET_WRITE_HOOK), table_id, target.source["write_hook"]))
+        effects.append((int(Kind.DROP_DATABASE), self.scratch_uuid))
+        copies = [
+            table_copy(
+                target, databases[target.name.database], catalog.tables[self._ids[target.source["table_id"]]].uuid
+            )
+            for target in self._targets
+        ]
+        grants, self.opened = grant_effects(catalog, copies, moved)
+        return [*effects, *grants], None
+
+    def _undo(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+        database = catalog.databases_by_uuid.get(self.scratch_uuid)
+        return ([] if database is None else drop_effects(database)), None
+
+    def _stop_if_cancelled(self) -> None:
+        if self._job.cancelled:
+            raise RewindError(self._job.cancelled)
+
+    def _pause(self) -> None:
+        with suppress(WaitTimeout):
+            self._fibers.wait_for(lambda done: None, POLL_S)
+
+
+def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the table settings that are portable between clusters, which excludes replica placement."""
+    shards = given.get("shards")
+    is_fit = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
+    return {
+        "durability": "soft" if given.get("durability") == "soft" else "hard",
+        "write_acks": "single" if given.get("write_acks") == "single" else "majority",
+        "shards": shards if is_fit else 1,
+    }
+
+
+def _is_uuid(text: Any) -> bool:
+    return isinstance(text, str) and len(text) == 36
+
+
+def _database_uuid(catalog: Catalog, target: TableToRestore, taken: set[str]) -> str:
+    """A database restored under its own name keeps its UUID, if that is free."""
+    uuid = target.source["db_uuid"]
+    is_free = target.source["db"] == target.name.database and uuid not in catalog.databases_by_uuid
+    return uuid if is_free and _is_uuid(uuid) and uuid not in taken else str(uuid4())
+
+
+def table_copy(target: TableToRestore, database: str, table: str) -> TableCopy:
+    """Describes a target, with its new database and table UUIDs, for `grants`."""
+    source = target.source
+    original = HistoricalTable(source["db_uuid"], source["db"], source["uuid"], source["table"])
+    return TableCopy(original, str(target.name), database, table)
+
+
+def put_documents(
+    data: Data, target: TableToRestore, rows: Sequence[tuple[bytes, bytes]], query: WritingQuery
+) -> list[str]:
+    """Writes single documents back into a table in one entry, and returns the warnings of `grants.exposure_warnings`.
+
+    Raises BadSetting if the table is missing or has another primary key.
+    """
+    database = data.catalog.databases.get(target.name.database)
+    table = None if database is None else database.tables.get(str(target.name.table))
+    if table is None:
+        raise BadSetting(
+            f"Table {target.name} is not there, so no documents can be put back into it.",
+            "Restore the whole table, or name another one with `as`.",
+        )
+    if table.primary_key != target.source["primary_key"]:
+        raise BadSetting(
+            f"The primary key of {target.name} is `{table.primary_key}`; at that moment it was "
+            f"`{target.source['primary_key']}`."
+        )
+    effects: list[Effect] = [(PUT_ROW, table.table_id, key, row) for key, row in rows]
+    if effects:
+        data.commit(effects, "hard", query)
+    return exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)])

@@ -1,0 +1,32 @@
+"""Maps the tables of the past to those of the present, across renames, restores in place and `undrop`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.selection import TableName
+from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
+
+
+def successor_of(catalog: Catalog, uuid: str) -> Table | None:
+    """The table with that UUID, or the one that replaced it; None if it is gone or still being restored."""
+    table = catalog.tables_by_uuid.get(latest_successor(catalog, uuid))
+    return None if table is None or is_scratch(catalog.databases_by_uuid[table.database]) else table
+
+
+def successors(catalog: Catalog) -> dict[str, Table]:
+    """`successor_of` for every UUID that has one."""
+    uuids = (*catalog.tables_by_uuid, *catalog.documents(DROPPED_GRANTS))
+    return {uuid: table for uuid in uuids if (table := successor_of(catalog, uuid)) is not None}
+
+
+def name_of(catalog: Catalog, table: Table) -> TableName:
+    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
+
+
+def uuids_named(catalog: Catalog, names: Collection[TableName]) -> list[str]:
+    """The UUIDs of the tables that these table or database names select now, and of those that they replaced."""
+    named = ((uuid, name_of(catalog, table)) for uuid, table in successors(catalog).items()) if names else ()
+    return [uuid for uuid, name in named if name in names or TableName(name.database) in names]

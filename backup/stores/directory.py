@@ -1,0 +1,140 @@
+"""Vault storage backend for local and mounted directories.
+
+A file is written under a temporary name, synced and then renamed, never copied. Its directory and any newly created
+parents are synced too, so that a stored object survives a power loss.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, partial_name
+from rewinddb.os_calls import sync_file, sync_path
+
+T = TypeVar("T")
+
+
+class DirectoryStore:
+    """Stores objects as files. Files and directories below `root` are accessible to their owner only."""
+
+    def __init__(self, root: str) -> None:
+        self._root = Path(root)
+
+    def read(self, path: str) -> bytes:
+        content = _call_if_exists(lambda path: Path(path).read_bytes(), path)
+        if content is None:
+            raise FileNotFoundError(path)
+        return content
+
+    def size(self, path: str) -> int | None:
+        found = _call_if_exists(os.stat, path)
+        return None if found is None else found.st_size
+
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
+        directory, part = Path(path).parent, Path(partial_name(path))
+        self._make(directory)
+        try:
+            with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
+                file.write(content)
+                file.flush()
+                sync_file(file.fileno())
+            part.replace(path)
+        except Exception:
+            with suppress(OSError):  # keep the original error; `Vault.sweep` removes leftovers
+                part.unlink()
+            raise
+        if sync_directory:
+            sync_path(directory)
+
+    def _make(self, directory: Path) -> None:
+        """Creates a directory and its parents, making each durable before anything is created in it."""
+        mode = DIRECTORY_MODE if directory.is_relative_to(self._root) else 0o777
+        try:
+            try:
+                directory.mkdir(mode)
+            except FileNotFoundError:
+                self._make(directory.parent)
+                directory.mkdir(mode)  # fails again where directories cannot be created, as in /proc
+        except FileExistsError:
+            return
+        sync_path(directory.parent)
+
+    def sync(self, directory: str) -> None:
+        sync_path(Path(directory))
+
+    def delete(self, path: str) -> None:
+        Path(path).unlink(missing_ok=True)
+
+    def files(self, directory: str) -> list[tuple[str, int]]:
+        return list(_files(directory))
+
+    def directories(self, directory: str) -> list[str]:
+        paths = ((name, _call_if_exists(os.lstat, f"{directory}/{name}")) for name in _names(directory))
+        return [name for name, found in paths if found is not None and stat.S_ISDIR(found.st_mode)]
+
+    def delete_empty(self, directory: str) -> None:
+        for name in self.directories(directory):
+            self.delete_empty(f"{directory}/{name}")
+        try:
+            Path(directory).rmdir()
+        except OSError as error:
+            if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOENT):
+                raise
+
+    def mode(self, directory: str) -> int | None:
+        return Path(directory).stat().st_mode & 0o777
+
+
+def _files(directory: str) -> Iterator[tuple[str, int]]:
+    for name in _names(directory):
+        path = f"{directory}/{name}"
+        found = _call_if_exists(os.stat, path)
+        if found is None:
+            continue  # deleted since it was listed
+        if stat.S_ISDIR(found.st_mode):
+            yield from _files(path)
+        else:
+            yield path, found.st_size
+
+
+def _names(directory: str) -> list[str]:
+    """Lists a directory. A missing directory counts as empty."""
+
+    def scan(directory: str) -> list[str]:
+        with os.scandir(directory) as found:
+            return [entry.name for entry in found]
+
+    return _call_if_exists(scan, directory) or []
+
+
+def _call_if_exists(ask: Callable[[str], T], path: str) -> T | None:
+    """Returns `ask(path)`, or None if the path does not exist.
+
+    Raises OSError if the path exists but cannot be opened, which can happen briefly on a network file system.
+    """
+    try:
+        return ask(path)
+    except FileNotFoundError:
+        if _is_missing(path):
+            return None
+    try:
+        return ask(path)  # it may just have been created
+    except FileNotFoundError as error:
+        raise OSError(f"{path} is there, and cannot be opened") from error
+
+
+def _is_missing(path: str) -> bool:
+    """Whether the path does not exist. Raises OSError for a dangling symlink, such as one to an unmounted volume."""
+    try:
+        found = os.lstat(path)
+    except FileNotFoundError:
+        return True
+    if stat.S_ISLNK(found.st_mode):
+        raise OSError(f"{path} is a link, and what it leads to is not there")
+    return False

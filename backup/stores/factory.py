@@ -1,0 +1,70 @@
+"""Opens the storage backend that a vault's URL names.
+
+Every call creates a new connection. The instance that fsspec caches may be disconnected or hold outdated credentials.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from importlib.util import find_spec
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from rewinddb.backup.stores.directory import DirectoryStore
+from rewinddb.backup.stores.store import ObjectStore
+from rewinddb.model.errors import BadSetting
+
+CACHED_LISTINGS: Final = frozenset({"s3", "s3a", "gs", "gcs", "abfs", "az"})
+# Stores whose writes are atomic.
+ATOMIC_PUTS: Final = CACHED_LISTINGS | {"memory"}
+SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
+S3_SCHEMES: Final = frozenset({"s3", "s3a"})
+S3_ATTEMPTS: Final = 2
+"""Each attempt takes at most 20 s without progress, and a write must finish before another server may take over
+(`fence.LEASE_TIMEOUT_S`).
+
+The writer retries after checking its lease.
+"""
+
+
+def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
+    """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
+    from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms to import
+
+    from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
+
+    kind = urlsplit(url).scheme
+    opened: list[str] = []
+
+    def open_fs(options: Mapping[str, Any]) -> Any:
+        fs, root = url_to_fs(url, skip_instance_cache=True, **options)
+        opened.append(root.rstrip("/"))
+        return fs
+
+    if kind in SSH_SCHEMES:
+        store = _open_sftp(open_fs, options)
+        return store, opened[0]
+    # Cached listings would show deleted objects and hide new ones.
+    fresh = {"use_listings_cache": False} if kind in CACHED_LISTINGS else {}
+    fs = open_fs({**fresh, **(_without_client_retries(options) if kind in S3_SCHEMES else options)})
+    if kind in S3_SCHEMES:
+        fs.retries = S3_ATTEMPTS
+    protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
+    if protocols & {"file", "local"}:
+        return DirectoryStore(opened[0]), opened[0]
+    if kind in CACHED_LISTINGS - S3_SCHEMES:
+        fs = BoundedFileSystem(fs, opened[0])
+    return FsspecStore(fs, bool(ATOMIC_PUTS & protocols)), opened[0]
+
+
+def _without_client_retries(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns S3 client options with the client's own retries disabled, unless `options` configures them."""
+    return {**options, "config_kwargs": {"retries": {"total_max_attempts": 1}, **options.get("config_kwargs", {})}}
+
+
+def _open_sftp(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, Any]) -> ObjectStore:
+    if find_spec("sshfs") is None:
+        raise BadSetting("Vaults on SFTP servers need the package sshfs.", "Install it: pip install 'rewinddb[sftp]'.")
+    from rewinddb.backup.stores.sftp import connect
+
+    return connect(open_fs, options)

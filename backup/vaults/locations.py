@@ -1,0 +1,137 @@
+"""Normalizes vault URLs and checks that a location is suitable for a vault.
+
+Invariant: a stored URL is absolute. `~` and relative paths are resolved or rejected first.
+"""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from rewinddb.model.errors import BadSetting
+from rewinddb.model.user_paths import expand_home
+
+LOCAL_SCHEMES: Final = frozenset({"file", "local"})
+SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
+_SCHEME_ALIASES: Final = {"local": "file", "sftp": "ssh", "s3a": "s3", "gcs": "gs", "az": "abfs"}
+
+
+def directory_url(directory: str) -> str:
+    """Returns the URL of a local directory. Nothing is percent-encoded, because URLs are never decoded."""
+    return f"file://{Path(expand_home(directory)).absolute()}"
+
+
+def local_directory(url: str) -> str | None:
+    """Returns the local directory that a URL names, or None for a remote store."""
+    kind, _, rest = url.partition("://")
+    return rest if _base_scheme(kind) in LOCAL_SCHEMES else None
+
+
+def absolute_url(url: str) -> str:
+    """Returns the URL with an absolute path. Raises BadSetting if it starts at neither `/` nor a home directory."""
+    kind, _, rest = url.partition("://")
+    if _base_scheme(kind) in SSH_SCHEMES and rest.partition("/")[2].partition("/")[0].startswith("~"):
+        raise BadSetting(f"{url}: the home folder of another machine is not known here.", "Write the whole name.")
+    if _base_scheme(kind) not in LOCAL_SCHEMES:
+        return url
+    name = rest.removeprefix("localhost") if rest.startswith("localhost/") else rest
+    name = expand_home(name.removeprefix("/") if name.startswith("/~") else name)
+    if not name.startswith("/"):
+        raise BadSetting(
+            f"{url} does not say where the folder {name!r} is: it has a slash too few, or is no whole name.",
+            f"For the folder /{name} write {kind}:///{name}",
+        )
+    return f"{kind}://{name}"
+
+
+def resolve_stored_url(url: str) -> str:
+    """Interprets a URL that an earlier version stored as typed.
+
+    A relative path is resolved against the server's working directory.
+    """
+    directory = local_directory(url)
+    if directory is None or directory.startswith("/"):
+        return url.replace(":///~", ":///./~", 1) if directory is not None else url
+    kind = url.partition("://")[0]
+    return f"{kind}://{expand_home(directory) if directory.startswith('~') else Path(directory).absolute()}"
+
+
+def urls_overlap(one: str, other: str) -> bool:
+    """Whether two URLs name the same location or one contains the other. Does not follow symlinks."""
+    first, second = _parts(one), _parts(other)
+    shorter = min(len(first), len(second))
+    return first[:shorter] == second[:shorter]
+
+
+def location_conflict(url: str, others: Mapping[str, str], data_dir: Path) -> str:
+    """Returns the reason why a new vault cannot be at `url`, or "". Blocks, because it follows symlinks.
+
+    Args:
+        others: URLs of the existing vaults, by name.
+        data_dir: this server's data directory.
+    """
+    place = _resolve_symlinks(url)
+    if urls_overlap(place, _resolve_symlinks(f"file://{data_dir}")):
+        return (
+            f"{url} and the data folder {data_dir} lie in one another: what befalls the data would befall the backups. "
+            "Choose a folder elsewhere, on another disk if there is one."
+        )
+    for name, other in others.items():
+        if urls_overlap(place, _resolve_symlinks(other)) or _is_same_directory(url, other):
+            return (
+                f"{url} is the place of the vault `{name}` ({other}), or one of the two lies in the other. Every vault "
+                "needs a folder of its own."
+            )
+    return ""
+
+
+def directory_creation_error(url: str) -> str:
+    """Returns the reason why the URL's directory cannot be created, or "". Removes what it creates to find out."""
+    directory = local_directory(url)
+    if directory is None:
+        return ""
+    missing = None
+    for place in (Path(directory), *Path(directory).parents):
+        if not os.path.lexists(place):
+            missing = place
+            continue
+        if not place.is_dir():
+            return f"{url} cannot be a folder: {place} is none."
+        break
+    try:
+        if missing is not None:
+            missing.mkdir()
+            missing.rmdir()
+    except OSError as error:
+        return f"The folder {directory} cannot be made: {error.strerror}."
+    return ""
+
+
+def _resolve_symlinks(url: str) -> str:
+    """Returns the URL with symlinks resolved."""
+    directory = local_directory(url)
+    return url if directory is None else f"file://{os.path.realpath(directory)}"
+
+
+def _is_same_directory(url: str, other: str) -> bool:
+    """Whether two URLs lead to the same directory under different paths, for example through a second mount."""
+    directory, other_folder = local_directory(url), local_directory(other)
+    try:
+        return directory is not None and other_folder is not None and Path(directory).samefile(other_folder)
+    except OSError:
+        return False  # one does not exist yet, so they differ
+
+
+def _parts(url: str) -> list[str]:
+    kind, _, rest = url.partition("://")
+    kind = _base_scheme(kind)
+    if kind in LOCAL_SCHEMES:
+        return ["file", *filter(None, os.path.normpath(rest).split("/"))]
+    return [_SCHEME_ALIASES.get(kind, kind), *filter(None, os.path.normpath(rest).split("/"))]
+
+
+def _base_scheme(kind: str) -> str:
+    """Returns the protocol without any fsspec chaining prefix (`simplecache::file`)."""
+    return kind.rpartition("::")[2].lower()

@@ -1,0 +1,199 @@
+"""Applies a retention policy: decides which base backups and archived log segments may be deleted.
+
+Planning does no I/O. Anything covered by a hold or by any rule of the policy is kept. Without a policy, nothing is
+deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.model.errors import BadSetting, RewindError
+
+DAY_MS: Final = 86_400_000
+
+
+class StillRequired(RewindError):
+    """A base backup cannot be deleted because the retention policy or a hold covers it."""
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionPolicy:
+    """A retention policy. A base backup is kept while any rule covers it; None disables a rule.
+
+    Attributes:
+        keep_images: keep this many of the newest backups.
+        keep_days: keep backups up to this age.
+        window_days: keep what point-in-time recovery needs for this many days.
+        minimum_images: always keep this many of the newest backups, even against an explicit request.
+    """
+
+    keep_images: int | None = None
+    keep_days: float | None = None
+    window_days: float | None = None
+    minimum_images: int = 1
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no rule is set, in which case nothing expires."""
+        return self.keep_images is None and self.keep_days is None and self.window_days is None
+
+
+POLICY_FIELDS: Final = tuple(field.name for field in fields(RetentionPolicy))
+
+
+def parse_policy(plain: Mapping[str, Any]) -> RetentionPolicy:
+    """Parses the retention policy in a vault's row. Raises BadSetting."""
+    unknown = set(plain) - set(POLICY_FIELDS)
+    if unknown:
+        raise BadSetting(f"A retention has no field `{min(unknown)}`; it may have: {', '.join(POLICY_FIELDS)}.")
+    given = {name: value for name, value in plain.items() if value is not None}
+    for name, value in given.items():
+        is_full = name in ("keep_images", "minimum_images")
+        is_right = isinstance(value, int) or (isinstance(value, float) and not is_full)
+        if isinstance(value, bool) or not is_right or value < 1:
+            raise BadSetting(f"`{name}` of a retention is {'a whole number' if is_full else 'a number'}, at least 1.")
+    return RetentionPolicy(**given)
+
+
+@dataclass(frozen=True, slots=True)
+class ExpiryPlan:
+    """The base backups and segments to delete.
+
+    Attributes:
+        kept: backup name -> reason for keeping it.
+        gap_until: the last log entry that may be deleted although an older backup remains because of a hold; 0 if there
+            is none. `missing_entries` needs it to distinguish expired entries from lost ones.
+    """
+
+    images: tuple[str, ...]
+    segments: tuple[SliceName, ...]
+    kept: Mapping[str, str]
+    gap_until: int = 0
+
+
+def plan_expiry(
+    images: Sequence[ImageManifest],
+    segments: Sequence[SliceName],
+    held: Collection[str],
+    policy: RetentionPolicy,
+    now_ms: int,
+) -> ExpiryPlan:
+    """Returns what has expired. The log is kept from the oldest full backup that the policy itself keeps."""
+    if policy.is_empty:
+        return ExpiryPlan((), (), {image.image: "no retention is set" for image in images})
+    reasons = required_images(images, held, policy, now_ms)
+    leaving = tuple(image.image for image in images if image.image not in reasons)
+    based = [image for image in images if image.is_full and image.image in reasons and reasons[image.image] != _HELD]
+    floor = min((image.log_index for image in based), default=0)
+    is_older_held = any(image.is_full and image.log_index < floor for image in images if image.image in reasons)
+    gone = tuple(segment for segment in segments if segment.last_index <= floor)
+    return ExpiryPlan(leaving, gone, reasons, floor if is_older_held else 0)
+
+
+def missing_entries(
+    images: Iterable[ImageManifest], segments: Iterable[SliceName], marks: Iterable[IdleMark], expired_index: int
+) -> list[tuple[int, int]]:
+    """Returns the (first, last) ranges missing from the log after the oldest full backup, except expired ones.
+
+    `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
+    """
+    whole = [image.log_index for image in images if image.is_full]
+    if not whole:
+        return []
+    have = min(whole)
+    found = []
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
+        if segment.last_index > have:
+            found.append((max(have, expired_index) + 1, segment.first_index - 1))
+            have = segment.last_index
+    newest = max((mark.index for mark in marks), default=0)
+    found.append((max(have, *whole) + 1, newest))
+    return [(first, last) for first, last in found if first <= last]
+
+
+_HELD: Final = "it is held"
+
+
+def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:
+    """Returns the backups that allow older ones to expire: the newest N, and the base of the recovery window."""
+    found: list[ImageManifest] = []
+    for newest_first in _by_selection(images):
+        number = max(policy.minimum_images, policy.keep_images or 0)
+        found += newest_first[:number]
+        if policy.window_days is not None and newest_first[0].is_full:
+            begin_ms = now_ms - int(policy.window_days * DAY_MS)
+            base = next((at for at, image in enumerate(newest_first) if image.time_ms <= begin_ms), 0)
+            found += newest_first[base : base + 1] if base >= number else []
+    return found
+
+
+def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifest]]:
+    """Groups base backups by selection, newest first."""
+    groups: dict[tuple[str, ...], list[ImageManifest]] = {}
+    for image in sorted(images, key=lambda image: (image.log_index, image.image), reverse=True):
+        groups.setdefault(tuple(sorted(image.selection)), []).append(image)
+    return groups.values()
+
+
+def required_images(
+    images: Sequence[ImageManifest], held: Collection[str], policy: RetentionPolicy, now_ms: int
+) -> dict[str, str]:
+    """Returns the base backups that must be kept, with reasons. Each selection is counted separately."""
+    reasons: dict[str, str] = {}
+    for newest_first in _by_selection(images):
+        for rank, image in enumerate(newest_first):
+            why = _retention_reason(image, rank, policy, now_ms)
+            if why:
+                reasons[image.image] = why
+        if policy.window_days is not None and newest_first[0].is_full:
+            reasons |= _window(newest_first, now_ms - int(policy.window_days * DAY_MS), reasons)
+    for image in images:
+        if image.image in held:
+            reasons.setdefault(image.image, _HELD)
+    return reasons
+
+
+def _retention_reason(image: ImageManifest, rank: int, policy: RetentionPolicy, now_ms: int) -> str:
+    if rank < policy.minimum_images:
+        return f"the newest {policy.minimum_images} always stay"
+    if policy.keep_images is not None and rank < policy.keep_images:
+        return f"the newest {policy.keep_images} are kept"
+    if policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * DAY_MS:
+        return f"it is not older than {policy.keep_days:g} days"
+    return ""
+
+
+def _window(newest_first: Sequence[ImageManifest], begin_ms: int, known: Mapping[str, str]) -> dict[str, str]:
+    """Returns the base backup that precedes the recovery window, and those within it."""
+    found = {}
+    for image in newest_first:
+        if image.image not in known:
+            found[image.image] = "the recovery window needs it"
+        if image.time_ms <= begin_ms:
+            break
+    return found
+
+
+def check_deletion(
+    chosen: Collection[str],
+    images: Sequence[ImageManifest],
+    held: Collection[str],
+    policy: RetentionPolicy,
+    now_ms: int,
+) -> None:
+    """Raises StillRequired if a base backup in `chosen` must be kept or does not exist."""
+    known = {image.image for image in images}
+    reasons = required_images(images, held, policy, now_ms)
+    for image in chosen:
+        if image not in known:
+            raise StillRequired(f"There is no image {image} in the vault.")
+        if image in reasons:
+            raise StillRequired(
+                f"The image {image} cannot be deleted: {reasons[image]}.",
+                "Change the vault's retention, or release the hold, if it is to go.",
+            )

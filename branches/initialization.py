@@ -1,0 +1,66 @@
+"""Makes the rows of a moment the data folder of a branch.
+
+One rule: nothing in it leads to the server that it comes from. It has new ids and a log of its own, whose first entry
+removes members, vaults, schedules, jobs and what is followed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.proxy.auth import Credential
+from rewinddb.reql.permissions import ADMIN, USERS
+from rewinddb.server.cluster.new_log import copy_effects, create_log
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.storage.catalog_documents import load_catalog
+from rewinddb.storage.rocks import RocksReader
+from rewinddb.storage.rocks_options import RocksSettings
+
+
+def initialize_branch(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_ms: int) -> list[str]:
+    """`path` has a folder `rows` and nothing else. Blocks. Raises DiskFull, SyncFailed, Corrupt.
+
+    credential: of all users who have a password; None: they keep theirs. Returns the tables that have a write hook.
+    """
+    folder = DataDirectory(path)
+    try:
+        reader = RocksReader(folder.rows, RocksSettings(cache_bytes=8 << 20))
+        try:
+            log_index, catalog = reader.applied_index, Catalog()
+            load_catalog(reader, catalog)
+        finally:
+            reader.close()
+        effects = detach_effects(catalog, folder.identity.cluster_id, credential)
+        create_log(folder.log, log_index, raft_term, effects, now_ms)
+    finally:
+        folder.close()
+    return sorted(
+        f"{database.name}.{table.name}"
+        for database in catalog.databases.values()
+        for table in database.tables.values()
+        if table.write_hook is not None and not is_scratch(database)
+    )
+
+
+def detach_effects(catalog: Catalog, cluster_id: str, credential: Mapping[str, Any] | None) -> list[Effect]:
+    """What makes the data of a server those of a branch. The same again changes nothing."""
+    effects = copy_effects(catalog, cluster_id, keeps_schedules=False)
+    if credential is not None:
+        effects += _password_effects(catalog, Credential.from_document(credential))
+    return effects
+
+
+def _password_effects(catalog: Catalog, credential: Credential) -> Iterator[Effect]:
+    for user, document in catalog.documents(USERS).items():
+        if document.get("has_password") or user == ADMIN:
+            yield (int(Kind.PUT_SYSTEM), USERS, user, {**credential.applied_to(document), "has_password": True})
+
+
+def has_passwords(catalog: Catalog) -> bool:
+    """Whether anybody needs one to log in."""
+    return any(document.get("has_password") for document in catalog.documents(USERS).values())

@@ -1,0 +1,148 @@
+"""The job of a child process that prepares the rows of a branch.
+
+One rule: the first error ends it, and the server throws the rows away.
+"""
+
+from __future__ import annotations
+
+import gc
+import shutil
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.backup.service.time_travel.indexes import build_indexes
+from rewinddb.branches.initialization import detach_effects
+from rewinddb.branches.prepare.audit import WriteAudit, no_change_warning
+from rewinddb.branches.prepare.masking import rewrite_table
+from rewinddb.branches.prepare.offline_reql import OfflineWorld
+from rewinddb.branches.prepare.statements import Statement, TableChange, plan_steps, read_statements
+from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import encode
+from rewinddb.model.errors import FolderInUse, ReqlError
+from rewinddb.reql.ids import Term
+from rewinddb.reql.index_functions import index_function
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.wiping import WipingEngine
+
+SETTINGS: Final = RocksSettings(cache_bytes=128 << 20, memtable_bytes=32 << 20)
+
+Done = dict[str, Any]
+
+
+def prepare_branch(job: Mapping[str, Any], line: ServerPipe) -> Done:
+    """Runs statements on the rows in `folder`, and leaves nothing of what they replace. -> {"prepared": [...]}
+
+    Fields: folder, prepare (see `statements`), credential (of all users; None: they keep theirs). The rows get rid of
+    what belongs to their server, too: its users' passwords and its vaults are not to be found in the files either.
+    """
+    sys.setrecursionlimit(RECURSION_LIMIT)
+    folder = Path(job["folder"])
+    preparing = BranchPreparer(folder, line)
+    with preparing.opened() as machine:
+        effects = detach_effects(machine.catalog, "", job["credential"])
+        machine.apply([(machine.applied_index + 1, encode(effects, job["now_ms"]))])
+    for step in plan_steps(read_statements(job["prepare"])):
+        if isinstance(step, Statement):
+            preparing.run(step)
+        else:
+            preparing.change_tables(step)
+    _release_iterators()
+    build_indexes(folder, line.step)
+    WipingEngine(folder, SETTINGS).close_erased()
+    return {"prepared": preparing.done}
+
+
+class BranchPreparer:
+    """The rows in a folder. done: what each statement came to."""
+
+    def __init__(self, folder: Path, line: ServerPipe) -> None:
+        self._folder = folder
+        self._line = line
+        self.done: list[Done] = []
+
+    @contextmanager
+    def opened(self) -> Iterator[Machine]:
+        """The rows, to be read and written. Whoever goes round the machine has to open it again."""
+        try:
+            engine = WipingEngine(self._folder, SETTINGS)
+        except FolderInUse:
+            _release_iterators()
+            engine = WipingEngine(self._folder, SETTINGS)
+        machine = Machine(engine, index_function)
+        try:
+            yield machine
+            machine.flush()
+        finally:
+            machine.close()
+
+    def run(self, statement: Statement) -> None:
+        """Runs any statement. Raises PrepareFailed, also for a row error in a nested write."""
+        audit = WriteAudit(statement.query)
+        with self.opened() as machine:
+            try:
+                answer = OfflineWorld(machine).run(statement.query, audit)
+            except ReqlError as error:
+                raise PrepareFailed(f"{statement.place}: {audit.first_error or error.message}") from error
+        if audit.first_error is not None:
+            raise PrepareFailed(f"{statement.place}: {audit.first_error}")
+        self._report(statement.place, answer, audit.totals(), audit.warnings())
+
+    def change_tables(self, statements: Sequence[TableChange]) -> None:
+        """Scans each table once, however many statements change it. Raises PrepareFailed."""
+        with self.opened() as machine:
+            world = OfflineWorld(machine)
+            changes = [RowChange(statement, world) for statement in statements]
+            by_table: dict[tuple[str, str], list[RowChange]] = {}
+            for change in changes:
+                by_table.setdefault((change.statement.database, change.statement.table), []).append(change)
+            tables = [_table(machine.catalog, *name, found[0].statement.place) for name, found in by_table.items()]
+            for table, of_table in zip(tables, by_table.values(), strict=True):
+                self._change(machine, table, of_table)
+        for statement, change in zip(statements, changes, strict=True):
+            counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
+            warning = no_change_warning(statement.kind, (statement.database, statement.table), counts)
+            self._report(statement.place, counts, change.counts, [warning] if warning else [])
+
+    def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:
+        """Adds an entry to `done`. It has `totals` only if the result does not show them, and `warnings` if any."""
+        done = {"statement": place, "result": result}
+        if totals and not (isinstance(result, dict) and totals.items() <= result.items()):
+            done["totals"] = dict(totals)
+        if listed := list(warnings):
+            done["warnings"] = listed
+        self.done.append(done)
+
+    def _change(self, machine: Machine, table: Table, changes: Sequence[RowChange]) -> None:
+        scratch = self._folder.with_name("masked")
+        scratch.mkdir()
+        read, total = 0, machine.store.count(table.table_id)
+
+        def progress(rows: int) -> None:
+            nonlocal read
+            read += rows
+            self._line.step("rows", read, total)
+
+        engine = machine.engine
+        assert isinstance(engine, WipingEngine)
+        rewrite_table(engine, table, changes, scratch, progress)
+        shutil.rmtree(scratch)
+
+
+def _release_iterators() -> None:
+    """An error that a query caught with `default` leaves a reference cycle through the frames of the scan. Until it is
+    collected, the scan's iterator keeps the closed engine's folder locked."""
+    gc.collect()
+
+
+def _table(catalog: Catalog, database: str, name: str, place: str) -> Table:
+    found = catalog.databases.get(database)
+    if found is None or name not in found.tables:
+        raise PrepareFailed(f"{place}: Table `{database}.{name}` does not exist.")
+    return found.tables[name]

@@ -1,0 +1,159 @@
+"""ReQL on rows that no server has open: every write is applied at once, and there is no log.
+
+One rule: nothing can be lost that somebody relies on. If the process ends before all is done, the rows are thrown away.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+from collections.abc import Callable
+from typing import Any, Final
+from uuid import uuid4
+
+import orjson
+
+from rewinddb.branches.prepare.audit import WriteAudit
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Data, Env
+from rewinddb.reql.evaluator import ReqlEvaluator
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
+from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.values import Func
+from rewinddb.server import VERSION
+from rewinddb.server.data.replica import Replica
+from rewinddb.server.system_tables import ServerInfo, SystemTables
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.pending_writes import PendingWrites
+
+NO_ADDRESS: Final = ("127.0.0.1", 0)
+
+
+class ImmediateLog:
+    """The `Log` port: an entry is applied as soon as it is proposed."""
+
+    can_serve = accepts_proposals = True
+
+    def __init__(self, machine: Machine, pending: PendingWrites) -> None:
+        self._machine = machine
+        self._pending = pending
+
+    @property
+    def applied_index(self) -> int:
+        return self._machine.applied_index
+
+    def can_read(self, log_index: int = 0) -> bool:
+        return True
+
+    def propose(self, payload: bytes) -> tuple[int, int]:
+        log_index = self._machine.applied_index + 1
+        self._machine.apply([(log_index, payload)])
+        return log_index, 1
+
+    def before_iteration(self, call: Callable[[], object]) -> None:
+        call()
+
+    def when_applied(self, log_index: int, raft_term: int, done: Callable[[Exception | None], None]) -> None:
+        self._pending.settle(log_index)
+        done(None)
+
+    def read_index(self, done: Callable[[Exception | None], None]) -> None:
+        done(None)
+
+
+class InlineFibers:
+    """The `Fibers` port where nothing has to be waited for."""
+
+    current: Any = None
+
+    def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
+        raise ReqlOpFailedError("This cannot be done while a branch is prepared.")
+
+    def wait_for(self, begin: Callable[[DoneCallback], object], timeout_s: float | None = None) -> Any:
+        answers: list[tuple[BaseException | None, Any]] = []
+        begin(lambda error=None, value=None: answers.append((error, value)))
+        if not answers:
+            return self.wait(None)
+        error, value = answers[0]
+        if error is not None:
+            raise error
+        return value
+
+    def maybe_yield(self) -> None:
+        """Nobody else wants a turn."""
+
+    def run_s(self) -> float:
+        return 0.0
+
+
+class OfflineWorld:
+    """The `World` port."""
+
+    feeds = http = javascript = threads = None
+    runs_write_hooks = False
+    server_name = lineage = ""
+    array_limit = 100_000
+    durability = "soft"
+    now_s = staticmethod(time.time)
+    seconds = staticmethod(time.monotonic)
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._fibers: Any = InlineFibers()
+        pending = PendingWrites(machine.store)
+        log: Any = ImmediateLog(machine, pending)
+        self.data: Data = Replica(log, machine.store, pending, self._fibers, lambda: round(1000 * time.time()))
+        self.server_uuid = str(uuid4())
+        self.system: Any = SystemTables(
+            ServerInfo(self.server_uuid, "", "", VERSION, os.getpid(), (), time.time(), 0.0)
+        )
+        self.permissions = PermissionsCache(self)
+        self._rng = random.SystemRandom()
+        self._traffic = TableCounters()
+
+    def run(self, query: Any, audit: WriteAudit | None = None) -> Any:
+        """Returns the answer to a raw query, or the number of items if that is a stream. Raises ReqlError."""
+        while self._machine.build_step():  # indexes that are about to be used
+            pass
+        context = QueryContext(ADMIN, NO_ADDRESS, 0, self._fibers)
+        evaluator = ReqlEvaluator(self, Compiler if audit is None else audit.compiler)
+        answer = evaluator.start(orjson.dumps([1, query, {}]), context)
+        assert isinstance(answer, Response)
+        if answer.kind == ATOM:
+            return orjson.loads(answer.items[0])
+        count = len(answer.items)
+        while answer.cursor is not None:
+            answer = answer.cursor.next_batch()
+            count += len(answer.items)
+        return count
+
+    def function(self, raw: Any, parent: Term = Term.MAP) -> Func:
+        """Returns the value of a raw FUNC term, compiled as the second argument of `parent`. Raises ReqlError."""
+        compiler = Compiler()
+        node = compiler.child(raw, (), parent, first=False, literal_ok=parent is Term.UPDATE)
+        function = node.run(Env(self, self._fibers, ADMIN, compiler.slot_count))
+        assert isinstance(function, Func)
+        return function
+
+    def random(self) -> random.Random:
+        return self._rng
+
+    def new_uuid(self) -> str:
+        return str(uuid4())
+
+    def traffic(self, table_id: int) -> TableCounters:
+        return self._traffic
+
+    def pause(self, env: Env, seconds: float) -> None:
+        while self._machine.build_step():  # whoever waits does so for an index
+            pass
+
+    def data_at(self, env: Env, view: str) -> Any:
+        raise ReqlOpFailedError(f"View `{view}` does not exist.")
+
+    def past_data(self, env: Env, at: Any) -> Any:
+        raise ReqlOpFailedError("The past cannot be read while a branch is prepared.")

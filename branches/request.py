@@ -1,0 +1,82 @@
+"""What a row asks for that is inserted into the system table `branches`.
+
+One rule: every field is checked before anything is done, and the message says what is allowed.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from rewinddb.backup.service.restore.request import target_text
+from rewinddb.backup.service.untyped_rows import RowParser, checked, refuse
+from rewinddb.backup.vaults.access import NAME
+from rewinddb.branches.prepare.statements import read_statements
+from rewinddb.branches.record import BranchRequest
+from rewinddb.branches.settings import OPTIONAL_FEATURES
+from rewinddb.model import datum as d
+from rewinddb.model.datum_types import TIME
+from rewinddb.proxy.auth import make_credential
+
+BRANCHES: Final = "branches"
+EXPIRES: Final = "expires"
+PASSWORD_BYTES: Final = 12
+LATEST: Final = "latest"
+
+
+@dataclass(frozen=True, slots=True)
+class ParsedRequest:
+    """A request, and the new password of all users, which is told once; "" for none."""
+
+    request: BranchRequest
+    password: str
+
+
+def parse_request(name: Any, row: Mapping[str, Any], now_ms: int, keep_ms: int, need_password: bool) -> ParsedRequest:
+    """keep_ms: for how long, if the row does not say; 0: for ever. need_password: whether the server's users do.
+
+    Raises ReqlOpFailedError.
+    """
+    if not isinstance(name, str) or not NAME.match(name):
+        raise refuse(
+            "The `name` of a branch is up to 64 letters, digits, - and _, of which the first is a letter or digit."
+        )
+    fields = RowParser(BRANCHES, row)
+    fields.any("name")
+    at, expires = fields.any("at"), fields.any(EXPIRES)
+    source = fields.text("from", "")
+    keeps_passwords = fields.flag("keep_passwords", False)
+    allow = fields.any("allow") or []
+    prepare = fields.text("prepare", "")
+    read_only = fields.flag("read_only", False)
+    fields.end()
+    if prepare:
+        checked(lambda: read_statements(prepare))
+    words = "" if at is None else checked(lambda: target_text(at, now_ms, "at"))
+    if words and source:
+        raise refuse("`from` and `at` do not go together: a branch of another one is made of what that holds now.")
+    if not isinstance(allow, list) or any(one not in OPTIONAL_FEATURES for one in allow):
+        raise refuse(f"`allow` of a row of `{BRANCHES}` is a list of any of: {', '.join(OPTIONAL_FEATURES)}.")
+    password = secrets.token_urlsafe(PASSWORD_BYTES) if need_password and not keeps_passwords else ""
+    request = BranchRequest(
+        name=name,
+        at="" if words == LATEST else words,
+        source=source,
+        keep_ms=keep_ms if EXPIRES not in row else lifetime_ms(expires, now_ms),
+        allow=tuple(allow),
+        credential=make_credential(password).to_document() if password else None,
+        prepare=prepare,
+        read_only=read_only,
+    )
+    return ParsedRequest(request, password)
+
+
+def lifetime_ms(expires: Any, now_ms: int) -> int:
+    """How long a branch is kept, from its field `expires`; 0: for ever. Raises ReqlOpFailedError."""
+    if expires is None:
+        return 0
+    if not d.is_ptype(expires, TIME) or expires["epoch_time"] * 1000 <= now_ms:
+        raise refuse(f"`{EXPIRES}` of a row of `{BRANCHES}` is a time that is yet to come, or null for never.")
+    return int(expires["epoch_time"] * 1000) - now_ms

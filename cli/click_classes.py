@@ -1,0 +1,125 @@
+"""Click classes for the `rewinddb` command line: help page layout and suggestions for mistyped commands.
+
+Help texts are never truncated. Options that many commands share are listed in their own sections, after the command's
+own.
+"""
+
+from __future__ import annotations
+
+import os.path
+import re
+from typing import Any, Final
+
+import click
+
+from rewinddb.model.errors import BadSetting
+from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.user_paths import expand_home
+
+OWN_OPTIONS: Final = "Options"
+VAULT: Final = "Vault"
+SERVER: Final = "Server to connect to"
+GENERAL: Final = "General"
+SECTIONS: Final = (OWN_OPTIONS, VAULT, SERVER, GENERAL)
+_MAX_NAME_WIDTH: Final = 28  # a longer option name gets a line of its own
+_NUMBER: Final = re.compile(r"\b(INTEGER|FLOAT)( RANGE)?\b")
+
+
+class SectionOption(click.Option):
+    """An option that belongs to a section of the help page."""
+
+    def __init__(self, *names: Any, section: str = OWN_OPTIONS, **more: Any) -> None:
+        super().__init__(*names, **more)
+        self.section = section
+
+
+class PathArgument(click.Path):
+    """A path argument. An empty one is rejected, since it usually comes from an unset shell variable."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Converts like `click.Path`, with `~` expanded."""
+        if value == "":
+            self.fail("The name is empty.", param, ctx)
+        try:
+            return super().convert(self.expand(str(value)), param, ctx)
+        except BadSetting as error:
+            self.fail(str(error), param, ctx)
+
+    def expand(self, name: str) -> str:
+        """Expands `~`, unless the file exists only below a directory called `~`, where earlier versions put it."""
+        expanded = expand_home(name)
+        is_literal = expanded != name and "/" in name and os.path.lexists(name) and not os.path.lexists(expanded)
+        return os.path.abspath(name) if is_literal else expanded  # noqa: PTH100  (`resolve` would follow links)
+
+
+class SectionedCommand(click.Command):
+    """A command whose help page groups the options into sections."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        write_option_sections(self, ctx, formatter)
+
+
+class SectionedGroup(click.Group):
+    """A command group whose help page shows the full first sentence of each subcommand."""
+
+    command_class = SectionedCommand
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Writes the options, then the subcommands."""
+        write_option_sections(self, ctx, formatter)
+        self.format_commands(ctx, formatter)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        commands = {name: self.get_command(ctx, name) for name in self.list_commands(ctx)}
+        rows = [(name, command.get_short_help_str(1000)) for name, command in commands.items() if command is not None]
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Resolves a subcommand, or fails with a usage error that suggests the closest name."""
+        name = args[0]
+        if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
+            ctx.fail(f"No such command '{name}'. {did_you_mean(name, self.list_commands(ctx))}".rstrip())
+        return super().resolve_command(ctx, args)
+
+
+def write_option_sections(command: click.Command, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    """Writes a command's options section by section, with their help texts in one column."""
+    sections: dict[str, list[tuple[str, str]]] = {section: [] for section in SECTIONS}
+    for flag in command.get_params(ctx):
+        record = flag.get_help_record(ctx) if isinstance(flag, click.Option) else None
+        if record is not None and isinstance(flag, click.Option):
+            section = getattr(flag, "section", OWN_OPTIONS)
+            if "--help" in flag.opts and sections[GENERAL]:
+                section = GENERAL
+            text = f"{flag.help or ''}{' [required]' if flag.required else ''}"
+            sections[section].append((_NUMBER.sub("N", record[0]), text))
+    widths = [len(name) for rows in sections.values() for name, _ in rows]
+    widest = max((width for width in widths if width <= _MAX_NAME_WIDTH), default=0)
+    for section, rows in sections.items():
+        if rows:
+            with formatter.section(section):
+                formatter.write_dl([(name.ljust(widest), text) for name, text in rows], col_max=widest)
+
+
+def fields_to_options(message: str) -> str:
+    """Rewrites field names in a server error as the options of the current command that set them.
+
+    Words that the user typed are left alone: a table may be called `replace`.
+    """
+    context = click.get_current_context(silent=True)
+    if context is None:
+        return message
+    flags: dict[str | None, str] = {}
+    for param in context.command.params:
+        long = next((name for name in param.opts if name.startswith("--")), None)
+        if long is not None:
+            flags |= dict.fromkeys((param.name, long.removeprefix("--").replace("-", "_")), long)
+    typed = {word for value in context.params.values() for word in re.findall(r"[\w-]+", str(value))}
+
+    def flag(found: re.Match[str]) -> str:
+        return found[0] if found[1] in typed else f"`{flags.get(found[1], found[1])}`"
+
+    return re.sub(r"`(\w+)`", flag, message)

@@ -1,0 +1,208 @@
+"""`rewinddb serve`: flags and files become the settings of one server, which runs until it is told to stop.
+
+One rule: a flag is put over the file. The options of the command `rethinkdb` are taken, too (`rethinkdb_options`).
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, MutableMapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from rewinddb.cli.click_classes import PathArgument, SectionedCommand
+from rewinddb.cli.rethinkdb_options import (
+    DEFAULT_PORTS,
+    DataDirPath,
+    StartupOptions,
+    default_directory,
+    is_conf,
+    pop_options,
+    read_conf,
+    rethinkdb_options,
+    translate_options,
+)
+from rewinddb.conf.settings import Settings, load
+from rewinddb.model.errors import BadSetting
+
+PASSWORD_VARIABLE = "REWINDDB_PASSWORD"
+
+
+def _number_or_text(given: str) -> int | str:
+    """A setting that takes both; `conf` says which numbers and texts."""
+    try:
+        return int(given)
+    except ValueError:
+        return given
+
+
+def setting_option(flag: str, dotted: str, help_text: str, **more: Any) -> Callable[[Any], Any]:
+    """A flag of `serve` that overrides the setting at a dotted path."""
+    return click.option(flag, dotted.replace(".", "__"), default=None, help=f"{help_text} [{dotted}]", **more)
+
+
+def pop_password_variables(environment: MutableMapping[str, str]) -> dict[str, str]:
+    """The initial password as containers give it. The variable with the password is taken away from processes that are
+    started later."""
+    password, file = environment.pop(PASSWORD_VARIABLE, None), environment.get(f"{PASSWORD_VARIABLE}_FILE")
+    if password is not None and file is not None:
+        raise BadSetting(f"{PASSWORD_VARIABLE} and {PASSWORD_VARIABLE}_FILE are both set; allowed: one of them.")
+    if "" in (password, file):
+        name = PASSWORD_VARIABLE if file is None else f"{PASSWORD_VARIABLE}_FILE"
+        raise BadSetting(f"{name} is empty.", "Give `admin` a password, or do not set the variable at all.")
+    if password is None and file is None:
+        return {}
+    return {"admin.initial_password": password or "", "admin.initial_password_file": file or ""}
+
+
+def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuses an empty text where it would silently mean something else: a variable of a script may not be set."""
+    if not all(value.strip() for value in given):
+        raise click.BadParameter("found nothing. Is a variable empty? Leave the flag out if it is not meant.")
+    return given
+
+
+@click.command(cls=SectionedCommand)
+@click.option(
+    "--config",
+    "--config-file",
+    type=PathArgument(path_type=Path),
+    help="YAML file with settings, see conf/single.yaml; or a rethinkdb.conf.",
+)
+@click.option("--check-config", is_flag=True, help="Only check the settings, then exit.")
+@click.option("--bind", metavar="ADDRESS", multiple=True, help="Listen here on all ports; `all` is every network.")
+@click.option("--no-http", is_flag=True, help="Do not open the HTTP port.")
+@setting_option("--data-dir", "server.data_dir", "Folder that keeps everything.", type=DataDirPath())
+@click.option(
+    "--expect-data",
+    "server__expect_data",
+    is_flag=True,
+    default=None,
+    help="Refuse an empty data folder: its disk may not be mounted. [server.expect_data]",
+)
+@setting_option("--name", "server.name", "The server's name in system tables.")
+@setting_option(
+    "--readers", "server.readers", "Processes for reads on further cores.", type=_number_or_text, metavar="N|auto"
+)
+@setting_option("--driver-port", "driver.port", "Port for drivers; 0 takes any free one.", type=int)
+@setting_option("--cluster-port", "cluster.port", "Port for other servers.", type=int)
+@click.option(
+    "-j",
+    "--join",
+    metavar="TOKEN",
+    multiple=True,
+    callback=reject_empty,
+    help="Become a member of the cluster that gave this token. [cluster.join]",
+)
+@setting_option("--peers", "cluster.peers", "Names of all servers: they find each other.", metavar="HOST,HOST,...")
+@setting_option(
+    "--secret-file",
+    "cluster.secret_file",
+    "First line: the secret that the servers of --peers share.",
+    type=PathArgument(),
+    metavar="FILE",
+)
+@click.option(
+    "--as-new-cluster",
+    "cluster__as_new_cluster",
+    is_flag=True,
+    default=None,
+    help="Begin a new cluster with this data folder: a copy, or the last one that is left. [cluster.as_new_cluster]",
+)
+@setting_option(
+    "--bootstrap-vault",
+    "bootstrap.vault",
+    "If no server has data, restore them from this vault.",
+    metavar="URL",
+    callback=lambda ctx, option, url: None if url is None else reject_empty(ctx, option, (url,))[0],
+)
+@setting_option(
+    "--bootstrap-cluster", "bootstrap.cluster", "Which cluster of that vault, if it is ambiguous.", metavar="ID"
+)
+@setting_option("--advertise", "cluster.advertise", "Where other servers find this one.", metavar="HOST[:PORT]")
+@setting_option("--http-port", "http.port", "Port for HTTP.", type=int)
+@setting_option(
+    "--cache-bytes", "storage.cache_bytes", "Memory for cached rows.", type=_number_or_text, metavar="BYTES|auto"
+)
+@setting_option("--durability", "writes.durability", "For writes that do not choose: hard or soft.")
+@setting_option(
+    "--initial-password-file",
+    "admin.initial_password_file",
+    "First line: admin's password, if there is none yet.",
+    type=PathArgument(),
+    metavar="FILE",
+)
+@click.option(
+    "--require-password",
+    "admin__require_password",
+    is_flag=True,
+    default=None,
+    envvar="REWINDDB_REQUIRE_PASSWORD",
+    help="Refuse to start open to other machines while admin has no password. [admin.require_password]",
+)
+@setting_option(
+    "--reset-password-file",
+    "admin.reset_password_file",
+    "First line: admin's new password, for one that was lost.",
+    type=PathArgument(),
+    metavar="FILE",
+)
+@setting_option("--log-level", "logging.level", "debug, info, warning or error.")
+@setting_option("--log-format", "logging.format", "text or json.")
+@rethinkdb_options
+def serve(
+    config: Path | None, check_config: bool, bind: tuple[str, ...], join: tuple[str, ...], no_http: bool, **flags: Any
+) -> None:
+    """Run a server until it is told to stop (SIGTERM or Ctrl-C)."""
+    named = config
+    options = pop_options(flags)
+    options |= {name: list(given) for name, given in (("--bind", bind), ("--join", join)) if given}
+    if config is not None and is_conf(config):
+        options, config = {**read_conf(config), **options}, None
+        if "--directory" not in options and flags["server__data_dir"] is None:
+            options["--directory"] = [default_directory()]
+    if flags["cluster__advertise"] is not None:
+        options["--canonical-address"] = [flags["cluster__advertise"]]
+    startup = translate_options(options, has_secret=flags["cluster__secret_file"] is not None)
+    overrides = {name.replace("__", "."): value for name, value in flags.items()}
+    for listener in DEFAULT_PORTS:
+        if overrides[f"{listener}.port"]:
+            overrides[f"{listener}.port"] += startup.port_offset
+    overrides = startup.settings | {name: value for name, value in overrides.items() if value is not None}
+    if no_http:
+        overrides["http.enabled"] = False
+    if not overrides.keys() & {"admin.initial_password", "admin.initial_password_file"}:
+        overrides |= pop_password_variables(os.environ)
+    settings = load(config, overrides)
+    if settings.sources:
+        from rewinddb.migration.replication.configured_sources import configured_sources
+
+        configured_sources(settings.sources)
+    if check_config:
+        from rewinddb.app.check_settings import check_settings
+
+        check_settings(settings)
+        click.echo(f"{named or 'The settings'}: fine.")
+        return
+    sys.exit(_run(settings, startup))
+
+
+def _run(settings: Settings, startup: StartupOptions) -> int:
+    for notice in startup.notices:
+        click.echo(notice, err=True)
+    folder = Path(settings.server.data_dir)
+    if startup.user or startup.group or startup.is_daemon or startup.pid_file:
+        from rewinddb.app.daemonize import daemonize, pid_file, switch_user
+
+        if startup.user or startup.group:
+            switch_user(startup.user, startup.group, folder)
+        if startup.is_daemon:
+            daemonize()
+        with pid_file(startup.pid_file):
+            return _run(settings, StartupOptions())
+    from rewinddb.app.daemon import run
+
+    return run(settings)

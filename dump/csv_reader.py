@@ -1,0 +1,168 @@
+"""Splits a CSV file into lines and records, and reports quoting errors.
+
+Lines may end in CRLF, LF or CR. An unclosed quote would silently swallow the following rows, so a field may span lines
+only if it is quoted strictly.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+import re
+from collections.abc import Callable, Iterator
+from functools import cache
+from itertools import chain, islice
+
+from rewinddb.model.errors import UnfitArchive
+
+MAX_LINE_CHARACTERS = 128 << 20
+_READ_BYTES = 1 << 20
+_SAMPLE_LINES = 80
+_SAMPLE_CHARACTERS = 1 << 20
+_LINE_END = re.compile(r"[\r\n]")
+_EXCEL_SEPARATOR_LINE = re.compile(r'"?sep=(.)\1*"?[\r\n]*', re.IGNORECASE)
+_QUOTED = r'"[^"]*+(?:""[^"]*+)*+"'
+_IN_QUOTES = re.compile(rf"\s*{_QUOTED}\s*")
+
+
+@cache
+def _loose_record(delimiter: str) -> re.Pattern[str]:
+    """Returns a pattern for lines without nested quotes. `"id";"name"` does not count as nested.
+
+    It uses atomic groups because Python before 3.11.5 mishandles `)*+` when the repeated group fails after its first
+    character.
+    """
+    mark = re.escape(delimiter)
+    follower = rf"[ ;\t|]{_QUOTED}(?![^ ;\t|{mark}\r\n])"
+    after = rf'(?>(?:{follower}|[^" ;\t|{mark}\r\n]++|(?!{mark})[ ;\t|])*)'
+    field = rf' *+(?>(?:{_QUOTED}{after}|[^"{mark}\r\n][^{mark}\r\n]*+)?)'
+    return re.compile(rf"{field}(?:{mark}{field})*+[\r\n]*")
+
+
+class CsvReader:
+    """Reads CSV records from UTF-8 input. `read(size)` returns b"" at the end; `name` is used in errors."""
+
+    def __init__(self, read: Callable[[int], bytes], name: str) -> None:
+        self._name = name
+        self._lines = self._read_lines(read)
+        self._current = ""
+        self._skipped_lines = 0  # lines skipped before the CSV reader started
+        self._last = 0
+        self._skips_spaces = False
+
+    @property
+    def line(self) -> int:
+        """The line number at which the latest record ends."""
+        return self._skipped_lines + self._last
+
+    @property
+    def is_in_quotes(self) -> bool:
+        """Whether the latest line is a single quoted string."""
+        return _IN_QUOTES.fullmatch(self._current) is not None
+
+    def read_separator_line(self) -> str | None:
+        """Consumes an Excel `sep=;` first line and returns its delimiter, or None.
+
+        Also consumes the `#TYPE` line that PowerShell's Export-Csv writes.
+        """
+        first = next(self._lines, "")
+        if first.startswith("#TYPE "):
+            self._skipped_lines += 1
+            return None
+        found = _EXCEL_SEPARATOR_LINE.fullmatch(first)
+        if found is None:
+            self._lines = chain([first], self._lines) if first else self._lines
+            return None
+        self._skipped_lines += 1
+        return found[1]
+
+    def peek(self) -> tuple[list[str], bool]:
+        """Returns the next lines without consuming them, and whether they are all that is left."""
+        csv.field_size_limit(MAX_LINE_CHARACTERS)
+        lines, length, is_complete = [], 0, True
+        for line in self._lines:
+            lines.append(line)
+            length += len(line)
+            if len(lines) >= _SAMPLE_LINES or length >= _SAMPLE_CHARACTERS:
+                is_complete = False
+                break
+        self._lines = chain(lines, self._lines)
+        return (lines if length <= 2 * _SAMPLE_CHARACTERS else lines[:-1]), is_complete
+
+    def skip(self, count: int) -> None:
+        """Skips lines before the first record."""
+        self._skipped_lines += sum(1 for _ in islice(self._lines, count))
+
+    def detect_padding(self, delimiter: str) -> None:
+        """Treats a space after a delimiter as part of it if the header line has one after every delimiter."""
+        first = next(self._lines, "")
+        self._lines = chain([first], self._lines) if first else self._lines
+        self._skips_spaces = first.count(delimiter) == first.count(delimiter + " ") > 0
+
+    def records(self, delimiter: str) -> Iterator[list[str]]:
+        """Yields the fields of each record, [] for an empty line. Raises UnfitArchive for invalid quoting."""
+        csv.field_size_limit(MAX_LINE_CHARACTERS)
+        reader = csv.reader(
+            self._tracked_lines(), delimiter=delimiter, skipinitialspace=self._skips_spaces, strict=True
+        )
+        while True:
+            try:
+                for fields in reader:
+                    self._last = reader.line_num
+                    yield fields
+                return
+            except csv.Error as error:
+                fields = self._parse_leniently(delimiter, self._last + 1, reader.line_num, str(error))
+                self._last = reader.line_num
+                yield fields
+
+    def _tracked_lines(self) -> Iterator[str]:
+        """Yields the lines, and keeps the last one for errors."""
+        for line in self._lines:
+            self._current = line
+            yield line
+
+    def _parse_leniently(self, delimiter: str, first: int, last: int, reason: str) -> list[str]:
+        """Parses a single-line record with non-standard quotes, reading `"Big" Joe` as `Big Joe` as other tools do."""
+        if "unexpected end" in reason or "field larger" in reason:
+            raise self._input_error(first, "a quote is opened and never closed")
+        if last > first:
+            raise self._input_error(first, f"a quote is opened, and what it holds ends in the middle of line {last}")
+        if '\\"' in self._current:
+            raise self._input_error(first, 'a quote is written as \\"; in CSV it is ""')
+        if not _loose_record(delimiter).fullmatch(self._current):
+            raise self._input_error(first, 'a text in quotes has quotes in it; in CSV each of those is ""')
+        fields = next(csv.reader([self._current], delimiter=delimiter, skipinitialspace=self._skips_spaces), [])
+        if fields and fields[-1].endswith(("\n", "\r")):
+            raise self._input_error(first, "a quote is opened and never closed")
+        return fields
+
+    def _input_error(self, line: int, what: str) -> UnfitArchive:
+        line += self._skipped_lines
+        return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.')
+
+    def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
+        """Yields the lines with their terminators."""
+        decoder = codecs.getincrementaldecoder("utf-8")()
+        begun: list[str] = []  # chunks of an unfinished line
+        length = 0
+        while True:
+            chunk = read(_READ_BYTES)
+            text = decoder.decode(chunk, final=not chunk)
+            if chunk and not _LINE_END.search(text) and not (begun and begun[-1].endswith("\r")):
+                begun.append(text)
+                length += len(text)
+                if length > MAX_LINE_CHARACTERS:
+                    raise UnfitArchive(
+                        f"The file {self._name} has a line of more than {MAX_LINE_CHARACTERS} characters."
+                    )
+                continue
+            lines = io.StringIO("".join([*begun, text]), newline="").readlines()
+            begun = []
+            if chunk and not lines[-1].endswith("\n"):  # a trailing CR may be the first half of CRLF
+                begun = [lines.pop()]
+            length = sum(map(len, begun))
+            yield from lines
+            if not chunk:
+                return

@@ -1,0 +1,148 @@
+"""Converts CSV to rows. As in `rethinkdb import`, every field is a string and empty fields are omitted.
+
+An implausible header is rejected, because the import would appear to succeed but store wrong rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
+
+import orjson
+
+from rewinddb.dump.csv_header import (
+    check_delimiter,
+    check_distinct,
+    check_header,
+    column_count_error,
+    format_delimiter,
+    unnamed_column_error,
+)
+from rewinddb.dump.csv_layout import detect_layout
+from rewinddb.dump.csv_reader import CsvReader
+from rewinddb.model.errors import UnfitArchive
+
+_BATCH_ROWS = 500
+_NAME_PADDING = '\ufeff" \t'
+
+
+def csv_rows(
+    read: Callable[[int], bytes],
+    name: str,
+    *,
+    delimiter: str | None = ",",
+    header: Sequence[str] | None = None,
+    has_header: bool = True,
+    skip_lines: int | None = None,
+    is_exported: bool = False,
+    note: Callable[[str], None] = lambda text: None,
+) -> Iterator[list[bytes]]:
+    """Yields a file's rows as JSON texts, in batches. Raises UnfitArchive if it is malformed.
+
+    Args:
+        read: returns up to that many bytes of UTF-8, and b"" at the end.
+        name: the file's name, for errors.
+        delimiter: None to detect it.
+        header: column names that override those in the file.
+        has_header: whether the file has a header line.
+        skip_lines: number of lines above the header; None to detect a title.
+        is_exported: `export` wrote the file, so its first line is the header whatever it looks like.
+        note: receives messages about what was detected.
+    """
+    text = CsvReader(read, name)
+    text.skip(skip_lines or 0)
+    said = text.read_separator_line()
+    if delimiter is not None and said not in (None, delimiter):
+        raise UnfitArchive(
+            f"The first line of {name} says that {format_delimiter(said)} separates the fields, not {format_delimiter(delimiter)}.",
+            f"Use --delimiter {format_delimiter(said)}.",
+        )
+    lines, is_complete = text.peek()
+    layout = detect_layout(
+        lines,
+        name,
+        is_complete=is_complete,
+        delimiter=delimiter or said,
+        columns=None if header is None else len(header),
+        may_have_title=skip_lines is None and header is None and not is_exported,
+        first_line=text.line + 1,
+    )
+    used = layout.delimiter
+    text.skip(layout.title_lines)
+    if used != (delimiter or said or ","):
+        note(f"{name} is read with {format_delimiter(used)} between its fields.")
+    if layout.title_lines:
+        note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
+    if has_header and used != " ":
+        text.detect_padding(used)
+    records = text.records(used)
+    columns = list(header) if header is not None else None
+    names: list[str] = []  # the header in the file
+    if has_header:
+        first = _next_nonempty(records)
+        names = [name.strip() for name in first or []]
+        if columns is None:
+            if first is None:
+                raise UnfitArchive(f"The file {name} is empty.")
+            columns = names
+            is_quoted = text.is_in_quotes
+            first = _next_nonempty(records)
+            if first is not None and _is_underline(first, names):
+                first = _next_nonempty(records)
+            if is_exported:
+                check_distinct(columns, name)
+            else:
+                check_header(
+                    columns, first, name, is_delimiter_given=(delimiter or said) is not None, is_quoted=is_quoted
+                )
+            if first is not None:
+                if not is_exported and used == (delimiter or said or ","):
+                    check_delimiter(columns, first, name, used)
+                records = chain([first], records)
+    if len(names) > 1:
+        records = (fields for fields in records if fields[-1:] != names[-1:] or not _is_repeated_header(names, fields))
+    yield from _batches(records, columns or [], text, name)
+
+
+def _is_underline(fields: list[str], names: list[str]) -> bool:
+    """Whether a record is the line of dashes that SQL Server's sqlcmd prints below the header."""
+    if len(fields) != len(names) or max(map(len, fields)) == 1:  # a dash may be a value
+        return False
+    return all(field == "-" * max(len(name), len(field), 1) for field, name in zip(fields, names, strict=True))
+
+
+def _is_repeated_header(names: list[str], fields: list[str]) -> bool:
+    """Whether a record repeats the header, as in concatenated files."""
+    return [field.strip(_NAME_PADDING) for field in fields] == names
+
+
+def _batches(records: Iterator[list[str]], columns: list[str], text: CsvReader, name: str) -> Iterator[list[bytes]]:
+    # pandas and R leave the first column, the row number, unnamed. Any other unnamed column suggests a title line.
+    unnamed = [at for at, column in enumerate(columns) if not column]
+    if unnamed == [0] and len(columns) > 1:
+        unnamed = []
+    batch: list[bytes] = []
+    is_first = True
+    for fields in records:
+        if not any(fields):  # spreadsheets save empty lines as `,,,`
+            continue
+        if len(fields) != len(columns):
+            if len(fields) == 1 and fields[0].isspace():
+                continue
+            if len(fields) < len(columns) or any(fields[len(columns) :]):
+                raise column_count_error(fields, columns, text.line, name, is_first=is_first)
+            del fields[len(columns) :]  # trailing delimiters
+        if unnamed and any(fields[at] for at in unnamed):
+            raise unnamed_column_error(fields, columns, text.line, name)
+        is_first = False
+        row = dict(zip(columns, fields, strict=True))
+        batch.append(orjson.dumps({key: value for key, value in row.items() if value} if "" in fields else row))
+        if len(batch) == _BATCH_ROWS:
+            yield batch
+            batch = []
+    if batch:
+        yield batch
+
+
+def _next_nonempty(records: Iterator[list[str]]) -> list[str] | None:
+    return next((fields for fields in records if any(fields)), None)

@@ -1,0 +1,271 @@
+"""Client connections through the official driver, with reconnects and with rows passed as raw JSON text.
+
+The driver accepts a custom JSON encoder and decoder per query. The decoder here keeps the rows of a response as the
+bytes that the server sent, and the encoder splices row texts into a query unchanged.
+
+Invariant: only texts verified to be one JSON object each (`dump/json_splitter`) are spliced into a query.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import secrets
+import socket
+import ssl
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import msgspec
+import orjson
+from rethinkdb import RethinkDB
+from rethinkdb.ast import ReQLEncoder
+from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlTimeoutError
+from rethinkdb.ql2_pb2 import VersionDummy
+
+from rewinddb.model.errors import ToolFailed
+
+r = RethinkDB()
+logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
+RAW_FORMATS = {"time_format": "raw", "binary_format": "raw"}
+MAX_ATTEMPTS = 5
+RECONNECT_TIMEOUT_S = 30.0
+_RECONNECT_INTERVAL_S = 0.2
+PLACEHOLDER = f"put-in-{secrets.token_hex(16)}"
+_PARTIAL, _SEQUENCE = 3, 2
+CONNECT_TIMEOUT_S = 2.5  # timeout for connecting and logging in; BUSY_S applies if the server is only busy
+BUSY_CONNECT_TIMEOUT_S = 20.0
+HANDSHAKE_PROBE_TIMEOUT_S = 1.0
+HANDSHAKE_MAGIC = VersionDummy.Version.V1_0.to_bytes(4, "little")
+# What the driver raises when the peer does not speak the driver protocol.
+PROTOCOL_ERRORS = (json.JSONDecodeError, UnicodeDecodeError, AttributeError, KeyError)
+CONNECTION_ERRORS = (ReqlDriverError, ReqlTimeoutError)
+
+
+@dataclass(frozen=True)
+class ConnectionParams:
+    """Connection parameters of a server. `tls_cert` is a file of trusted certificates and enables TLS."""
+
+    host: str = "localhost"
+    port: int = 28015
+    user: str = "admin"
+    password: str | None = None
+    tls_cert: str | None = None
+
+    def connect(self) -> Any:
+        """Opens a connection with the official driver. Raises ToolFailed."""
+        tls = {"ca_certs": self.tls_cert} if self.tls_cert else None
+        if not self.user.isascii():
+            raise ToolFailed(
+                f"The Python driver cannot log in as {self.user!r}: it takes user names in ASCII only.",
+                "Use another user.",
+            )
+        # The driver encodes passwords as Latin-1 but the server expects UTF-8, so pass the UTF-8 bytes as Latin-1.
+        password = None if self.password is None else self.password.encode("utf-8").decode("latin-1")
+        connect = partial(r.connect, host=self.host, port=self.port, user=self.user, password=password, ssl=tls)
+        try:
+            try:
+                return connect(timeout=CONNECT_TIMEOUT_S)
+            except ReqlTimeoutError:
+                if not self._is_driver_port():
+                    raise
+                return connect(timeout=BUSY_CONNECT_TIMEOUT_S)
+        except ReqlError as error:
+            hint = ""
+            cause = error.__cause__ or error.__context__
+            if isinstance(error, ReqlAuthError):
+                hint = "--user names the user, --password asks for the password, --password-file reads it."
+                if self.password is not None and self.password != self.password.strip():  # as `echo` writes on Windows
+                    hint = "The password that was given begins or ends with white space. " + hint
+            elif isinstance(cause, ConnectionRefusedError):
+                hint = "No server runs there; --connect HOST:PORT names another."
+            elif isinstance(error, ReqlTimeoutError) or type(cause) in PROTOCOL_ERRORS:
+                raise ServerUnreachable(
+                    f"Unable to connect to server: {self.host}:{self.port} does not answer as a driver port does.",
+                    "A server prints its ports when it starts; the driver port is 28015 unless it was told otherwise.",
+                ) from error
+            elif tls is None and "closed" in error.message:
+                hint = "It may be another port than the driver port. If the server speaks TLS, give --tls-cert."
+            elif "WRONG_VERSION_NUMBER" in error.message:
+                hint = "The server does not speak TLS there: leave out --tls-cert."
+            failed = ToolFailed if isinstance(error, ReqlAuthError) else ServerUnreachable
+            raise failed(f"Unable to connect to server: {error.message.rstrip('.')}.", hint) from error
+
+    def _is_driver_port(self) -> bool:
+        """Whether the port answers the driver handshake. A busy server does, before it checks the password."""
+        try:
+            with socket.create_connection((self.host, self.port), HANDSHAKE_PROBE_TIMEOUT_S) as plain:
+                context = ssl.create_default_context(cafile=self.tls_cert) if self.tls_cert else None
+                link = context.wrap_socket(plain, server_hostname=self.host) if context else plain
+                with link:
+                    link.sendall(HANDSHAKE_MAGIC)
+                    return link.recv(1) == b"{"
+        except OSError:
+            return False
+
+
+class ServerUnreachable(ToolFailed):
+    """The server is unreachable. A retry may succeed."""
+
+
+class DriverSession:
+    """A connection for one thread that reconnects when it is lost.
+
+    A server that goes away while in use has RECONNECT_S to return, which allows for a restart.
+
+    Args:
+        options: run options for every query.
+        was_there: another session has already reached the server, so the first connection is retried too.
+    """
+
+    def __init__(
+        self, target: ConnectionParams, options: dict[str, Any] | None = None, *, retry_first_connect: bool = False
+    ) -> None:
+        self.target = target
+        self.options = options or {}
+        self._connection: Any = None
+        self._was_connected = retry_first_connect
+
+    @property
+    def connection(self) -> Any:
+        if self._connection is None or not self._connection.is_open():
+            self._connection = self._reconnect() if self._was_connected else self.target.connect()
+            self._was_connected = True
+        return self._connection
+
+    def _reconnect(self) -> Any:
+        until = time.monotonic() + RECONNECT_TIMEOUT_S
+        while True:
+            try:
+                return self.target.connect()
+            except ServerUnreachable:
+                if time.monotonic() > until:
+                    raise
+            time.sleep(_RECONNECT_INTERVAL_S)
+
+    def run(self, what: str, query: Any, **options: Any) -> Any:
+        """Runs an idempotent query and returns its result, with a stream as a list.
+
+        After a lost connection the query is retried, for TRIES attempts in all. Raises ToolFailed, with `what` as
+        context unless it is empty.
+        """
+        for attempt in range(MAX_ATTEMPTS):
+            try:
+                answer = query.run(self.connection, **self.options, **options)
+                return answer if isinstance(answer, list | dict | str | int | float | None) else list(answer)
+            except CONNECTION_ERRORS as error:
+                self.close()
+                if attempt == MAX_ATTEMPTS - 1:
+                    raise ToolFailed(f"Connection error during '{what or 'the query'}': {error.message}") from error
+            except ReqlError as error:
+                raise ToolFailed(f"{what}: {error.message}" if what else error.message) from error
+        raise AssertionError("unreachable")
+
+    def close(self) -> None:
+        if self._connection is not None:
+            connection, self._connection = self._connection, None
+            connection.close(noreply_wait=False)
+
+
+def enable_keepalive(connection: Any) -> None:
+    """Enables TCP keepalive, so that a dead connection fails within about 30 seconds.
+
+    The driver has no option for this, and a connection that only receives would never notice.
+    """
+    wire = get_socket(connection)
+    for option, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 4)):
+        if hasattr(socket, option):
+            wire.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+
+
+def abort_connection(connection: Any) -> None:
+    """Shuts down a connection that another thread is reading, which then gets an error."""
+    with suppress(OSError, AttributeError):  # already closed
+        get_socket(connection).shutdown(socket.SHUT_RDWR)
+
+
+def get_socket(connection: Any) -> Any:
+    """The socket of a connection."""
+    return connection._instance._socket._socket
+
+
+class _Envelope(msgspec.Struct):
+    t: int
+    r: list[msgspec.Raw]
+
+
+class _RawRowDecoder:
+    """A decoder for the driver that leaves the rows of a stream as bytes."""
+
+    _decoder = msgspec.json.Decoder(_Envelope)
+
+    def __init__(self, options: Any = None) -> None:
+        """The driver passes the query's options to every decoder."""
+
+    def decode(self, text: str) -> dict[str, Any]:
+        response = self._decoder.decode(text)
+        if response.t in (_PARTIAL, _SEQUENCE):
+            return {"t": response.t, "r": [bytes(row) for row in response.r]}
+        whole: dict[str, Any] = orjson.loads(text)
+        return whole
+
+
+def read_rows(
+    connection: Any, query: Any, options: dict[str, Any], rest: Callable[[Any, Any], None] | None = None
+) -> Generator[list[bytes], None, None]:
+    """Yields the rows of a stream as JSON texts, in the server's batches. Raises the driver's errors.
+
+    `rest(connection, cursor)` is called before waiting for each batch.
+    """
+    cursor = query.run(connection, json_decoder=_RawRowDecoder, **RAW_FORMATS, **options)
+    if isinstance(cursor, list):
+        yield [orjson.dumps(row) for row in cursor]
+        return
+    try:
+        while True:
+            if rest is not None:
+                rest(connection, cursor)
+            try:
+                batch = [next(cursor), *cursor.items]
+            except StopIteration:
+                return
+            cursor.items.clear()
+            yield batch
+    finally:
+        cursor.close()
+
+
+def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Sequence[bytes], **options: Any) -> Any:
+    """Runs `make_query(mark)` with `mark` replaced by an array of the rows. Raises the driver's errors.
+
+    Each row is sent as a literal, `[1, row]`, which RethinkDB accepts unchanged, nested arrays included. The driver
+    would wrap each of those in a term.
+    """
+    literals = "[2,[" + ",".join(f"[1,{row.decode('utf-8')}]" for row in rows) + "]]"
+    return make_query(PLACEHOLDER).run(connection, **substitute_placeholder(literals), **options)
+
+
+def substitute_placeholder(term: str) -> dict[str, Any]:
+    """Returns the run option that replaces MARK in a query with the JSON text `term`."""
+
+    class Splice(ReQLEncoder):  # type: ignore[misc]
+        def encode(self, message: Any) -> str:
+            text: str = super().encode(message)
+            return text.replace(f'"{PLACEHOLDER}"', term, 1)
+
+    return {"json_encoder": Splice}
+
+
+def server_version(session: DriverSession) -> tuple[str, tuple[int, ...]]:
+    """Returns the server's version as text and as numbers. Raises ToolFailed if it is not recognized."""
+    query = r.db("rethinkdb").table("server_status")[0]["process"]["version"]
+    text = session.run("get server version", query)
+    found = re.match(r"(rethinkdb|rebirthdb|rewinddb) (\d+)\.(\d+)\.(\d+)", str(text))
+    if found is None:
+        raise ToolFailed(f"invalid version string format: {text}")
+    return str(text), tuple(int(number) for number in found.groups()[1:])

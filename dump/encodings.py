@@ -1,0 +1,152 @@
+"""Determines the encoding of a text that is not UTF-8.
+
+Almost any bytes decode without an error in a single-byte encoding, so a wrong guess stores garbled text. An encoding is
+therefore chosen only if no other one gives plausible words, or if the detector prefers it by a wide margin. Otherwise
+the user sees the same word in each candidate, and decides.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+ENCODINGS: Final = {  # as they are typed after --encoding, the most common first
+    "windows-1252": "Excel in Western Europe",
+    "windows-1250": "Excel in Central Europe",
+    "mac-roman": "Excel for Mac",
+    "cp850": "MS-DOS in Western Europe",
+    "windows-1251": "Cyrillic",
+    "cp866": "MS-DOS, Cyrillic",
+    "windows-1253": "Greek",
+    "windows-1254": "Turkish",
+    "shift_jis": "Japanese",
+    "cp932": "Japanese on Windows",
+    "gb18030": "Chinese",
+    "euc-kr": "Korean",
+    "cp949": "Korean on Windows",
+    "koi8-r": "Cyrillic on Unix",
+    "cp437": "MS-DOS in the United States",
+    "cp852": "MS-DOS in Central Europe",
+    "cp857": "MS-DOS, Turkish",
+    "cp737": "MS-DOS, Greek",
+    "iso-8859-2": "Central Europe on Unix",
+    "windows-1255": "Hebrew",
+    "windows-1256": "Arabic",
+    "windows-1257": "Baltic",
+    "cp874": "Thai",
+    "big5": "Traditional Chinese",
+    "euc-jp": "Japanese on Unix",
+}
+SAMPLE_BYTES: Final = 256 << 10
+_MAX_SUGGESTIONS: Final = 6
+_MAX_WORDS: Final = 2000
+_MAX_WORD_BYTES: Final = 200
+_MAX_EXCERPT: Final = 40
+_PLAUSIBLE: Final = 0.8  # of the best candidate's share of plausible words
+_CLEAR_MARGIN: Final = 3.0  # the factor by which the detector has to prefer one candidate to the next,
+_CLEAR_BYTES: Final = 12  # given at least so many bytes that are not ASCII
+_WESTERN_PRIOR: Final = 1.5  # where the detector is in doubt, the most common encoding is listed first
+_FIELD: Final = re.compile(rb"[^\s,;\"']+")
+_LATIN: Final = r"a-zA-Z\u00c0-\u024f"
+_LETTERS: Final = re.compile(r"[^\W\d_]+")
+_ONE_SCRIPT: Final = re.compile(rf"[{_LATIN}]+|[^{_LATIN}]+|[a-zA-Z]*(?:[\u3000-\ud7ff]{{2,}}+[a-zA-Z]*)++")
+_SYMBOL_IN_WORD: Final = re.compile(
+    r"[^\W\d_][^\w\x00-\x7f\u00a0\u0300-\u036f\u0e00-\u0e7f\u2013\u2014\u2019\u2026\u3000-\uffff][^\W\d_]"
+)
+_LATIN_AND_THAI: Final = re.compile(r"[a-zA-Z][\u0e00-\u0e7f]")  # whose vowel marks are not letters
+_RARE_SYMBOL: Final = re.compile(
+    r"[^\w\x00-\x7f\u00a0\u0300-\u036f\u0e00-\u0e7f\u2010-\u2027\u3000-\uffff«»€£¥°§©®™№¿¡±·]"
+)
+
+
+@dataclass
+class EncodingCandidate:
+    """One way to read a sample. encodings: all that give these words, the most common first."""
+
+    words: tuple[str, ...]
+    encodings: list[str] = field(default_factory=list)
+    confidence: float = 0.0
+
+
+@dataclass(frozen=True)
+class EncodingDetection:
+    """The plausible candidates, the likeliest first. is_clear: the first one can be used without asking."""
+
+    candidates: list[EncodingCandidate]
+    is_clear: bool
+
+    def hint(self) -> str:
+        """Returns a hint that shows one word as each candidate decodes it."""
+        shown = self.candidates[:_MAX_SUGGESTIONS]
+        if not shown:
+            return "Name what it is in with --encoding, such as utf-16."
+        position = max(range(len(shown[0].words)), key=lambda at: len({one.words[at] for one in shown}))
+        choices = [
+            f"--encoding {name} ({ENCODINGS[name]}) reads {one.words[position][:_MAX_EXCERPT]!r}"
+            for one in shown
+            for name in one.encodings[:1]
+        ]
+        return f"Choose what reads right: {'; '.join(choices)}; or name another one."
+
+
+def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> EncodingDetection:
+    """Ranks encodings for a sample that begins at a character boundary and may end anywhere."""
+    fields = (match[0][:_MAX_WORD_BYTES] for match in _FIELD.finditer(sample) if not match[0].isascii())
+    words = list(dict.fromkeys(islice(fields, _MAX_WORDS)))
+    by_words: dict[tuple[str, ...], EncodingCandidate] = {}
+    for name in among:
+        if decoded := _decode(words, name):
+            by_words.setdefault(decoded, EncodingCandidate(decoded)).encodings.append(name)
+    shares = {decoded: sum(map(_is_plausible, decoded)) / len(decoded) for decoded in by_words}
+    best = max(shares.values(), default=0.0)
+    candidates = [one for one in by_words.values() if shares[one.words] >= _PLAUSIBLE * best]
+    _rank(candidates, b" ".join(words))
+    if b"\r" in sample and b"\n" not in sample:  # only classic Mac programs end lines with CR
+        candidates.sort(key=lambda one: "mac-roman" not in one.encodings)
+    if not candidates or shares[candidates[0].words] < max(best, _PLAUSIBLE):
+        return EncodingDetection(candidates, is_clear=False)
+    first, *others = candidates
+    has_evidence = sum(byte >= 0x80 for word in words for byte in word) >= _CLEAR_BYTES
+    has_margin = all(first.confidence > _CLEAR_MARGIN * other.confidence for other in others)
+    return EncodingDetection(candidates, is_clear=not others or (has_evidence and has_margin))
+
+
+def _rank(candidates: list[EncodingCandidate], text: bytes) -> None:
+    """Sorts by the detector's confidence."""
+    if len(candidates) < 2:
+        return
+    import chardet  # loads its language models, which UTF-8 files never need
+
+    names = [name for one in candidates for name in one.encodings]
+    results = chardet.detect_all(
+        text, ignore_threshold=True, compat_names=False, include_encodings=names, no_match_encoding=names[0]
+    )
+    for result in results:
+        words = _decode(text.split(b" "), result["encoding"]) if result["encoding"] else None
+        for one in candidates:
+            if one.words == words:
+                one.confidence = max(one.confidence, result["confidence"])
+    candidates.sort(key=lambda one: -one.confidence * (_WESTERN_PRIOR if "windows-1252" in one.encodings else 1))
+
+
+def _decode(words: list[bytes], encoding: str) -> tuple[str, ...] | None:
+    """Returns None unless all words are printable text in the encoding. A word may be cut within a character."""
+    try:
+        decoded = tuple(codecs.getincrementaldecoder(encoding)().decode(word) for word in words)
+    except UnicodeError:
+        return None
+    return decoded if all(word.replace("\u00a0", "").replace("\u00ad", "").isprintable() for word in decoded) else None
+
+
+def _is_plausible(word: str) -> bool:
+    """Whether each run of letters has one script and a usual capitalization, and the symbols are usual ones."""
+    if word.isascii() or _RARE_SYMBOL.search(word) or _SYMBOL_IN_WORD.search(word) or _LATIN_AND_THAI.search(word):
+        return False
+    return all(
+        run.isascii() or (_ONE_SCRIPT.fullmatch(run) and (run[1:] == run[1:].lower() or run.replace("ß", "").isupper()))
+        for run in _LETTERS.findall(word)
+    )

@@ -1,0 +1,191 @@
+"""`rewinddb export`: writes tables as files, `<folder>/<db>/<table>.json|csv|ndjson` and `.info`.
+
+The directory is written under a temporary name and renamed when it is complete. `rewinddb import` reads all formats,
+and `rethinkdb import` reads csv and json.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import shutil
+import tempfile
+import time
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from rewinddb.dump.archive_format import encode_info
+from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.dump.dump import DumpSummary, remove_line_breaks, rename_durably
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.projection import Projection
+from rewinddb.dump.source import SourceTable, TablePrefetcher, check_tables_not_replaced, open_source
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import Selection
+from rewinddb.os_calls import sync_path
+
+_FORMULA_PREFIXES = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
+
+
+@dataclass(frozen=True)
+class ExportOptions:
+    """Options of an export.
+
+    Attributes:
+        folder: must not exist.
+        form: json, csv or ndjson.
+        fields: export only these; for csv, in this order.
+        for_spreadsheet: escape csv values that a spreadsheet would evaluate as formulas.
+    """
+
+    target: ConnectionParams
+    folder: Path
+    selection: Selection
+    form: str = "json"
+    fields: tuple[str, ...] | None = None
+    delimiter: str = ","
+    for_spreadsheet: bool = False
+    clients: int = 3
+    outdated: bool = False
+    show_progress: bool = True
+
+
+def default_export_directory() -> Path:
+    return Path(datetime.now().strftime("rethinkdb_export_%Y-%m-%dT%H:%M:%S"))
+
+
+def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary:
+    """Writes the directory; `notify` receives notices. On RewindError, no directory is left."""
+    began = time.monotonic()
+    with open_source(options.target, options.selection, notify, options.outdated) as source:
+        is_one_point = source.view is not None  # read now: closing the source clears the view
+        try:
+            options.folder.parent.mkdir(parents=True, exist_ok=True)
+            partial = Path(tempfile.mkdtemp(prefix=f"{options.folder.name}_partial_", dir=options.folder.parent))
+        except OSError as error:
+            raise _write_error(options.folder, error) from error
+        streams = TablePrefetcher(source, options.clients)
+        try:
+            total = sum(table.rows_estimate for table in source.tables)
+            with ProgressBar("export", total, options.show_progress) as bar:
+                rows = sum(
+                    _write_table(options, partial, table, streams.rows(index), bar, notify)
+                    for index, table in enumerate(source.tables)
+                )
+            check_tables_not_replaced(source)
+            partial.chmod(0o755)
+            for path in (*partial.rglob("*"), partial):
+                sync_path(path)
+            rename_durably(partial, options.folder)
+        except OSError as error:
+            raise _write_error(options.folder, error) from error
+        finally:
+            streams.stop()
+            shutil.rmtree(partial, ignore_errors=True)
+    return DumpSummary(
+        rows=rows,
+        tables=len(source.tables),
+        indexes=sum(len(table.indexes) for table in source.tables),
+        hooks=sum(table.hook is not None for table in source.tables),
+        is_one_point=is_one_point,
+        seconds=time.monotonic() - began,
+    )
+
+
+def _write_error(folder: Path, error: OSError) -> ToolFailed:
+    return ToolFailed(f"Cannot write {folder}: {error.strerror or error}.")
+
+
+def _write_table(
+    options: ExportOptions,
+    folder: Path,
+    table: SourceTable,
+    batches: Iterator[list[bytes]],
+    bar: ProgressBar,
+    notify: Callable[[str], None],
+) -> int:
+    """Writes a table's data and .info files and returns its row count."""
+    database = folder / table.name.database
+    database.mkdir(exist_ok=True)
+    info = encode_info(table.info, table.indexes, table.hook, table.settings)
+    (database / f"{table.name.table}.info").write_bytes(info)
+    count = 0
+
+    def counted() -> Iterator[list[bytes]]:
+        nonlocal count
+        for batch in batches:
+            count += len(batch)
+            bar.add(len(batch), len(batch))
+            yield batch
+
+    fields = None if options.fields is None else Projection(options.fields)
+    with (database / f"{table.name.table}.{options.form}").open("wb") as file:
+        for text in encode_rows(
+            counted(), options.form, fields, options.delimiter, for_spreadsheet=options.for_spreadsheet
+        ):
+            file.write(text)
+    if fields is not None and fields.missing and count:
+        notify(f"NOTE: no row of {table.name} has the field {', '.join(map(repr, fields.missing))}.")
+    return count
+
+
+def encode_rows(
+    batches: Iterator[list[bytes]],
+    form: str,
+    fields: Projection | None,
+    delimiter: str,
+    *,
+    for_spreadsheet: bool = False,
+) -> Iterator[bytes]:
+    """Yields the content of a table's file in chunks, from the JSON texts of its rows."""
+    if form == "csv":
+        if for_spreadsheet:
+            yield BOM_UTF8  # otherwise Excel reads the file as Windows-1252
+        yield from _encode_csv(
+            batches, fields or Projection(()), delimiter, _escape_formula if for_spreadsheet else str
+        )
+        return
+    separator, begin, end = (b"\n", b"", b"\n") if form == "ndjson" else (b",\n", b"[\n", b"\n]\n")
+    is_first = True
+    for batch in batches:
+        rows = [remove_line_breaks(row) for row in batch] if fields is None else list(map(fields.apply, batch))
+        if rows:
+            yield (begin if is_first else separator) + separator.join(rows)
+            is_first = False
+    if not is_first:
+        yield end
+    elif form == "json":
+        yield b"[\n]\n"
+
+
+def _encode_csv(
+    batches: Iterator[list[bytes]], fields: Projection, delimiter: str, text: Callable[[str], str]
+) -> Iterator[bytes]:
+    """Yields CSV. Strings pass through `text`, other values become JSON, and missing fields are empty."""
+    buffer = io.StringIO(newline="")
+    writer = csv.writer(buffer, delimiter=delimiter)
+    first = next((batch for batch in batches if batch), [])
+    writer.writerow(map(text, fields.header_names(first)))
+    for batch in chain([first], batches):
+        for row in batch:
+            writer.writerow([None if value is None else _cell(value[0], text) for value in fields.values(row)])
+        yield buffer.getvalue().encode("utf-8")
+        buffer.seek(0)
+        buffer.truncate()
+    yield buffer.getvalue().encode("utf-8")
+
+
+def _cell(value: Any, text: Callable[[str], str]) -> str:
+    return text(value) if isinstance(value, str) else orjson.dumps(value).decode("utf-8")
+
+
+def _escape_formula(value: str) -> str:
+    """Prefixes an apostrophe to a value that a spreadsheet would evaluate as a formula."""
+    return f"'{value}" if value.lstrip()[:1] in _FORMULA_PREFIXES else value

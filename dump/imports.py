@@ -1,0 +1,265 @@
+"""`rewinddb import`: loads a directory that `export` wrote, or one file into one table.
+
+A file's name determines its format. Unrecognized files cause a warning and are never skipped silently.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import cache
+from itertools import chain
+from pathlib import Path
+from typing import IO, Any, cast
+
+import msgspec
+
+from rewinddb.dump.archive_format import TableInfo
+from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
+from rewinddb.dump.codec import CountingReader, open_decompressed
+from rewinddb.dump.csv_rows import csv_rows
+from rewinddb.dump.driver_client import DriverSession, server_version
+from rewinddb.dump.json_splitter import json_rows
+from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
+from rewinddb.dump.pandas_json import reject_pandas_table
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.projection import Projection, decode_row
+from rewinddb.dump.restore_archive import RestoreSummary
+from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
+from rewinddb.dump.text_decoder import TextDecoder
+from rewinddb.dump.wrapped_rows import unwrap_rows
+from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
+from rewinddb.model.selection import TableName
+
+_MONGODB_KEYS = ("$oid", "$date", "$numberLong")  # keys that mongoexport writes
+
+
+@dataclass(frozen=True, kw_only=True)
+class ImportOptions(LoadOptions):
+    """Options of an import: either `folder`, or `file` and `table`.
+
+    Attributes:
+        form: json, ndjson, csv or tsv; None to infer it from the name of `file`.
+        encoding: as `encoding_named` returns it; None to detect it.
+        delimiter, skip_lines: for csv; None to detect them.
+        header: names of the csv columns.
+        has_header: whether the csv has a header line.
+    """
+
+    folder: Path | None = None
+    file: Path | None = None
+    table: TableName | None = None
+    form: str | None = None
+    fields: tuple[str, ...] | None = None
+    encoding: str | None = None
+    delimiter: str | None = None
+    header: tuple[str, ...] | None = None
+    has_header: bool = True
+    skip_lines: int | None = None
+
+
+def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
+    """Runs the import. `warn` receives what was skipped, `notify` notices. Raises RewindError."""
+    began = time.monotonic()
+    session = DriverSession(options.target)
+    try:
+        _, version = server_version(session)
+        files = _find_files(options, warn)
+        note = cache(lambda text: notify(f"NOTE: {text}"))  # deduplicated: the start of a file is read twice
+        plans = [_plan_file(options, file, note) for file in files]
+        if options.with_indexes:
+            for plan in plans:
+                plan.info.check(plan.source)
+        total = sum(file.path.stat().st_size for file in files)
+        created = CreatedObjects()
+        with (
+            ProgressBar("import", total, options.show_progress) as bar,
+            drop_on_failure(options.target, created, options.keep_partial, warn),
+        ):
+            tables = prepare_tables(session, plans, version, created, force=options.force, create=options.create)
+            _load(options, files, tables, bar, note)
+            check_counts(session, list(tables.values()))
+            created.all_rows_loaded = True
+            summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
+            if options.with_indexes:
+                summary.indexes = restore_indexes(session, plans, version, warn, bar)
+            summary.hooks = len(restore_hooks(session, plans, version, warn))
+    finally:
+        session.close()
+    summary.seconds = time.monotonic() - began
+    return summary
+
+
+def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFile]:
+    """Returns the files to load. Raises ToolFailed if there are none or a selected table is missing."""
+    if options.file is not None:
+        assert options.table is not None
+        file = describe_file(options.file, options.table, options.form)
+        if file.form in ("json", "ndjson") and (options.delimiter or options.header or not options.has_header):
+            raise BadSetting("--delimiter, --no-header and --custom-header are only valid for CSV file formats")
+        if file.form in ("json", "ndjson") and options.skip_lines is not None:
+            raise BadSetting("--skip-lines is only valid for CSV file formats")
+        return [file]
+    assert options.folder is not None
+    found, others = scan_export_directory(options.folder, options.selection)
+    for path in others:
+        warn(f"Not imported: {path}")
+    for file in found:
+        if file.info is None:
+            warn(f"Not imported, because there is no {file.table.table}.info beside it: {file.path}")
+    files = [file for file in found if file.info is not None]
+    for wanted in options.selection.wanted:
+        if not any(wanted in (file.table, TableName(file.table.database)) for file in files):
+            raise ToolFailed(f"{options.folder} does not have {wanted}.")
+    if not files:
+        tables = (path for path in others if path.suffix != ".info" and path.with_suffix(".info").is_file())
+        if (table := next(tables, None)) is not None:
+            raise ToolFailed(
+                f"{options.folder} does not hold folders of databases.", f"Use -d {table.absolute().parent.parent}"
+            )
+        raise ToolFailed(
+            f"There is nothing to import in {options.folder}.",
+            "It has to hold DATABASE/TABLE.json (or .csv) and DATABASE/TABLE.info, as `rewinddb export` writes them.",
+        )
+    return files
+
+
+def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], None]) -> TableLoadPlan:
+    """Plans a file's import from its first rows. Raises UnfitArchive if they show a mistake in the options."""
+    info = file.info or TableInfo()
+    rows = []
+    if file.path.is_file():  # a pipe can be read only once
+        batches = (batch for batch in _read_rows(options, file, _projection(options), lambda size: None, note) if batch)
+        rows = next(batches, [])
+        if len(rows) == 1:  # the only row, or just the first line
+            rows = rows + next(batches, [])
+    key = _primary_key(options, file)
+    documents = list(map(decode_row, rows))
+    likely = _likely_key(documents, key)
+    if likely is not None and "primary_key" in options.create:
+        said = f"No row of {file.path.name} has the field {key!r}."
+        raise UnfitArchive(said, f"Use --pkey {shlex.quote(likely)}.")
+    return TableLoadPlan(file.table, file.table, info, all(key in document for document in documents))
+
+
+def _primary_key(options: ImportOptions, file: TableFile) -> str:
+    return (file.info and file.info.primary_key) or str(options.create.get("primary_key", "id"))
+
+
+def _likely_key(documents: list[dict[str, Any]], key: str) -> str | None:
+    """If no document has `key`, returns a field that looks like it, such as `ID` or `_id` for `id`."""
+    if any(key in document for document in documents):
+        return None
+    fields = {field for document in documents for field, value in document.items() if not isinstance(value, dict)}
+    return next((field for field in sorted(fields) if _normalize_field(field) == _normalize_field(key)), None)
+
+
+def _likely_mistakes(documents: list[dict[str, Any]], key: str) -> Iterator[str]:
+    """Yields notices about likely mistakes in the first rows of a file."""
+    likely = _likely_key(documents, key)
+    if likely is not None:
+        yield (
+            f"{likely!r}, not {key!r}, so each row gets a new key. If {likely!r} is the key, import into a new table "
+            f"with --pkey {shlex.quote(likely)}."
+        )
+    for document in documents:
+        for field, value in document.items():
+            if value.__class__ is dict and len(value) == 1 and not value.keys().isdisjoint(_MONGODB_KEYS):
+                yield (
+                    f"{next(iter(value))} of MongoDB in {field!r}, which is stored as an object: "
+                    "docs/dump-and-restore.md says how to make a value of it."
+                )
+                return
+            if value.__class__ is int and int(float(value)) != value:
+                yield f"{value} in {field!r}, which is stored as {int(float(value))}: write such long numbers as texts."
+                return
+
+
+def _normalize_field(field: str) -> str:
+    return field.strip().lstrip("_").lower()
+
+
+def _load(
+    options: ImportOptions,
+    files: list[TableFile],
+    tables: dict[TableName, LoadedTable],
+    bar: ProgressBar,
+    note: Callable[[str], None],
+) -> None:
+    loader = RowLoader(options, bar, "import")
+    try:
+        for file in files:
+            fields, table = _projection(options), tables[file.table]
+            for batch in _read_rows(options, file, fields, lambda size: bar.add(parts=size), note):
+                if not table.rows_read:
+                    for text in _likely_mistakes(list(map(decode_row, batch)), table.primary_key):
+                        note(f"{file.path.name} has {text}")
+                loader.put(table, batch)
+            if fields is not None and fields.missing and table.rows_read:
+                note(f"no row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.")
+        loader.finish()
+    except BaseException as error:
+        loader.stop(keep=options.keep_partial and isinstance(error, UnfitArchive))
+        if isinstance(error, DuplicateKey) and options.file is not None:
+            error.hint = (
+                "If another field identifies the rows, import into a new table with --pkey FIELD. If none does, "
+                "name a field that the rows lack: each then gets a generated key."
+            )
+        raise
+
+
+def _projection(options: ImportOptions) -> Projection | None:
+    return None if options.fields is None else Projection(options.fields)
+
+
+def _read_rows(
+    options: ImportOptions,
+    file: TableFile,
+    fields: Projection | None,
+    on_read: Callable[[int], None],
+    note: Callable[[str], None],
+) -> Iterator[list[bytes]]:
+    name = str(file.path) if options.file is None else file.path.name
+    try:
+        with file.path.open("rb") as raw:
+            unpacked = open_decompressed(cast(IO[bytes], CountingReader(raw, on_read)), name, is_archive=False)
+            text = TextDecoder(unpacked.read, name, options.encoding, note=note)
+            if file.form in ("csv", "tsv"):
+                batches = csv_rows(
+                    text.read,
+                    name,
+                    delimiter=options.delimiter or ("\t" if file.form == "tsv" else None),
+                    header=options.header,
+                    has_header=options.has_header,
+                    skip_lines=options.skip_lines,
+                    is_exported=file.info is not None,
+                    note=note,
+                )
+            else:
+                is_empty_table = file.form == "ndjson" and file.info is not None  # `export` writes an empty file
+                batches = json_rows(text.read, name, options.row_bytes_max, may_be_empty=is_empty_table)
+                if file.info is None:  # files from `export` hold rows, whatever they look like
+                    batches = _unwrap_container(batches, _primary_key(options, file), name, note)
+            for batch in batches:
+                yield batch if fields is None else list(map(fields.apply, batch))
+    except OSError as error:
+        raise ToolFailed(f"Cannot read {file.path}: {error.strerror or error}.") from error
+
+
+def _unwrap_container(
+    batches: Iterator[list[bytes]], key: str, name: str, note: Callable[[str], None]
+) -> Iterator[list[bytes]]:
+    """Yields the batches; or, if they hold a single object that is a container of rows, those rows."""
+    first: list[bytes] = []
+    while len(first) < 2 and (batch := next(batches, None)) is not None:
+        first += batch
+    reject_pandas_table(first, name)
+    rows = unwrap_rows(decode_row(first[0]), key, name, note) if len(first) == 1 else None
+    if rows is None:
+        yield from chain([first], batches)
+    else:
+        for start in range(0, len(rows), BATCH_ROWS):
+            yield list(map(msgspec.json.encode, rows[start : start + BATCH_ROWS]))

@@ -1,0 +1,213 @@
+"""Inserts rows over several connections in parallel, for `restore` and `import`.
+
+One thread submits batches to a bounded queue. A row counts as written only when the server has acknowledged it. A retry
+after a lost connection neither duplicates a row nor hides a key conflict.
+"""
+
+from __future__ import annotations
+
+import queue
+import secrets
+import threading
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import orjson
+from rethinkdb.errors import ReqlCompileError, ReqlError
+
+from rewinddb.dump.driver_client import (
+    CONNECTION_ERRORS,
+    MAX_ATTEMPTS,
+    ConnectionParams,
+    DriverSession,
+    r,
+    run_with_rows,
+)
+from rewinddb.dump.json_splitter import MAX_ROW_BYTES
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.model.errors import RewindError, ToolFailed
+from rewinddb.model.selection import Selection, TableName
+
+BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
+LABEL_OPTION = "query_label"
+
+
+class DuplicateKey(ToolFailed):
+    """Two rows have the same primary key."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LoadOptions:
+    """Options shared by `restore` and `import`.
+
+    Attributes:
+        force: replace rows with the same key instead of failing.
+        keep_partial: keep the rows of a load that fails.
+        create: options for new tables, such as `shards`.
+    """
+
+    target: ConnectionParams
+    selection: Selection = field(default_factory=Selection)
+    clients: int = 8
+    durability: str = "soft"
+    force: bool = False
+    keep_partial: bool = False
+    with_indexes: bool = True
+    create: dict[str, Any] = field(default_factory=dict)
+    batch_rows: int = BATCH_ROWS
+    row_bytes_max: int = MAX_ROW_BYTES
+    show_progress: bool = True
+
+
+@dataclass
+class LoadedTable:
+    """A table that is being loaded.
+
+    Attributes:
+        has_hook: writes must bypass a write hook.
+        makes_keys: some rows had no primary key, and would be duplicated by a second load.
+    """
+
+    name: TableName
+    primary_key: str
+    is_new: bool
+    has_hook: bool = False
+    has_generated_keys: bool = False
+    rows_read: int = 0
+    rows_written: int = 0
+    rows_replaced: int = 0
+    lock: threading.Lock = field(default_factory=threading.Lock)
+
+
+class RowLoader:
+    """A pool of writer threads. Call `put` for each batch, then `finish`, or `stop` after an error."""
+
+    def __init__(self, options: LoadOptions, bar: ProgressBar, job: str | None = None) -> None:
+        """`job` and a random suffix label the queries, so that `writes` can show them separately."""
+        clients = options.clients
+        self._label = {} if job is None else {LABEL_OPTION: f"{job} {secrets.token_hex(3)}"}
+        self._options = options
+        self._bar = bar
+        self._queue: queue.Queue[tuple[LoadedTable, list[bytes]] | None] = queue.Queue(2 * clients)
+        self._error: Exception | None = None
+        self._threads = [threading.Thread(target=self._work, name="write rows", daemon=True) for _ in range(clients)]
+        for thread in self._threads:
+            thread.start()
+
+    def put(self, table: LoadedTable, rows: list[bytes]) -> None:
+        """Queues rows in batches of bounded size. Re-raises a writer's error."""
+        table.rows_read += len(rows)
+        batch: list[bytes] = []
+        size = 0
+        for row in rows:
+            if batch and (len(batch) >= self._options.batch_rows or size + len(row) > BATCH_BYTES):
+                self._enqueue((table, batch))
+                batch, size = [], 0
+            batch.append(row)
+            size += len(row)
+        if batch:
+            self._enqueue((table, batch))
+
+    def finish(self) -> None:
+        """Waits until every row is written. Re-raises a writer's error."""
+        for _ in self._threads:
+            self._enqueue(None)
+        for thread in self._threads:
+            thread.join()
+        self._raise_error()
+
+    def stop(self, keep: bool = False) -> None:
+        """Stops the writers after an error. With `keep`, first tries to write the queued rows."""
+        if keep:
+            with suppress(RewindError, ReqlError):
+                self.finish()
+        self._error = self._error or ToolFailed("Interrupted")
+        for thread in self._threads:
+            thread.join(timeout=5)
+
+    def _raise_error(self) -> None:
+        if self._error is not None:
+            raise self._error
+
+    def _enqueue(self, item: tuple[LoadedTable, list[bytes]] | None) -> None:
+        while True:
+            self._raise_error()
+            try:
+                self._queue.put(item, timeout=0.2)
+                return
+            except queue.Full:
+                continue
+
+    def _work(self) -> None:
+        session = DriverSession(self._options.target, retry_first_connect=True)
+        try:
+            while self._error is None:
+                try:
+                    item = self._queue.get(timeout=0.2)
+                except queue.Empty:
+                    continue
+                if item is None:
+                    return
+                self._write(session, *item)
+        except (RewindError, ReqlError) as error:
+            self._error = self._error or error
+        except Exception as error:  # the producer must learn of anything that stops a writer
+            self._error = self._error or error
+        finally:
+            session.close()
+
+    def _write(self, session: DriverSession, table: LoadedTable, rows: list[bytes]) -> None:
+        conflict: Any = "replace" if self._options.force else "error"
+        for attempt in range(MAX_ATTEMPTS):
+            try:
+                answer = self._insert(session, table, rows, conflict)
+                break
+            except CONNECTION_ERRORS as error:
+                session.close()
+                if attempt == MAX_ATTEMPTS - 1:
+                    raise ToolFailed(f"Connection error while writing to {table.name}: {error.message}") from error
+                conflict = self._retry_conflict_option(table, rows)
+            except ReqlError as error:
+                raise ToolFailed(f"Error when importing into table '{table.name}': {error.message}") from error
+        if answer["errors"]:
+            first_error = str(answer.get("first_error"))
+            kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
+            raise kind(f"Error when importing into table '{table.name}': {first_error}")
+        done = answer["inserted"] + answer["replaced"] + answer["unchanged"]
+        if done != len(rows):
+            raise ToolFailed(f"The server took {done} of {len(rows)} rows for table '{table.name}'.")
+        with table.lock:
+            table.rows_written += done
+            table.rows_replaced += answer["replaced"] + answer["unchanged"]
+            table.has_generated_keys |= bool(answer.get("generated_keys"))
+        self._bar.add(rows=done)
+
+    def _insert(self, session: DriverSession, table: LoadedTable, rows: list[bytes], conflict: Any) -> Any:
+        options: dict[str, Any] = {"durability": self._options.durability, "conflict": conflict}
+        if table.has_hook:
+            options["ignore_write_hook"] = True
+        into = r.db(table.name.database).table(table.name.table)
+        label = self._label
+        try:
+            return run_with_rows(session.connection, lambda mark: into.insert(mark, **options), rows, **label)
+        except ReqlCompileError as error:
+            if not label or LABEL_OPTION not in error.message:
+                raise
+            self._label = {}  # RethinkDB and earlier versions reject the option before writing anything
+            return self._insert(session, table, rows, conflict)
+
+    def _retry_conflict_option(self, table: LoadedTable, rows: list[bytes]) -> Any:
+        """Returns the conflict option for a retry, which tolerates rows that the first attempt wrote."""
+        try:
+            have_keys = all(table.primary_key in orjson.loads(row) for row in rows)
+        except orjson.JSONDecodeError as error:  # possibly the cause of the failure
+            raise ToolFailed(f"A row for {table.name} has a value that no server takes: {error}.") from error
+        if not have_keys:
+            raise ToolFailed(
+                f"Connection error while importing. A row for {table.name} does not have the primary key "
+                f"({table.primary_key}), so repeating it could double it."
+            )
+        if self._options.force:
+            return "replace"
+        return lambda key, old, new: r.branch(old.eq(new), old, r.error("Duplicate primary key"))

@@ -1,0 +1,94 @@
+"""A command's progress bar, with rate and remaining time.
+
+It is shown only on a terminal, and on standard error, so that standard output has only the summary or the archive.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from rewinddb.model.escaping import escape_line
+
+if TYPE_CHECKING:
+    from rich.progress import Progress, TaskID
+
+_REFRESH_S = 0.2
+
+
+class ProgressBar:
+    """A thread-safe progress bar that counts rows and `parts`, the unit of its length. `show` is False for --quiet."""
+
+    def __init__(self, title: str, total_parts: int | None, show: bool = True) -> None:
+        self.rows = 0
+        self.parts = 0
+        self._total_parts = total_parts
+        self._title = title
+        self._by_rows = False
+        self._lock = threading.Lock()
+        self._started_at = self._drawn_at = time.monotonic()
+        self._progress: Progress | None = None
+        self._task: TaskID | None = None
+        if show and sys.stderr.isatty():  # imported lazily: loading rich takes as long as a short command
+            from rich.console import Console
+            from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+
+            columns = (
+                TextColumn("  {task.description}", markup=False),
+                BarColumn(),
+                TextColumn("{task.percentage:>3.0f}%"),
+                TextColumn("{task.fields[rows]:,} rows, {task.fields[rate]:,.0f}/s"),
+                TimeRemainingColumn(),
+            )
+            self._progress = Progress(*columns, console=Console(stderr=True), refresh_per_second=5, transient=True)
+
+    def __enter__(self) -> ProgressBar:
+        if self._progress is not None:
+            self._progress.start()
+            self._task = self._progress.add_task(escape_line(self._title), total=self._total_parts, rows=0, rate=0.0)
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._progress is not None:
+            self._draw()
+            self._progress.stop()
+
+    def add(self, rows: int = 0, parts: int = 0) -> None:
+        """Adds to the counters and redraws at most every _REFRESH_S."""
+        with self._lock:
+            self.rows += rows
+            self.parts += parts
+            if self._progress is not None and time.monotonic() - self._drawn_at > _REFRESH_S:
+                self._draw()
+
+    def measure_by_rows(self, total: int) -> None:
+        """Measures progress in rows, out of `total`, from now on."""
+        with self._lock:
+            self._by_rows = True
+            if self._progress is not None and self._task is not None:
+                self._progress.update(self._task, total=max(total, 1))
+
+    def start_phase(self, title: str, total_parts: int | None) -> None:
+        """Restarts the bar for another phase."""
+        with self._lock:
+            self.parts = 0
+            self._by_rows = False
+            if self._progress is not None and self._task is not None:
+                self._progress.reset(self._task, total=total_parts, description=escape_line(title))
+
+    def _draw(self) -> None:
+        self._drawn_at = time.monotonic()
+        seconds = max(self._drawn_at - self._started_at, 0.001)
+        if self._progress is not None and self._task is not None:
+            done = self.rows if self._by_rows else self.parts
+            self._progress.update(self._task, completed=done, rows=self.rows, rate=self.rows / seconds)
+
+
+def plural(count: int, one: str, more: str) -> str:
+    """Formats a count with its noun: `1 row`, `2 rows`."""
+    return f"{count} {one if count == 1 else more}"

@@ -1,0 +1,349 @@
+"""`rewinddb restore FILE`: loads an archive of `rewinddb dump` or `rethinkdb dump` into a server.
+
+The archive is streamed, not unpacked to disk. In RethinkDB's archives a table's .info may follow its rows. A file is
+then read twice, first for the .info members only. From a pipe, such rows are buffered compressed in memory, and beyond
+SPOOL_BYTES in an unnamed file.
+
+Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, cast
+
+import zstandard
+
+from rewinddb.dump.accounts import restore_accounts
+from rewinddb.dump.archive_format import (
+    MAX_INFO_BYTES,
+    MAX_MANIFEST_BYTES,
+    MAX_TABLES,
+    ArchivePath,
+    DumpContents,
+    DumpManifest,
+    TableChecksum,
+    TableInfo,
+    parse_contents,
+    parse_info,
+    parse_manifest,
+    parse_member_path,
+)
+from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
+from rewinddb.dump.codec import CountingReader, open_decompressed
+from rewinddb.dump.csv_rows import csv_rows
+from rewinddb.dump.driver_client import DriverSession, server_version
+from rewinddb.dump.json_splitter import json_rows
+from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
+from rewinddb.dump.progress import ProgressBar, plural
+from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.tar_reader import TarMember, TarReader
+from rewinddb.dump.text_decoder import TextDecoder
+from rewinddb.model.errors import ToolFailed, UnfitArchive
+from rewinddb.model.selection import Renames, TableName
+from rewinddb.model.suggestions import did_you_mean
+
+SPOOL_BYTES = 64 << 20
+_READ_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreOptions(LoadOptions):
+    """Options of a restore. `file` is None for standard input."""
+
+    file: Path | None
+    renames: Renames
+    with_users: bool = True
+    temp_dir: str | None = None
+
+
+@dataclass
+class RestoreSummary:
+    """The totals of a restore or import. `is_verified` means that the archive had checksums and they matched."""
+
+    rows: int = 0
+    tables: int = 0
+    indexes: int = 0
+    hooks: int = 0
+    users: int = 0
+    is_verified: bool = False
+    seconds: float = 0.0
+
+    def line(self) -> str:
+        """Returns the summary line in RethinkDB's format, which scripts look for."""
+        return (
+            f"{plural(self.rows, 'row', 'rows')} imported to {plural(self.tables, 'table', 'tables')} "
+            f"in {self.seconds:.2f} secs"
+        )
+
+
+def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> RestoreSummary:
+    """Runs the restore. `notify` receives notices, `warn` what failed apart from rows. Raises RewindError."""
+    began = time.monotonic()
+    session = DriverSession(options.target)
+    try:
+        _, version = server_version(session)
+        size = options.file.stat().st_size if options.file is not None else None
+        with ProgressBar("restore", size, options.show_progress) as bar:
+            created = CreatedObjects()
+            with drop_on_failure(options.target, created, options.keep_partial, warn):
+                run = _ArchiveRestore(options, session, version, bar, created, notify, warn)
+                run.read()
+                summary = run.finish()
+    finally:
+        session.close()
+    if not summary.is_verified:
+        notify(
+            "NOTE: the archive has no sums to compare with; the rows read are the rows written. "
+            "An archive of `rethinkdb dump` lacks users, permissions, soft durability and write_acks, too: "
+            "`rewinddb dump -c HOST:PORT` of the old server keeps all of them but the passwords."
+        )
+    summary.seconds = time.monotonic() - began
+    return summary
+
+
+class _ArchiveRestore:
+    """The state of one restore."""
+
+    def __init__(
+        self,
+        options: RestoreOptions,
+        session: DriverSession,
+        version: tuple[int, ...],
+        bar: ProgressBar,
+        created: CreatedObjects,
+        notify: Callable[[str], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        self._options = options
+        self._session = session
+        self._version = version
+        self._bar = bar
+        self._created = created
+        self._notify = notify
+        self._warn = warn
+        self._infos: dict[TableName, TableInfo] = {}
+        self._contents: DumpContents | None = None
+        self._manifest: DumpManifest | None = None
+        self._plans: dict[TableName, TableLoadPlan] = {}
+        self._tables: dict[TableName, LoadedTable] = {}
+        self._checksums: dict[TableName, TableChecksum] = {}
+        self._spooled_tables: dict[TableName, tuple[ArchivePath, IO[bytes]]] = {}
+        self._loader = RowLoader(options, bar, "restore")
+
+    def read(self) -> None:
+        """Reads all members of the archive, passing rows to the writers as they arrive."""
+        try:
+            if self._options.file is not None and not self._begins_with_contents():
+                self._read_infos()
+            for path, member in self._members():
+                if path.kind == "contents":
+                    self._read_contents(parse_contents(member.read_all(MAX_MANIFEST_BYTES)))
+                elif path.kind == "manifest":
+                    self._manifest = parse_manifest(member.read_all(MAX_MANIFEST_BYTES))
+                elif path.kind == "info":
+                    self._read_info(path, member)
+                else:
+                    self._read_data(path, member)
+            self._load_spooled_tables()
+            self._plan()
+            self._check_selection()
+            self._loader.finish()
+        except BaseException as error:
+            self._loader.stop(keep=self._options.keep_partial and isinstance(error, UnfitArchive))
+            raise
+
+    def finish(self) -> RestoreSummary:
+        """Verifies the rows, then restores indexes, write hooks and users."""
+        self._verify_checksums()
+        plans = list(self._plans.values())
+        check_counts(self._session, list(self._tables.values()))
+        self._created.all_rows_loaded = True
+        summary = RestoreSummary(
+            rows=sum(table.rows_written for table in self._tables.values()),
+            tables=len(plans),
+            is_verified=self._manifest is not None,
+        )
+        if self._options.with_indexes:
+            summary.indexes = restore_indexes(self._session, plans, self._version, self._warn, self._bar)
+        summary.hooks = len(restore_hooks(self._session, plans, self._version, self._warn))
+        manifest = self._manifest
+        if manifest is not None and self._options.with_users and self._options.selection.is_everything:
+            summary.users = restore_accounts(
+                self._session, manifest, self._options.renames, self._options.force, self._notify, self._warn
+            )
+        return summary
+
+    # --- reading the archive ------------------------------------------------------------------------
+
+    @contextmanager
+    def _stream(self, bar: ProgressBar | None) -> Iterator[IO[bytes]]:
+        if self._options.file is None:
+            yield open_decompressed(sys.stdin.buffer, "Standard input")
+            return
+        try:
+            with self._options.file.open("rb") as raw:
+                counted = raw if bar is None else CountingReader(raw, lambda size: bar.add(parts=size))
+                yield open_decompressed(cast(IO[bytes], counted), str(self._options.file))
+        except OSError as error:
+            raise ToolFailed(f"Cannot read {self._options.file}: {error.strerror or error}.") from error
+
+    def _members(self, bar: bool = True) -> Iterator[tuple[ArchivePath, TarMember]]:
+        """Yields the known members of the selected tables. Raises UnfitArchive for a second top-level directory."""
+        seen: set[tuple[str, TableName | None]] = set()
+        top = other = None
+        with self._stream(self._bar if bar else None) as stream:
+            for member in TarReader(stream):
+                path = parse_member_path(member.name)
+                if path is None:
+                    other = other or member.name
+                    continue
+                top = top or path.top
+                if path.top != top:
+                    raise UnfitArchive(
+                        f"Error: Archive file has an unexpected directory structure ({path.top} vs {top})"
+                    )
+                kind = path.kind if path.kind in ("info", "contents", "manifest") else "data"
+                if (kind, path.table) in seen:
+                    raise UnfitArchive(f"The archive has {member.name} twice.")
+                if len(seen) > 2 * MAX_TABLES:
+                    raise UnfitArchive(f"The archive has more than {MAX_TABLES} tables.")
+                seen.add((kind, path.table))
+                if path.table is None or self._options.selection.holds(path.table.database, path.table.table or ""):
+                    yield path, member
+        if top is None:
+            raise UnfitArchive(
+                "Error: Archive file had no files" + (f" of tables, but {other!r}." if other else "."),
+                "If it holds another archive, unpack it and restore that one." if other else "",
+            )
+
+    def _begins_with_contents(self) -> bool:
+        first = next(self._members(bar=False), None)  # None if the selection matches none of its tables
+        return first is not None and first[0].kind == "contents"
+
+    def _read_infos(self) -> None:
+        """The first pass over a file whose .info members may follow their rows."""
+        for path, member in self._members(bar=False):
+            if path.kind == "info" and path.table is not None:
+                self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
+        self._check_selection()
+        self._plan()
+
+    def _read_contents(self, contents: DumpContents) -> None:
+        self._contents = contents
+        holds = self._options.selection.holds
+        selected = [count for name, count in contents.rows.items() if "." in name and holds(*name.split(".", 1))]
+        self._bar.measure_by_rows(sum(selected))
+
+    def _read_info(self, path: ArchivePath, member: TarMember) -> None:
+        assert path.table is not None
+        if path.table in self._infos:
+            return  # already read in the first pass
+        self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
+
+    def _read_data(self, path: ArchivePath, member: TarMember) -> None:
+        assert path.table is not None
+        if path.table not in self._infos:
+            if self._contents is not None or self._options.file is not None:
+                raise UnfitArchive(f"The archive has rows of {path.table}, but no {path.table}.info.")
+            self._spooled_tables[path.table] = (path, _spool(member, self._options.temp_dir))
+            return
+        self._plan()
+        self._load(path, member.read)
+
+    def _load_spooled_tables(self) -> None:
+        for name, (path, spool) in self._spooled_tables.items():
+            if name not in self._infos:
+                raise UnfitArchive(f"The archive has rows of {name}, but no {name}.info.")
+            self._plan()
+            self._load(path, zstandard.ZstdDecompressor().stream_reader(spool).read)
+            spool.close()
+
+    def _load(self, path: ArchivePath, read: Callable[[int], bytes]) -> None:
+        """Passes one table's rows to the writers."""
+        name = path.table
+        assert name is not None
+        table = self._tables[name]
+        digest = hashlib.sha256()
+        size = 0
+
+        def counted(limit: int) -> bytes:
+            nonlocal size
+            chunk = read(limit)
+            digest.update(chunk)
+            size += len(chunk)
+            return chunk
+
+        file = f"{name}{path.kind}"
+        text = TextDecoder(counted, file, suggest_encoding=False)
+        batches = (
+            csv_rows(text.read, file)
+            if path.kind == ".csv"
+            else json_rows(text.read, file, self._options.row_bytes_max)
+        )
+        for batch in batches:
+            self._loader.put(table, batch)
+        self._checksums[name] = TableChecksum(table.rows_read, size, digest.hexdigest())
+
+    # --- creating and checking tables
+
+    def _plan(self) -> None:
+        """Validates and creates the tables whose .info has been read and that have not been prepared yet."""
+        new = [
+            TableLoadPlan(name, self._options.renames.table(name), info)
+            for name, info in sorted(self._infos.items())
+            if name not in self._plans
+        ]
+        if not new:
+            return
+        if self._contents is not None:
+            self._check_selection()
+        self._options.renames.check_distinct(self._infos)
+        for plan in new:
+            if self._options.with_indexes:
+                plan.info.check(plan.source)
+        self._plans.update((plan.source, plan) for plan in new)
+        self._tables |= prepare_tables(
+            self._session, new, self._version, self._created, force=self._options.force, create=self._options.create
+        )
+
+    def _check_selection(self) -> None:
+        """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""
+        for wanted in self._options.selection.wanted:
+            if not any(wanted in (name, TableName(name.database)) for name in self._infos):
+                known = {str(name if wanted.table else name.database) for name in self._infos}
+                raise ToolFailed(f"The archive does not have {wanted}.", did_you_mean(str(wanted), known))
+        self._options.renames.check_all_match(self._infos)
+
+    def _verify_checksums(self) -> None:
+        """Raises UnfitArchive if the archive is incomplete or does not match its manifest."""
+        for name in self._plans.keys() - self._checksums.keys():
+            raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is not whole.")
+        if self._contents is not None and self._manifest is None:
+            raise UnfitArchive("The archive has no manifest at its end: it is not whole.")
+        if self._manifest is None:
+            return
+        for text, expected in self._manifest.tables.items():
+            name = TableName(*text.split(".", 1))
+            if not self._options.selection.holds(name.database, name.table or ""):
+                continue
+            if self._checksums.get(name) != expected:
+                raise UnfitArchive(f"The rows of {name} are not those that were dumped: {self._checksums.get(name)}.")
+
+
+def _spool(member: TarMember, temp_dir: str | None) -> IO[bytes]:
+    """Buffers a member's data, compressed, in memory or an unnamed file."""
+    spool: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_BYTES, dir=temp_dir)  # noqa: SIM115 (closed when it is read)
+    compress = zstandard.ZstdCompressor(level=1).compressobj()
+    while chunk := member.read(_READ_BYTES):
+        spool.write(compress.compress(chunk))
+    spool.write(compress.flush())
+    spool.seek(0)
+    return spool

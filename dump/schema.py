@@ -1,0 +1,203 @@
+"""Creates the databases, tables, indexes and write hooks that an archive describes.
+
+Indexes are created after the rows, because building them once is cheaper. So are hooks, which must not alter restored
+rows. Anything that would stop a restore is checked before the first object is created.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from rewinddb.dump.archive_format import TableInfo
+from rewinddb.dump.cleanup import CreatedObjects
+from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.dump.loader import LoadedTable
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
+from rewinddb.dump.stored_functions import is_same_index
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+
+_SETTINGS = ("durability", "write_acks")
+_MIN_POLL_S, _MAX_POLL_S = 0.01, 0.5
+
+
+@dataclass(frozen=True)
+class TableLoadPlan:
+    """A table to load, with its source and target names. `has_keys` says whether every row has a primary key."""
+
+    source: TableName
+    target: TableName
+    info: TableInfo
+    has_keys: bool = True
+
+
+def prepare_tables(
+    session: DriverSession,
+    plans: Sequence[TableLoadPlan],
+    version: ServerVersion,
+    made: CreatedObjects,
+    *,
+    force: bool,
+    create: dict[str, Any],
+) -> dict[TableName, LoadedTable]:
+    """Creates missing databases and tables, records them in `made`, and returns the tables by source name.
+
+    Raises ToolFailed before creating anything if a table exists and `force` is not set, or if it has another primary
+    key. `version` is the server's; `create` holds table options such as shards and replicas.
+    """
+    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key"))
+    existing = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
+    present = [plan for plan in plans if plan.target in existing]
+    if present and not force:
+        raise ToolFailed(_tables_exist_message(present))
+    for plan in plans:
+        key = existing.get(plan.target)
+        wanted = plan.info.primary_key or create.get("primary_key")
+        if key is not None and wanted not in (None, key):
+            raise ToolFailed(
+                f"Table '{plan.target}' already exists with a different primary key: {key} (expected: {wanted})"
+            )
+    databases = sorted({plan.target.database for plan in plans})
+    missing = r.expr(databases).set_difference(r.db_list())
+    answer = session.run(f"ensure dbs: {', '.join(databases)}", missing.for_each(lambda name: r.db_create(name)))
+    made.record_databases(answer)
+    tables = {}
+    for plan in plans:
+        tables[plan.source] = table = _prepare_table(session, plan, version, existing, made, create)
+        made.filled.append(table)
+    return tables
+
+
+def _tables_exist_message(plans: list[TableLoadPlan]) -> str:
+    names = sorted(str(plan.target) for plan in plans)
+    doubled = (
+        ""
+        if all(plan.has_keys for plan in plans)
+        else ".\nRows without a primary key that are there already would be there twice"
+    )
+    if len(names) == 1:
+        return f"Table '{names[0]}' already exists, run with --force to import into the existing table{doubled}"
+    listed = "\n  ".join(names)
+    return (
+        f"The following tables already exist, run with --force to import into the existing tables:\n  {listed}{doubled}"
+    )
+
+
+def _prepare_table(
+    session: DriverSession,
+    plan: TableLoadPlan,
+    version: ServerVersion,
+    existing: dict[TableName, str],
+    made: CreatedObjects,
+    create: dict[str, Any],
+) -> LoadedTable:
+    database = r.db(plan.target.database)
+    table = database.table(plan.target.table)
+    if plan.target in existing:
+        hook = None
+        if has_write_hooks(version):
+            hook = session.run(f"write hook of {plan.target}", table.get_write_hook(), **RAW_FORMATS)
+        return LoadedTable(plan.target, existing[plan.target], is_new=False, has_hook=hook is not None)
+    options = {**create, "primary_key": plan.info.primary_key or create.get("primary_key", "id")}
+    wanted = r.expr([plan.target.table]).set_difference(database.table_list())
+    make = wanted.for_each(lambda name: database.table_create(name, **options))
+    made.record_table(plan.target, session.run(f"create table: {plan.target}", make))
+    session.run(f"wait for {plan.target}", table.wait(timeout=30))
+    settings = {key: plan.info.settings[key] for key in _SETTINGS if key in plan.info.settings}
+    if settings and settings != {"durability": "hard", "write_acks": "majority"}:
+        session.run(f"settings of {plan.target}", table.config().update(settings))
+    return LoadedTable(plan.target, options["primary_key"], is_new=True)
+
+
+def restore_indexes(
+    session: DriverSession,
+    plans: Sequence[TableLoadPlan],
+    version: ServerVersion,
+    warn: Callable[[str], None],
+    bar: ProgressBar | None = None,
+) -> int:
+    """Creates the indexes, waits for them and returns their number. A rejected index causes a warning."""
+    made: dict[TableName, list[str]] = {}
+    for plan in plans:
+        table = r.db(plan.target.database).table(plan.target.table)
+        present = {}
+        if plan.info.indexes:
+            status = session.run(f"indexes of {plan.target}", table.index_status(), **RAW_FORMATS)
+            present = {index["index"]: index["function"] for index in status}
+        for index in plan.info.indexes:
+            where = f"{plan.target}:{index.name}"
+            if index.function is None:
+                warn(f"The index {where} was not restored: {index.problem()}.")
+                continue
+            try:
+                there = present.get(index.name)
+                if there is None or not is_same_index(there, index.function):
+                    if there is not None:
+                        session.run(f"drop index: {where}", table.index_drop(index.name))
+                    create_index(session, f"create index: {where}", table, index.name, index.function, version)
+                made.setdefault(plan.target, []).append(index.name)
+            except ToolFailed as error:
+                warn(f"The index {where} was not restored: {error}")
+    _wait_for_indexes(session, made, bar)
+    return sum(map(len, made.values()))
+
+
+def _wait_for_indexes(session: DriverSession, made: dict[TableName, list[str]], bar: ProgressBar | None) -> None:
+    """Waits by polling, so that progress can be shown."""
+    total = sum(map(len, made.values()))
+    if bar is not None and total:
+        bar.start_phase("indexes", 100 * total)
+    for name, indexes in made.items():
+        table = r.db(name.database).table(name.table)
+        shown = 0
+        wait_s = _MIN_POLL_S
+        while True:
+            status = session.run(f"progress of indexes of {name}", table.index_status(r.args(indexes)))
+            progress = int(sum(100 if index["ready"] else 100 * index.get("progress", 0) for index in status))
+            if bar is not None and progress > shown:
+                bar.add(parts=progress - shown)
+                shown = progress
+            if all(index["ready"] for index in status):
+                break
+            time.sleep(wait_s)
+            wait_s = min(2 * wait_s, _MAX_POLL_S)
+
+
+def restore_hooks(
+    session: DriverSession, plans: Sequence[TableLoadPlan], version: ServerVersion, warn: Callable[[str], None]
+) -> list[TableName]:
+    """Sets the write hooks and returns the tables for which that succeeded."""
+    done = []
+    for plan in plans:
+        if plan.info.hook is None:
+            continue
+        if not has_write_hooks(version):
+            warn(f"The write hook of {plan.target} was not restored: this server has none before RethinkDB 2.4.")
+            continue
+        table = r.db(plan.target.database).table(plan.target.table)
+        try:
+            session.run(f"write hook of {plan.target}", table.set_write_hook(r.expr(plan.info.hook)))
+            done.append(plan.target)
+        except ToolFailed as error:
+            warn(f"The write hook of {plan.target} was not restored: {error}")
+    return done
+
+
+def check_counts(session: DriverSession, tables: Sequence[LoadedTable]) -> None:
+    """Syncs the tables. Raises ToolFailed unless each new table has exactly the rows that were written."""
+    for table in tables:
+        base = r.db(table.name.database).table(table.name.table)
+        session.run(f"sync {table.name}", base.sync())
+        if table.rows_written != table.rows_read:
+            raise ToolFailed(f"{table.rows_read} rows were read for {table.name}, {table.rows_written} written.")
+        if table.is_new:
+            count = session.run(f"count {table.name}", base.count())
+            if count != table.rows_written:
+                raise ToolFailed(
+                    f"{table.name} holds {count} rows, but {table.rows_written} were written to it.",
+                    "Rows have the same primary key. Without --force one is named." if table.rows_replaced else "",
+                )

@@ -1,0 +1,276 @@
+"""Reads tables, their metadata, rows and users from a server, for dumps and exports.
+
+If the server has views, all tables are read from one snapshot: inserting a row into the system table `views` takes a
+snapshot, the run option `view` reads from it, and deleting the row releases it. RethinkDB has no such table, so its
+tables are read at different times, and one that disappears meanwhile is an error.
+"""
+
+from __future__ import annotations
+
+import queue
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import orjson
+from rethinkdb.errors import ReqlError, ReqlOpFailedError
+
+from rewinddb.dump.driver_client import (
+    CONNECTION_ERRORS,
+    MAX_ATTEMPTS,
+    RAW_FORMATS,
+    ConnectionParams,
+    DriverSession,
+    r,
+    read_rows,
+    server_version,
+)
+from rewinddb.dump.server_versions import has_write_hooks
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
+
+_QUEUED_BATCHES = 16
+
+
+@dataclass
+class SourceTable:
+    """A table to read.
+
+    `info`, `indexes` and `hook` are the server's results; `settings` holds durability and the like.
+    """
+
+    name: TableName
+    id: str
+    primary_key: str
+    info: dict[str, Any]
+    indexes: list[dict[str, Any]]
+    hook: dict[str, Any] | None
+    settings: dict[str, Any]
+
+    @property
+    def rows_estimate(self) -> int:
+        return int(sum(self.info.get("doc_count_estimates") or [0]))
+
+
+@dataclass
+class DumpSource:
+    """The server being read. `view` is the snapshot's ID or None, `log_index` its log index or 0 if unknown."""
+
+    target: ConnectionParams
+    version: str
+    session: DriverSession
+    view: str | None
+    options: dict[str, Any]
+    log_index: int = 0
+    tables: list[SourceTable] = field(default_factory=list)
+
+    def close(self) -> None:
+        """Releases the view."""
+        if self.view is not None:
+            view, self.view = self.view, None
+            last = DriverSession(
+                self.target, {name: mode for name, mode in self.options.items() if name == "read_mode"}
+            )
+            with suppress(ToolFailed):  # the server releases an idle view by itself
+                last.run("let the view go", r.db(SYSTEM_DATABASE).table("views").get(view).delete())
+            last.close()
+        self.session.close()
+
+
+@contextmanager
+def open_source(
+    target: ConnectionParams, selection: Selection, notify: Callable[[str], None], outdated: bool = False
+) -> Iterator[DumpSource]:
+    """Opens the selected tables of a server, in a view if it has views. `notify` receives notices.
+
+    `outdated` reads that server's local data, which also works without a quorum.
+    """
+    with closing(DriverSession(target)) as session:
+        version_text, version = server_version(session)
+    options = {"read_mode": "outdated"} if outdated else {}
+    view, log_index = _create_view(target, options)
+    if view is None:
+        notify("NOTE: this server has no views: the tables are not at one point in time.")
+    else:
+        options["view"] = view
+    source = DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)
+    try:
+        _read_table_metadata(source, selection, version)
+        yield source
+    finally:
+        source.close()
+
+
+def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str | None, int]:
+    """Creates a view and returns (ID, log index), or (None, 0) if the server has no views."""
+    views = r.db(SYSTEM_DATABASE).table("views")
+    connection = target.connect()
+    try:
+        answer = views.insert({}).run(connection, **options)
+        if answer["errors"]:
+            raise ToolFailed(f"The server gave no view: {answer['first_error']}")
+        view = answer["generated_keys"][0]
+        row = views.get(view).run(connection, **options) or {}
+        return view, int(row.get("log_index", 0))
+    except ReqlError as error:
+        if isinstance(error, ReqlOpFailedError) and "does not exist" in error.message:
+            return None, 0
+        hint = "" if options else "--read-outdated reads what this one server has, whoever leads."
+        hint = hint if "No server leads" in error.message else ""
+        raise ToolFailed(f"The server gave no view: {error.message}", hint) from error
+    finally:
+        connection.close(noreply_wait=False)
+
+
+def _read_table_metadata(source: DumpSource, selection: Selection, version: tuple[int, ...]) -> None:
+    """Fills `source.tables` with the metadata of the selected tables."""
+    session = source.session
+    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config"))
+    databases = session.run("list dbs", r.db_list())
+    by_name = {TableName(config["db"], config["name"]): config for config in configs}
+    for name in selection.choose(list(by_name), databases):
+        table = r.db(name.database).table(name.table)
+        info = session.run(f"table info: {name}", table.info())
+        indexes = session.run(f"table index data {name}", table.index_status(), binary_format="raw")
+        hook = None
+        if has_write_hooks(version):
+            hook = session.run(f"table write hook data {name}", table.get_write_hook(), binary_format="raw")
+        config = by_name[name]
+        settings = {key: config[key] for key in ("durability", "write_acks", "data") if key in config}
+        source.tables.append(SourceTable(name, config["id"], info["primary_key"], info, indexes, hook, settings))
+
+
+def check_tables_not_replaced(source: DumpSource) -> None:
+    """Raises ToolFailed if a table was dropped or replaced, which cannot happen within a view."""
+    if source.view is not None:
+        return
+    configs = source.session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "id"))
+    now = {(config["db"], config["name"]): config["id"] for config in configs}
+    for table in source.tables:
+        if now.get(table.name) != table.id:
+            raise ToolFailed(
+                f"The table {table.name} was dropped or replaced while it was read.", "Start again for a whole copy."
+            )
+
+
+class TablePrefetcher:
+    """Prefetches the tables of a source in order, over several connections.
+
+    Memory is bounded by the number of batches queued per table.
+    """
+
+    def __init__(self, source: DumpSource, clients: int) -> None:
+        self._source = source
+        self._streams: list[queue.Queue[list[bytes] | Exception | None]] = [
+            queue.Queue(_QUEUED_BATCHES) for _ in source.tables
+        ]
+        self._pending_indexes = iter(range(len(source.tables)))
+        self._lock = threading.Lock()
+        self._stopped = threading.Event()
+        count = max(1, min(clients, len(source.tables)))
+        self._threads = [threading.Thread(target=self._work, name="read tables", daemon=True) for _ in range(count)]
+        for thread in self._threads:
+            thread.start()
+
+    def rows(self, index: int) -> Iterator[list[bytes]]:
+        """Yields the batches of the table at `index`. Re-raises its reader's error."""
+        stream = self._streams[index]
+        while True:
+            item = stream.get()
+            if item is None:
+                return
+            if isinstance(item, Exception):
+                raise item
+            yield item
+
+    def stop(self) -> None:
+        """Stops the threads and discards unread rows."""
+        self._stopped.set()
+        for thread in self._threads:
+            thread.join(timeout=5)
+
+    def _work(self) -> None:
+        session = DriverSession(self._source.target, self._source.options)
+        try:
+            while (index := self._next()) is not None:
+                self._read(session, index)
+        finally:
+            session.close()
+
+    def _next(self) -> int | None:
+        with self._lock:
+            return None if self._stopped.is_set() else next(self._pending_indexes, None)
+
+    def _read(self, session: DriverSession, index: int) -> None:
+        stream = self._streams[index]
+        try:
+            for batch in table_rows(session, self._source, self._source.tables[index]):
+                if not self._put(stream, batch):
+                    return
+            self._put(stream, None)
+        except ReqlError as error:
+            name = self._source.tables[index].name
+            self._put(stream, ToolFailed(f"Reading {name} failed: {error.message}"))
+        except Exception as error:  # re-raised in the consumer's thread
+            self._put(stream, error)
+
+    def _put(self, stream: queue.Queue[Any], item: Any) -> bool:
+        while not self._stopped.is_set():
+            try:
+                stream.put(item, timeout=0.2)
+                return True
+            except queue.Full:
+                continue
+        return False
+
+
+def table_rows(session: DriverSession, source: DumpSource, table: SourceTable) -> Iterator[list[bytes]]:
+    """Yields all rows of a table in primary key order, in batches.
+
+    With a view, reading resumes after the last row if the connection is lost. Without one that is an error, because the
+    two parts would be from different times.
+    """
+    base = r.db(table.name.database).table(table.name.table)
+    last: bytes | None = None
+    failures = 0
+    while True:
+        selection = base
+        if last is not None:
+            key = orjson.loads(last)[table.primary_key]
+            selection = base.between(key, r.maxval, left_bound="open")
+        try:
+            for batch in read_rows(session.connection, selection.order_by(index=table.primary_key), session.options):
+                last = batch[-1]
+                failures = 0
+                yield batch
+            return
+        except CONNECTION_ERRORS as error:
+            session.close()
+            failures += 1
+            if source.view is None or failures == MAX_ATTEMPTS:
+                raise ToolFailed(f"The connection was lost while {table.name} was read: {error.message}") from error
+
+
+def read_accounts(source: DumpSource) -> tuple[list[dict[str, Any]] | None, list[dict[str, Any]] | None]:
+    """Returns the users, with credentials if available, and permissions. Returns (None, None) if access is denied.
+
+    RewindDB's system table `user_credentials` holds {"id": name, "iterations", "salt", "stored_key", "server_key"}.
+    RethinkDB only says whether a user has a password.
+    """
+    system = r.db(SYSTEM_DATABASE)
+    try:
+        users = source.session.run("list users", system.table("users"))
+        permissions = source.session.run("list permissions", system.table("permissions"))
+    except ToolFailed:
+        return None, None
+    try:
+        rows = source.session.run("list credentials", system.table("user_credentials"), **RAW_FORMATS)
+    except ToolFailed:
+        rows = []
+    credentials = {row["id"]: {key: value for key, value in row.items() if key != "id"} for row in rows}
+    for user in users:
+        if user["id"] in credentials:
+            user["credentials"] = credentials[user["id"]]
+    return users, permissions

@@ -1,0 +1,93 @@
+"""Finds the files to import and infers their formats from their suffixes.
+
+Suffixes are case-insensitive; `orders.csv.gz` is compressed CSV.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from rewinddb.dump.archive_format import MAX_INFO_BYTES, TableInfo, is_macos_metadata, parse_info
+from rewinddb.dump.codec import open_decompressed
+from rewinddb.model.errors import ToolFailed, UnfitArchive
+from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Selection, TableName
+
+_FORMATS = {
+    ".json": "json",
+    ".geojson": "json",
+    ".ndjson": "ndjson",
+    ".jsonl": "ndjson",
+    ".csv": "csv",
+    ".tsv": "tsv",
+    ".tab": "tsv",
+}
+_COMPRESSED_SUFFIXES = (".gz", ".zst", ".bz2", ".xz")
+
+
+@dataclass(frozen=True)
+class TableFile:
+    """A file of rows. `form` is json, ndjson, csv or tsv; `info` is the .info file next to it, if any."""
+
+    path: Path
+    form: str
+    table: TableName
+    info: TableInfo | None
+
+
+def describe_file(path: Path, table: TableName, form: str | None) -> TableFile:
+    """Describes a single file to import. A `form` of None is inferred. Raises ToolFailed or UnfitArchive."""
+    stem, by_name = _stem_and_format(path)
+    if form is None and by_name is None:
+        if ".tar" in path.suffixes or path.suffix.lower() in (".tgz", ".tzst"):
+            raise ToolFailed(f"{path.name} is an archive.", f"Load it with `rewinddb restore {path.name}`.")
+        if path.is_file():
+            with path.open("rb") as raw:
+                open_decompressed(raw, path.name, is_archive=False)  # names a workbook, zip archive and the like
+        raise ToolFailed(
+            f"Unrecognized file format: {path.suffix.lstrip('.') or path.name}.", "Say what it is with --format."
+        )
+    return TableFile(path, form or by_name or "", table, _read_adjacent_info(path.with_name(stem), table))
+
+
+def scan_export_directory(folder: Path, selection: Selection) -> tuple[list[TableFile], list[Path]]:
+    """Returns the selected and the unrecognized files of an export directory, `<folder>/<db>/<table>.<form>`.
+
+    Raises UnfitArchive if a table has two files or an invalid name.
+    """
+    files: dict[TableName, TableFile] = {}
+    others = []
+    for path in sorted(folder.rglob("*")):
+        if not path.is_file() or path.suffix == ".info" or is_macos_metadata(path.relative_to(folder).parts):
+            continue
+        table, form = _stem_and_format(path)
+        if path.parent.parent != folder or form is None:
+            others.append(path)
+            continue
+        database = path.parent.name
+        if not NAME.fullmatch(database) or not NAME.fullmatch(table) or database == SYSTEM_DATABASE:
+            raise UnfitArchive(f"{path} does not name a database and a table.")
+        if not selection.holds(database, table):
+            continue
+        name = TableName(database, table)
+        if name in files:
+            raise UnfitArchive(f"Duplicate db.table found in directory tree: {name}")
+        files[name] = TableFile(path, form, name, _read_adjacent_info(path.with_name(table), name))
+    return list(files.values()), others
+
+
+def _stem_and_format(path: Path) -> tuple[str, str | None]:
+    """Splits a name such as orders.csv or orders.CSV.GZ into `orders` and `csv`."""
+    name = path.name
+    if path.suffix.lower() in _COMPRESSED_SUFFIXES:
+        name = path.stem
+    return Path(name).stem, _FORMATS.get(Path(name).suffix.lower())
+
+
+def _read_adjacent_info(stem: Path, table: TableName) -> TableInfo | None:
+    path = stem.with_name(f"{stem.name}.info")
+    if not path.is_file():
+        return None
+    if path.stat().st_size > MAX_INFO_BYTES:
+        raise UnfitArchive(f"{path} is larger than {MAX_INFO_BYTES} bytes.")
+    return parse_info(path.read_bytes(), table)

@@ -1,0 +1,1 @@
+"""Migration from RethinkDB: replication, proxy mode, cutover, rollback, and restores into a RethinkDB cluster."""

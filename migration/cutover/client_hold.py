@@ -1,0 +1,137 @@
+"""Holds and releases the clients of all members during a cutover or a rollback.
+
+Each member acts when it applies the document of `ownership`. It reports to the leader once none of its clients writes
+any more, and again once all of them run.
+
+No client is held for longer than MOST_S. A member that gives up releases its clients to the side that owns the data.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Any, Final
+
+from rewinddb.migration.replication.ownership import hold_id, is_held, is_owner, ownership
+from rewinddb.migration.upstream.switch import UpstreamSwitch
+from rewinddb.model.catalog import Catalog
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.members import CONFIRMS_RELEASE
+
+log = logging.getLogger("rewinddb.server")
+
+HOLD_REPORT: Final = CONTROL_PREFIX + b"H"  # and the id of the attempt: none of this member's clients writes any more
+HOLDING_CLIENTS: Final = "holding the queries of all clients for a change of owner"
+POLL_S: Final = 0.005
+REPORT_INTERVAL_S: Final = 0.1  # as messages may be lost
+MAX_HOLD_S: Final = 15.0
+STALL_TIMEOUT_S: Final = 2.0  # until a connection is closed on which the source has left a response unfinished
+CONFIRMATIONS: Final = 20
+
+
+class ClientHold:
+    """One per server. front: None for a server that is not in front of another one. `sync` is to be called when the
+    document may have changed."""
+
+    def __init__(
+        self,
+        catalog: Callable[[], Catalog],
+        switch: UpstreamSwitch | None,
+        members: Cluster,
+        call_later: Callable[[float, Callable[[], None]], Any],
+        seconds: Callable[[], float],
+    ) -> None:
+        self._catalog = catalog
+        self._switch = switch
+        self._members = members
+        self._call_later = call_later
+        self._seconds = seconds
+        self._attempt = ""  # for which clients wait
+        self._job_id = ""  # of that attempt
+        self._since_s = 0.0
+        self._reported_s = 0.0
+        self._reports: dict[int, str] = {}  # the attempt for which each member's clients wait
+        members.add_handler(HOLD_REPORT, self._on_report)
+
+    def missing(self, attempt: str) -> list[int]:
+        """On the leader: the members of which it is not known that their clients wait, and none writes any more."""
+        present = [member for member, about in self._members.members.items() if not about.is_removed]
+        return [member for member in present if self._reports.get(member) != attempt]
+
+    def unreleased(self, job_id: str) -> list[str]:
+        """On the leader: the names of the members that have not confirmed that their clients run again."""
+        return [
+            about.name
+            for member, about in self._members.members.items()
+            if not about.is_removed and CONFIRMS_RELEASE in about.features
+            if self._reports.get(member) != _release_id(job_id)
+        ]
+
+    def sync(self) -> None:
+        """Does what the document says."""
+        document = ownership(self._catalog())
+        if not is_held(document):
+            job_id, self._attempt, self._job_id = self._job_id, "", ""
+            self._release()
+            if job_id:
+                self._confirm_release(job_id, self._seconds(), CONFIRMATIONS)
+            return
+        assert document is not None
+        attempt = hold_id(document)
+        if attempt != self._attempt:
+            if document["attempt"] != self._job_id:
+                self._job_id, self._since_s = document["attempt"], self._seconds()
+            self._attempt, self._reported_s = attempt, 0.0
+            if self._switch is not None and not self._switch.is_held:
+                log.info(HOLDING_CLIENTS)
+                self._switch.hold()
+            self._poll_writes(attempt)
+
+    def _release(self) -> None:
+        switch, is_local = self._switch, is_owner(ownership(self._catalog()))
+        if switch is not None and (switch.is_held or switch.is_local is not is_local):
+            switch.release(is_local)
+
+    def _poll_writes(self, attempt: str) -> None:
+        """Until clients may go on, looks whether any still writes, and tells the leader if none does."""
+        if attempt != self._attempt:
+            return
+        now_s = self._seconds()
+        if now_s - self._since_s > MAX_HOLD_S:
+            log.warning("a cut-over took too long: the clients of this server go on")
+            self._release()
+            return
+        has_writes = self._switch is not None and self._switch.has_writes
+        if not has_writes and now_s - self._reported_s >= REPORT_INTERVAL_S:
+            self._reported_s = now_s
+            self._report(attempt)
+        self._call_later(POLL_S if has_writes else REPORT_INTERVAL_S, lambda: self._poll_writes(attempt))
+
+    def _confirm_release(self, job_id: str, since_s: float, times: int) -> None:
+        """Reports that all clients run again, several times since messages may be lost."""
+        if self._attempt or not times:
+            return
+        stalled = [] if self._switch is None else self._switch.stalled()
+        if stalled and self._seconds() - since_s < STALL_TIMEOUT_S:
+            self._call_later(POLL_S, lambda: self._confirm_release(job_id, since_s, times))
+            return
+        for connection in stalled:
+            log.warning("closing a client connection on which the source has not finished a response")
+            connection.abort()
+        self._report(_release_id(job_id))
+        self._call_later(REPORT_INTERVAL_S, lambda: self._confirm_release(job_id, since_s, times - 1))
+
+    def _report(self, attempt: str) -> None:
+        leader = self._members.leader_id
+        if leader == self._members.member_id:
+            self._reports[leader] = attempt
+        elif leader is not None:
+            self._members.send(leader, HOLD_REPORT + attempt.encode())
+
+    def _on_report(self, member: int, message: bytes) -> None:
+        self._reports[member] = message.removeprefix(HOLD_REPORT).decode()
+
+
+def _release_id(job_id: str) -> str:
+    return f"{job_id} released"

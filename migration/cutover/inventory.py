@@ -1,0 +1,74 @@
+"""This cluster's side of the comparison before a cutover or a rollback."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Protocol
+
+from rewinddb.dump.stored_functions import hook_blob, index_blob
+from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
+from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
+from rewinddb.model.catalog import Catalog
+from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.server.system_tables.table import system_table_uuid
+
+SHARED_SYSTEM_NAMES: Final = {
+    SYSTEM_DB_UUID: SYSTEM_DB,
+    **{system_table_uuid(name): f"{SYSTEM_DB}.{name}" for name in sorted(RETHINKDB_SYSTEM_TABLES)},
+}
+"""By UUID: the system database, and those of its tables that RethinkDB has too."""
+
+Row = dict[str, Any]
+
+
+class LocalData(Protocol):
+    @property
+    def catalog(self) -> Catalog: ...
+    def count(self, table_id: int) -> int: ...
+    def index_ready(self, index_id: int) -> bool: ...
+
+
+def local_inventory(
+    data: LocalData, source_ids: Mapping[int, str], users: Mapping[str, Row], replicas: int
+) -> Inventory:
+    """source_ids: the tables' IDs at the source, by their numbers here. users: their documents. replicas: the number of
+    servers, each of which has every table."""
+    catalog = data.catalog
+    names = scope_names(catalog)
+    tables = {
+        names[table.uuid]: TableEntry(
+            id=source_ids.get(table.table_id, ""),
+            primary_key=table.primary_key,
+            durability=table.options.get("durability", "hard"),
+            write_acks=table.options.get("write_acks", "majority"),
+            indexes={
+                name: IndexEntry(index_blob(index.definition), data.index_ready(index.index_id))
+                for name, index in table.indexes.items()
+            },
+            write_hook=None if table.write_hook is None else hook_blob(table.write_hook),
+            replicas=replicas,
+            rows=data.count(table.table_id),
+        )
+        for table in catalog.tables.values()
+    }
+    return Inventory(
+        databases={name: database.uuid for name, database in catalog.databases.items()},
+        tables=tables,
+        users={name: UserEntry(bool(user.get("has_password")), _grants(user, names)) for name, user in users.items()},
+    )
+
+
+def scope_names(catalog: Catalog) -> dict[str, str]:
+    """ "db" or "db.table" by UUID."""
+    names = dict(SHARED_SYSTEM_NAMES)
+    for database in catalog.databases.values():
+        names[database.uuid] = database.name
+        names |= {table.uuid: f"{database.name}.{name}" for name, table in database.tables.items()}
+    return names
+
+
+def _grants(user: Row, names: Mapping[str, str]) -> Grants:
+    permissions = user.get("permissions", {})
+    scoped = {**permissions.get("databases", {}), **permissions.get("tables", {})}
+    grants = {EVERYTHING: permissions.get("global"), **{names[key]: scoped[key] for key in scoped if key in names}}
+    return {scope: granted for scope, granted in grants.items() if granted}

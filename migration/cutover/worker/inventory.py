@@ -1,0 +1,76 @@
+"""What one side of a cutover contains, in a form that can be compared with the other side."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec import Struct
+
+from rewinddb.model.selection import SYSTEM_DATABASE
+
+EVERYTHING: Final = ""  # the scope of a global grant
+_DELETED_DATABASE: Final = "__deleted_database__"
+
+Row = dict[str, Any]
+Grants = dict[str, dict[str, bool]]
+"""A user's permissions by scope: EVERYTHING, "db" or "db.table"."""
+
+
+class IndexEntry(Struct):
+    """function: in base64, as `index_status` returns it."""
+
+    function: str
+    is_ready: bool
+
+
+class TableEntry(Struct):
+    """id: at the source; empty for a table that is not replicated. write_hook: in base64. rows: None if not counted.
+    replicas: of the shard that has the fewest. error: why the other fields are unknown."""
+
+    id: str
+    primary_key: str = ""
+    durability: str = "hard"
+    write_acks: str = "majority"
+    indexes: dict[str, IndexEntry] = {}
+    write_hook: str | None = None
+    is_fenced: bool = False
+    shards: int = 1
+    replicas: int = 1
+    are_replicas_ready: bool = True
+    rows: int | None = None
+    error: str = ""
+
+
+class UserEntry(Struct):
+    """is_password_shared: whether the other side accepts the same password, as far as this side knows."""
+
+    has_password: bool
+    grants: Grants = {}
+    is_password_shared: bool = True
+
+
+class Inventory(Struct):
+    """databases: IDs by name. tables: by "db.table". servers: their IDs."""
+
+    databases: dict[str, str] = {}
+    tables: dict[str, TableEntry] = {}
+    users: dict[str, UserEntry] = {}
+    servers: list[str] = []
+
+
+def is_granted(grants: Grants, permission: str, scope: str) -> bool:
+    """The narrowest scope that mentions a permission decides. The system database inherits nothing."""
+    database = scope.partition(".")[0]
+    scopes = (scope, database) if database == SYSTEM_DATABASE else (scope, database, EVERYTHING)
+    return next((grants[one][permission] for one in scopes if permission in grants.get(one, ())), False)
+
+
+def grants_by_user(rows: Iterable[Row]) -> dict[str, Grants]:
+    """Groups rows of `rethinkdb.permissions`."""
+    found: dict[str, Grants] = {}
+    for row in rows:
+        if row.get("database") != _DELETED_DATABASE:
+            scope = ".".join(row[part] for part in ("database", "table") if part in row)
+            found.setdefault(row["user"], {})[scope] = row["permissions"]
+    return found

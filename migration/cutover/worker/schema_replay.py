@@ -1,0 +1,436 @@
+"""Applies the log's schema changes to the source.
+
+Objects are identified by their IDs at the source. Every change is idempotent, because the last one is repeated after a
+crash. A change that cannot be applied raises ToolFailed and is retried by the next process. It is skipped only if its
+table or index has been dropped here since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from copy import deepcopy
+from typing import Any, Final, NamedTuple
+
+from rewinddb.dump.driver_client import CONNECTION_ERRORS, DriverSession, r
+from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
+from rewinddb.dump.stored_functions import binary_datum, hook_blob, index_blob, is_same_index
+from rewinddb.migration.cutover.worker.fence import fence_hook, is_fenced
+from rewinddb.migration.cutover.worker.identity import SourceUnavailable
+from rewinddb.migration.cutover.worker.inventory import grants_by_user, is_granted
+from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, usual_layout, with_shards
+from rewinddb.migration.cutover.worker.local_catalog import LocalCatalog
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.scratch_databases import SCRATCH_NAME
+from rewinddb.model.selection import SYSTEM_DATABASE
+
+SETTINGS: Final = ("durability", "write_acks")
+STATE_FIELDS: Final = (
+    "databases",
+    "tables",
+    "indexes",
+    "hooks",
+    "shapes",
+    "layouts",
+    "passwords",
+    "unfenced",
+    "servers",
+)
+MAX_LAYOUTS: Final = 200  # of dropped tables; the oldest are forgotten
+READY_TIMEOUT_S: Final = 30
+
+Row = dict[str, Any]
+
+
+class SourceTable(NamedTuple):
+    """A table at the source. config: its row of `table_config`, which has only names if it is unavailable."""
+
+    database: str
+    name: str
+    config: Row
+
+    @property
+    def term(self) -> Any:
+        return r.db(self.database).table(self.name)
+
+    @property
+    def label(self) -> str:
+        return f"{self.database}.{self.name}"
+
+
+class SchemaReplay:
+    """document: the state that the log keeps (`server.cut_over.stream`):
+
+    databases  IDs at the source by UUID here       tables     IDs at the source by number here
+    indexes    names by number here                 hooks      what replaces each table's fence, by ID at the source
+    shapes     [shards, replicas] by ID there       layouts    of dropped tables, by "db.table"
+    passwords  see `replay_users`                   unfenced   names of tables that lost their fence, by ID there
+    servers    the source's server IDs, as keys
+
+    version: the source's. where: for the error of a fence. checkpoint: returns once the log has the state.
+    """
+
+    def __init__(
+        self,
+        document: Mapping[str, Any],
+        session: DriverSession,
+        version: ServerVersion,
+        where: str,
+        local: LocalCatalog,
+        checkpoint: Callable[[], None],
+    ) -> None:
+        self.state: Row = {name: deepcopy(document.get(name, {})) for name in STATE_FIELDS}
+        self.is_changed = False  # since the state was last sent to the server
+        self.local = local
+        self._session = session
+        self._version = version
+        self._where = where
+        self._checkpoint = checkpoint
+        self._places: dict[str, SourceTable] = {}
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Reads the source's tables again."""
+        rows = self._session.run("list tables", _system("table_config"))
+        self._places = {row["id"]: SourceTable(row["db"], row["name"], row) for row in rows}
+
+    def place(self, table_id: int) -> SourceTable | None:
+        """A table at the source; None if it is not replicated. Raises ToolFailed if the source does not list it."""
+        key = self.state["tables"].get(str(table_id))
+        if key is None or (key not in self._places and self.local.is_dropped(table_id)):
+            return None
+        if key not in self._places:
+            raise ToolFailed(
+                f"The source does not list the table with the ID {key}.",
+                "Start the servers that have it. If it is lost there, restore the table in place here.",
+            )
+        return self._places[key]
+
+    def apply(self, effect: Effect) -> None:
+        """Raises ToolFailed."""
+        try:
+            _CHANGES[effect[0]](self, *effect[1:])
+        except ToolFailed as error:
+            if not self._is_obsolete(effect) or is_unreachable(error):
+                raise
+        self.is_changed = True
+        self.refresh()
+
+    def _is_obsolete(self, effect: Effect) -> bool:
+        """Whether no later change depends on this one, because its object has been dropped."""
+        if effect[0] in (Kind.CREATE_INDEX, Kind.RENAME_INDEX) and self.local.is_dropped(effect[2]):
+            return True
+        is_within_table = effect[0] in (Kind.CREATE_TABLE, Kind.CREATE_INDEX, Kind.RENAME_INDEX, Kind.DROP_INDEX)
+        return is_within_table and self.local.is_dropped(effect[1])
+
+    def audit(self) -> str:
+        """Sets fences again that were dropped, as RethinkDB's `reconfigure` does; what is wrong with the source's
+        tables, or "". Raises ToolFailed if the source cannot be reached."""
+        self.refresh()
+        troubles = []
+        for number in self.state["tables"]:
+            try:
+                place = self.place(int(number))
+                if place is not None:
+                    self._audit_table(place)
+            except ToolFailed as error:
+                if is_unreachable(error):
+                    raise
+                troubles.append(str(error))
+        return " ".join(troubles[:3])
+
+    def _audit_table(self, place: SourceTable) -> None:
+        if place.config.get("error"):
+            raise ToolFailed(f"{place.label} is unavailable at the source.")
+        if has_write_hooks(self._version) and not is_fenced(place.config):
+            self.state["unfenced"][place.config["id"]] = place.label
+            self.is_changed = True
+            self._fence(place)
+
+    def run(self, what: str, query: Any, **options: Any) -> Any:
+        """The result of a query. Raises ToolFailed, also for errors that a write reports in its result."""
+        answer = self._session.run(what, query, **options)
+        if isinstance(answer, dict) and answer.get("errors"):
+            raise ToolFailed(f"{what}: {answer['first_error']}")
+        return answer
+
+    @property
+    def user(self) -> str:
+        """Who this process is at the source."""
+        return self._session.target.user
+
+    def may_write(self, *system_tables: str) -> bool:
+        """Whether that user may write to these system tables."""
+        if self.user == "admin":
+            return True
+        rows = self.run("read permissions", _system("permissions").filter({"user": self.user}))
+        grants = grants_by_user(rows).get(self.user, {})
+        return all(is_granted(grants, "write", f"{SYSTEM_DATABASE}.{table}") for table in system_tables)
+
+    # -- databases
+
+    def _create_database(self, uuid: str, name: str) -> None:
+        if uuid not in self.state["databases"]:
+            self.state["databases"][uuid] = self._ensure_database(name)
+
+    def _ensure_database(self, name: str) -> str:
+        present = _system("db_config").filter({"name": name})["id"].nth(0).default(None)
+        create = r.db_create(name)["config_changes"][0]["new_val"]["id"]
+        return str(self.run(f"find database {name}", present) or self.run(f"create database {name}", create))
+
+    def _drop_database(self, uuid: str) -> None:
+        key = self.state["databases"].get(uuid)
+        name = None if key is None else self._database_name(key)
+        if name is not None:
+            self.run(f"drop database {name}", r.db_drop(name))
+        self.state["databases"].pop(uuid, None)
+
+    def _rename_database(self, uuid: str, name: str) -> None:
+        key = self.state["databases"].get(uuid)
+        if key is None:
+            self.local.databases[uuid] = name
+        elif self.may_write("db_config"):
+            self.database(uuid)
+            self.run(f"rename database to {name}", _system("db_config").get(key).update({"name": name}))
+        elif (old := self._database_name(key)) != name:
+            created = self._ensure_database(name)
+            for number in [int(number) for number in self.state["tables"]]:
+                if (place := self._listed(number)) is None or place.database == old:
+                    self._move_by_copy(number, name, None if place is None else place.name)
+                    self.is_changed = True
+                    self._checkpoint()
+            if old is not None:
+                self.run(f"drop database {old}", r.db_drop(old))
+            self.state["databases"][uuid] = created
+
+    def _database_name(self, key: str) -> str | None:
+        name: str | None = self.run("find database", _system("db_config").get(key)["name"].default(None))
+        return name
+
+    def database(self, uuid: str) -> str:
+        """A database's name at the source. One that existed only here at the cutover, such as `test`, is created."""
+        self._create_database(uuid, self.local.databases.get(uuid, f"dropped_{uuid[:8]}"))
+        key = self.state["databases"][uuid]
+        name = self._database_name(key)
+        if name is None:
+            raise ToolFailed(f"The source does not list the database with the ID {key}.")
+        return name
+
+    # -- tables
+
+    def _listed(self, table_id: int) -> SourceTable | None:
+        return self._places.get(self.state["tables"].get(str(table_id), ""))
+
+    def _named(self, database: str, name: str) -> SourceTable | None:
+        return next((place for place in self._places.values() if place[:2] == (database, name)), None)
+
+    def _create_table(self, table_id: int, uuid: str, database: str, name: str, primary_key: str, options: Row) -> None:
+        self.local.tables[uuid] = table_id
+        if str(table_id) in self.state["tables"]:
+            return
+        self.refresh()
+        there = self.database(database)
+        layout = self._former_layout(f"{there}.{name}") or self._usual_layout(there)
+        if layout is not None and options.get("shards", 1) > 1:
+            layout = with_shards(layout, options["shards"])
+        place = self._ensure_table(there, name, {**options, "primary_key": primary_key}, layout)
+        self._register(table_id, place, None)
+        if place.config["write_acks"] != (write_acks := options.get("write_acks", "majority")):
+            self._alter_table(table_id, {"write_acks": write_acks})
+
+    def _ensure_table(self, database: str, name: str, options: Row, layout: Layout | None) -> SourceTable:
+        """Creates a fenced table. One of that name is used if an interrupted attempt can have left it."""
+        label, primary_key = f"{database}.{name}", options["primary_key"]
+        if self._named(database, name) is None:
+            settings = {"primary_key": primary_key, "durability": options.get("durability", "hard")}
+            if layout is not None and self.may_write("table_config"):
+                row = {"db": database, "name": name, "write_acks": options.get("write_acks", "majority"), **settings}
+                create = _system("table_config").insert({**row, "shards": layout})
+            else:
+                shards, replicas = (options.get("shards", 1), 1) if layout is None else shape_of(layout)
+                create = r.db(database).table_create(name, shards=shards, replicas=replicas, **settings)
+            self.run(f"create table {label}", create)
+            self.refresh()
+        place = self._named(database, name)
+        if place is None or place.config.get("error"):
+            raise ToolFailed(f"The new table {label} is not available at the source yet.")
+        self._wait_for(place)
+        is_unused = is_fenced(place.config) or self.run(f"read {label}", place.term.is_empty())
+        is_taken = place.config["id"] in self.state["tables"].values()
+        if is_taken or not is_unused or place.config.get("primary_key") != primary_key:
+            raise ToolFailed(f"The source has another table named {label}.", "Rename or drop it there.")
+        if has_write_hooks(self._version):
+            self._fence(place)
+        return place
+
+    def _register(self, table_id: int, place: SourceTable, hook: str | None) -> None:
+        key = place.config["id"]
+        self.state["tables"][str(table_id)] = key
+        self.state["hooks"][key] = hook
+        self.state["shapes"][key] = list(shape_of(place.config["shards"]))
+
+    def _unregister(self, table_id: int) -> str | None:
+        """Forgets a table; its own write hook."""
+        key = self.state["tables"].pop(str(table_id), None)
+        self.state["shapes"].pop(key, None)
+        hook: str | None = self.state["hooks"].pop(key, None)
+        return hook
+
+    def _fence(self, place: SourceTable) -> None:
+        self.run(f"fence {place.label}", place.term.set_write_hook(fence_hook(self._where)))
+
+    def _wait_for(self, place: SourceTable) -> None:
+        self.run(f"wait for {place.label}", place.term.wait(wait_for="ready_for_writes", timeout=READY_TIMEOUT_S))
+
+    def _former_layout(self, label: str) -> Layout | None:
+        """That of the dropped table of this name, if its servers are still there."""
+        layout: Layout | None = self.state["layouts"].get(label)
+        return layout if layout and fits(layout, self.run("list servers", _system("server_config")["name"])) else None
+
+    def _usual_layout(self, database: str) -> Layout | None:
+        """That of most tables in the database, else in the cluster."""
+        places = [place for place in self._places.values() if "shards" in place.config]
+        neighbours = [place for place in places if place.database == database]
+        layouts = [place.config["shards"] for place in neighbours or places]
+        return usual_layout(layouts or [*filter(None, map(self._former_layout, self.state["layouts"]))])
+
+    def remember_layout(self, table_id: int) -> None:
+        """To be called, and the state kept, before a table is dropped: a restore of it gets the same replicas."""
+        place, layouts = self._listed(table_id), self.state["layouts"]
+        if place is not None and "shards" in place.config:
+            layouts.pop(place.label, None)
+            layouts[place.label] = place.config["shards"]
+            for label in list(layouts)[:-MAX_LAYOUTS]:
+                del layouts[label]
+            self.is_changed = True
+
+    def _drop_table(self, table_id: int) -> None:
+        if (place := self._listed(table_id)) is not None:
+            self.run(f"drop table {place.label}", r.db(place.database).table_drop(place.name))
+        self._unregister(table_id)
+
+    def _alter_table(self, table_id: int, changes: Row) -> None:
+        key = self.state["tables"].get(str(table_id))
+        if key is None:
+            return
+        if not self.may_write("table_config"):  # the comparison reports settings that stay behind
+            if "name" in changes or "database" in changes:
+                database = self.database(changes["database"]) if "database" in changes else None
+                self._move_by_copy(table_id, database, changes.get("name"))
+            return
+        if (place := self.place(table_id)) is None:
+            return
+        update: Row = {name: changes[name] for name in ("name", *SETTINGS) if name in changes}
+        if "database" in changes:
+            update["db"] = self.database(changes["database"])
+        layout = None
+        if "shards" in changes and "shards" in place.config:
+            layout = with_shards(place.config["shards"], changes["shards"])
+        elif "database" in changes and place.database.startswith(SCRATCH_NAME):  # a restore gives it its name
+            layout = self._former_layout(f"{update['db']}.{update.get('name', place.name)}")
+        if layout is not None:
+            update["shards"] = layout
+        if update:
+            self.run(f"change table {place.label}", _system("table_config").get(key).update(update))
+        if layout is not None:
+            self.state["shapes"][key] = list(shape_of(layout))
+            self._wait_for(SourceTable(update.get("db", place.database), update.get("name", place.name), place.config))
+
+    def _move_by_copy(self, table_id: int, database: str | None, name: str | None) -> None:
+        """Renames a table for a user who may not write to `table_config`: copies it within the source, and drops it."""
+        old = self._listed(table_id)
+        if old is None:  # an interrupted attempt may have dropped it already
+            mapped = self.state["tables"].values()
+            copies = [
+                place
+                for key, place in self._places.items()
+                if key not in mapped and is_fenced(place.config)
+                if database in (None, place.database) and name in (None, place.name)
+            ]
+            if len(copies) == 1:
+                self._register(table_id, copies[0], self._unregister(table_id))
+            else:
+                self.place(table_id)
+            return
+        database, name = database or old.database, name or old.name
+        if (database, name) == old[:2]:
+            return
+        if old.config.get("error"):
+            raise ToolFailed(f"{old.label} is unavailable at the source.")
+        layout = self._former_layout(f"{database}.{name}") if old.database.startswith(SCRATCH_NAME) else None
+        new = self._ensure_table(database, name, old.config, layout or old.config["shards"])
+        options = {"ignore_write_hook": True} if has_write_hooks(self._version) else {}
+        self.run(f"copy {old.label}", new.term.insert(old.term, conflict="replace", durability="hard", **options))
+        for index in self.run(f"list indexes of {old.label}", old.term.index_status()):
+            self._ensure_index(new, index["index"], index["function"])
+        self.run(f"drop table {old.label}", r.db(old.database).table_drop(old.name))
+        self._register(table_id, new, self._unregister(table_id))
+        self.refresh()
+
+    def _set_write_hook(self, table_id: int, hook: Row | None) -> None:
+        """The table keeps its fence, and gets this hook at a rollback."""
+        key = self.state["tables"].get(str(table_id))
+        if key is not None:
+            self.state["hooks"][key] = None if hook is None else hook_blob(hook)
+
+    # -- indexes
+
+    def _create_index(self, table_id: int, index_id: int, name: str, definition: Row) -> None:
+        if (place := self.place(table_id)) is not None:
+            self._ensure_index(place, name, binary_datum(index_blob(definition)))
+            self.state["indexes"][str(index_id)] = name
+
+    def _ensure_index(self, place: SourceTable, name: str, function: Row) -> None:
+        label = f"index {name} of {place.label}"
+        if name in self._index_names(place):
+            [present] = self.run(f"read {label}", place.term.index_status(name))
+            if is_same_index(present["function"], function):
+                return
+            self.run(f"drop {label}", place.term.index_drop(name))
+        create_index(self._session, f"create {label}", place.term, name, function, self._version)
+
+    def _index_names(self, place: SourceTable) -> list[str]:
+        return list(self.run(f"list indexes of {place.label}", place.term.index_list()))
+
+    def _drop_index(self, table_id: int, index_id: int) -> None:
+        place, name = self.place(table_id), self.state["indexes"].get(str(index_id))
+        if place is not None and name is not None and name in self._index_names(place):
+            self.run(f"drop index {name} of {place.label}", place.term.index_drop(name))
+        self.state["indexes"].pop(str(index_id), None)
+
+    def _rename_index(self, table_id: int, index_id: int, name: str) -> None:
+        place, old = self.place(table_id), self.state["indexes"].get(str(index_id))
+        if place is None or old is None or old == name:
+            return
+        names = self._index_names(place)
+        if old in names or name not in names:  # else an interrupted attempt has renamed it
+            self.run(f"rename index {old} of {place.label}", place.term.index_rename(old, name, overwrite=True))
+        self.state["indexes"][str(index_id)] = name
+
+
+def is_schema_change(effect: Effect) -> bool:
+    """Whether an effect is one for `SchemaReplay.apply`."""
+    return effect[0] in _CHANGES
+
+
+def is_unreachable(error: ToolFailed) -> bool:
+    """Whether an error is about the connection, not about the query."""
+    return isinstance(error, SourceUnavailable) or isinstance(error.__cause__, CONNECTION_ERRORS)
+
+
+def _system(table: str) -> Any:
+    return r.db(SYSTEM_DATABASE).table(table)
+
+
+_CHANGES: Final[Mapping[int, Callable[..., None]]] = {
+    Kind.CREATE_DATABASE: SchemaReplay._create_database,
+    Kind.DROP_DATABASE: SchemaReplay._drop_database,
+    Kind.RENAME_DATABASE: SchemaReplay._rename_database,
+    Kind.CREATE_TABLE: SchemaReplay._create_table,
+    Kind.DROP_TABLE: SchemaReplay._drop_table,
+    Kind.ALTER_TABLE: SchemaReplay._alter_table,
+    Kind.SET_WRITE_HOOK: SchemaReplay._set_write_hook,
+    Kind.CREATE_INDEX: SchemaReplay._create_index,
+    Kind.DROP_INDEX: SchemaReplay._drop_index,
+    Kind.RENAME_INDEX: SchemaReplay._rename_index,
+}

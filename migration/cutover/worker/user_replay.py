@@ -1,0 +1,92 @@
+"""Applies the log's changes of users and permissions to the source.
+
+The log holds only the keys of a password, and RethinkDB accepts only the password itself. The leader therefore passes
+each new password to this process in memory. Where that did not happen, the user gets a random password at the source,
+so that the former one does not become valid again, and the comparison before a rollback reports it.
+
+`state["passwords"]` has, for each user, the salt here of the password that the source is known to accept.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import Any, Final
+
+from rewinddb.dump.driver_client import r
+from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, grants_by_user
+from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.scratch_databases import SCRATCH_UUID
+from rewinddb.model.selection import SYSTEM_DATABASE
+
+_USERS: Final = r.db(SYSTEM_DATABASE).table("users")
+_PERMISSIONS: Final = r.db(SYSTEM_DATABASE).table("permissions")
+
+Row = dict[str, Any]
+
+
+def is_user_change(effect: Effect) -> bool:
+    return effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == "users"
+
+
+def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[str, str]) -> None:
+    """passwords: by their salts. Raises ToolFailed.
+
+    The user that this process logs in as is never changed: that would end the replication.
+    """
+    name = effect[2]
+    if name == replay.user or not replay.may_write("users", "permissions"):
+        return
+    replay.is_changed = True
+    if effect[0] == Kind.DELETE_SYSTEM:
+        replay.run(f"delete user {name}", _USERS.get_all(name).delete())
+        replay.state["passwords"].pop(name, None)
+        return
+    _put_password(replay, name, effect[3], passwords)
+    if name != "admin" and replay.run(f"find user {name}", _USERS.get(name)) is not None:
+        _put_grants(replay, name, _desired_grants(replay, effect[3].get("permissions", {})))
+
+
+def _put_password(replay: SchemaReplay, name: str, document: Row, passwords: Mapping[str, str]) -> None:
+    shared, salt = replay.state["passwords"], document["salt"]
+    if shared.get(name) == salt:
+        return
+    password = passwords.get(salt) if document.get("has_password") else ""
+    if password is None and name == "admin":  # a random one would lock the operator out
+        return
+    row = {"id": name, "password": secrets.token_hex(32) if password is None else password or False}
+    replay.run(f"set the password of {name}", _USERS.insert(row, conflict="update"))
+    if password is None:
+        shared.pop(name, None)
+    else:
+        shared[name] = salt
+
+
+def _desired_grants(replay: SchemaReplay, permissions: Row) -> Grants:
+    """A user's permissions under the names of the source, without those on objects that it does not have."""
+    local = replay.local
+    grants: Grants = {EVERYTHING: permissions.get("global", {})}
+    for uuid, scope in permissions.get("databases", {}).items():
+        if uuid in local.system:
+            grants[local.system[uuid]] = scope
+        elif (uuid in local.databases or uuid in replay.state["databases"]) and not uuid.startswith(SCRATCH_UUID):
+            grants[replay.database(uuid)] = scope
+    for uuid, scope in permissions.get("tables", {}).items():
+        if uuid in local.system:
+            grants[local.system[uuid]] = scope
+        elif uuid in local.tables and (place := replay.place(local.tables[uuid])) is not None:
+            grants[place.label] = scope
+    return grants
+
+
+def _put_grants(replay: SchemaReplay, name: str, desired: Grants) -> None:
+    present = grants_by_user(replay.run(f"read permissions of {name}", _PERMISSIONS.filter({"user": name}))).get(
+        name, {}
+    )
+    for scope in sorted({*present, *desired}, key=len, reverse=True):  # a denial comes before the grant that it limits
+        old, new = present.get(scope, {}), desired.get(scope, {})
+        if old != new:
+            database, _, table = scope.partition(".")
+            on = r.db(database).table(table) if table else r.db(database) if database else r
+            replay.run(f"grant to {name} on {scope or 'everything'}", on.grant(name, {**dict.fromkeys(old), **new}))

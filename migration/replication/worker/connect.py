@@ -1,0 +1,59 @@
+"""Connects to a cluster by its address: to the first of its servers that answers.
+
+One rule: a password comes from a file.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
+from rewinddb.migration.replication.worker.address import DEFAULT_PORT, parse_address
+from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.text_files import read_text
+from rewinddb.model.user_paths import expand_home
+
+
+def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> ConnectionParams:
+    """The first server that answers. Files: "" for none. Raises ToolFailed."""
+    address = parse_address(url)
+    password_file, tls_ca_file = expand_home(password_file), expand_home(tls_ca_file)
+    password = None
+    if password_file:
+        try:
+            password = "".join(read_text(password_file).splitlines()[:1])
+        except OSError as error:
+            raise ToolFailed(f"The password file {password_file} cannot be read: {error.strerror}.") from error
+        except BadSetting as error:
+            raise ToolFailed(f"The password file {error.message}", error.hint) from error
+    if tls_ca_file:
+        try:
+            Path(tls_ca_file).read_bytes()
+        except OSError as error:
+            raise ToolFailed(f"The file of the source's CA cannot be read: {error}") from error
+    refused: list[ServerUnreachable] = []
+    for host, port in address.servers:
+        target = ConnectionParams(host, port, address.user, password, tls_ca_file or None)
+        try:
+            target.connect().close(noreply_wait=False)
+        except ServerUnreachable as error:
+            refused.append(error)
+        except ToolFailed as error:  # the hints are about the flags of other commands
+            raise ToolFailed(error.message, "Check the user in the address, and the password file.") from error
+        else:
+            return target
+    reasons = " ".join(error.message for error in refused)
+    raise ToolFailed(reasons, _hint(reasons, has_tls=target.tls_cert is not None))
+
+
+def _hint(reasons: str, has_tls: bool) -> str:
+    if has_tls and "WRONG_VERSION_NUMBER" in reasons:
+        return "The source does not speak TLS there: leave out the file of its CA."
+    if "as a driver port does" in reasons:
+        return f"The driver port is {DEFAULT_PORT}, unless the server was told otherwise."
+    if not has_tls and "Connection is closed" in reasons:
+        return (
+            "It may be another port than the driver port. "
+            "If the source speaks TLS, name the file of its CA: --source-tls-ca, or `tls_ca_file`."
+        )
+    return ""

@@ -1,0 +1,175 @@
+"""Makes tables on another server match their state at a recovery target.
+
+    survey    counts the rows to insert, change and delete, without writing
+    write     compares the differing ranges again and writes the differences
+
+A new table gets its indexes before its rows, so that a rerun after an interruption misses none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from rewinddb.backup.recovery.target_tables import TableAtTarget
+from rewinddb.dump.cleanup import CreatedObjects
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
+from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.migration.restore_into.remote_table import RemoteTable
+from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+
+CLIENTS: Final = 4
+
+
+@dataclass(slots=True)
+class TablePlan:
+    """The planned changes to one table.
+
+    Attributes:
+        is_new: the table must be created.
+        ranges: (after, upto) of the key ranges that differ.
+        not_there: requested keys that had no document at the recovery target.
+    """
+
+    past: TableAtTarget
+    name: TableName
+    is_new: bool
+    inserted: int = 0
+    changed: int = 0
+    deleted: int = 0
+    ranges: list[tuple[bytes | None, bytes | None]] = field(default_factory=list)
+    not_there: list[Any] = field(default_factory=list)
+
+    @property
+    def is_destructive(self) -> bool:
+        """Whether existing rows would be overwritten or deleted."""
+        return bool(self.changed or self.deleted)
+
+    def count(self, change: RangeDiff) -> None:
+        self.inserted += len(change.inserted)
+        self.changed += len(change.changed)
+        self.deleted += len(change.deleted)
+
+    def as_plain(self) -> dict[str, Any]:
+        counts = {"inserted": self.inserted, "changed": self.changed, "deleted": self.deleted}
+        missing = {"not_there": self.not_there} if self.not_there else {}
+        return {"table": str(self.name), "is_new": self.is_new, **counts, **missing}
+
+
+class RemoteRestore:
+    """One restore. `tables` pairs each table with its target name; `keys` limits it to some documents of one table."""
+
+    def __init__(
+        self, target: ConnectionParams, tables: Sequence[tuple[TableAtTarget, TableName]], keys: Sequence[bytes] | None
+    ) -> None:
+        self._target = target
+        self._tables = tables
+        self._keys = keys
+        self._session = DriverSession(target)
+
+    def survey(self, bar: ProgressBar) -> list[TablePlan]:
+        """Plans the changes. Raises ToolFailed, for example if a target table has a different primary key."""
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key")
+        configs = self._session.run("list tables", listed)
+        present = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
+        bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
+        plans = []
+        for past, name in self._tables:
+            key = present.get(name)
+            if key is not None and key != past.primary_key:
+                raise ToolFailed(
+                    f"{name} has another primary key there, `{key}`; at that moment it was `{past.primary_key}`.",
+                    "Restore it under another name: --as.",
+                )
+            plans.append(self._plan(past, name, key is None, bar))
+        return plans
+
+    def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
+        plan = TablePlan(past, name, is_new)
+        if self._keys is not None:
+            if is_new:
+                raise ToolFailed(
+                    f"There is no table {name} to put documents into.", "Restore the table: without --key."
+                )
+            plan.count(diff_keys(past.side, self._side(plan), self._keys))
+            found = {key for key, _ in past.side.digests_of(self._keys)}
+            plan.not_there = [key_from_bytes(key) for key in self._keys if key not in found]
+        elif is_new:
+            plan.inserted = past.rows
+            plan.ranges.append((None, None))
+        else:
+            for change in diff_ranges(past.side, self._side(plan)):
+                bar.add(rows=len(change.inserted))
+                plan.count(change)
+                if not change.is_any:
+                    continue
+                if plan.ranges and plan.ranges[-1][1] == change.after:
+                    plan.ranges[-1] = (plan.ranges[-1][0], change.upto)
+                else:
+                    plan.ranges.append((change.after, change.upto))
+        return plan
+
+    def _side(self, plan: TablePlan) -> RemoteTable:
+        return RemoteTable(self._session, plan.name, plan.past.primary_key)
+
+    def write(self, plans: Sequence[TablePlan], bar: ProgressBar, warn: Callable[[str], None]) -> None:
+        """Applies the plans. On ToolFailed, what has been written stays."""
+        made = self._make(plans, warn)
+        bar.measure_by_rows(sum(plan.inserted + plan.changed for plan in plans))
+        loader = RowLoader(LoadOptions(target=self._target, clients=CLIENTS, force=True), bar)
+        try:
+            for plan in plans:
+                table = made[plan.past.name]
+                for change in self._changes(plan):
+                    self._apply(plan, table, change, loader)
+            loader.finish()
+        except BaseException:
+            loader.stop()
+            raise
+        for plan in plans:
+            self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
+
+    def _make(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
+        """Creates missing tables with the indexes and write hooks that they had."""
+        planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
+        _, version = server_version(self._session)
+        tables = prepare_tables(self._session, list(planned.values()), version, CreatedObjects(), force=True, create={})
+        if self._keys is None:
+            bare = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
+            restore_indexes(self._session, bare, version, warn)
+            hooked = restore_hooks(self._session, bare, version, warn)
+            for plan in bare:
+                tables[plan.source].has_hook |= plan.target in hooked
+        return tables
+
+    def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:
+        """Returns the indexes and hook that an empty table lacks, since an interrupted run may have created it."""
+        stored = r.db(table.name.database).table(table.name.table)
+        if not self._session.run(f"look at {table.name}", stored.is_empty()):
+            return []
+        present = self._session.run(f"indexes of {table.name}", stored.index_list())
+        indexes = tuple(index for index in plan.info.indexes if index.name not in present)
+        hook = None if table.has_hook else plan.info.hook
+        return [replace(plan, info=replace(plan.info, indexes=indexes, hook=hook))]
+
+    def _changes(self, plan: TablePlan) -> Iterable[RangeDiff]:
+        if self._keys is not None:
+            yield diff_keys(plan.past.side, self._side(plan), self._keys)
+            return
+        for after, upto in plan.ranges:
+            yield from diff_ranges(plan.past.side, self._side(plan), after, upto)
+
+    def _apply(self, plan: TablePlan, table: LoadedTable, change: RangeDiff, loader: RowLoader) -> None:
+        if wanted := [*change.inserted, *change.changed]:
+            loader.put(table, plan.past.side.rows(wanted))
+        if change.deleted:
+            self._side(plan).delete(change.deleted, table.has_hook)
+
+    def close(self) -> None:
+        self._session.close()

@@ -1,0 +1,91 @@
+"""Reads tables at a recovery target directly from a vault, for restoring them into another server.
+
+They are first rebuilt in a scratch directory, where every row is validated.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from rewinddb.backup.dump_export import RebuiltTable, describe_table, encode_table_info
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
+from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
+from rewinddb.backup.recovery.restore_plan import RestorePlan
+from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.recovery.target_tables import TableAtTarget
+from rewinddb.backup.service.restore.request import check_definitions
+from rewinddb.dump.archive_format import parse_info
+from rewinddb.model.row_digests import KeyDigests, row_digest
+from rewinddb.model.selection import TableName
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+
+class RebuiltRows:
+    """The rows of one table in a rebuilt directory. Implements `changes.Past`."""
+
+    def __init__(self, image: CheckpointReader, table_id: int) -> None:
+        self._image = image
+        self._table_id = table_id
+
+    def versions(self, after: bytes | None, upto: bytes | None, most: int) -> KeyDigests:
+        low = b"" if after is None else after + b"\0"
+        high = b"" if upto is None else upto + b"\0"
+        found: list[tuple[bytes, bytes]] = []
+        for block in self._image.blocks(self._table_id, low, high=high):
+            rows = zip(block.keys[: most - len(found)], block.rows, strict=False)
+            found += [(key, row_digest(row)) for key, row in rows]
+            if len(found) >= most:
+                break
+        return found
+
+    def digests_of(self, keys: Sequence[bytes]) -> KeyDigests:
+        return [(key, row_digest(row)) for key, row in self._stored(keys)]
+
+    def rows(self, keys: Sequence[bytes]) -> list[bytes]:
+        return [row for _, row in self._stored(keys)]
+
+    def _stored(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        for key in keys:
+            for block in self._image.blocks(self._table_id, key, high=key + b"\0"):
+                yield from zip(block.keys, block.rows, strict=True)
+
+
+@contextmanager
+def rebuilt_tables(
+    planned: RestorePlan, wanted: Collection[TableName], progress: Progress
+) -> Iterator[list[TableAtTarget]]:
+    """Provides the selected tables at a planned target for the duration of the block. Raises RewindError."""
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    source = planned.source
+    surveyed = scan_to_target(source)
+    tables = select_tables(surveyed, wanted)
+    reached = surveyed.state
+    check_definitions([describe_table(reached.catalog, table) for table in tables])
+    time_ms = resolve_target_time(planned, reached, source.read)
+    scratch = Path(tempfile.mkdtemp(prefix="rewinddb-restore-"))
+    try:
+        rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))
+        with CheckpointReader(scratch / "rows") as image:
+            found = [RebuiltTable(surveyed.table_name(table), table, image.count(table.table_id)) for table in tables]
+            yield [
+                TableAtTarget(
+                    table.name,
+                    parse_info(encode_table_info(reached.catalog, table), table.name),
+                    table.rows,
+                    RebuiltRows(image, table.table.table_id),
+                    next(
+                        iter(format_gaps(reached.replication_gaps, {table.table.table_id: str(table.name)}, time_ms)),
+                        None,
+                    ),
+                )
+                for table in found
+            ]
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)

@@ -1,0 +1,60 @@
+"""Which queries this server answers itself, although a cluster is behind its driver port. Pure.
+
+One rule: a query is answered here as a whole if it names a system table that RethinkDB does not have, or asks for the
+past (`at`); everything else is the cluster's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from rewinddb.model.errors import ReqlError
+from rewinddb.proxy.frames import parse_query
+from rewinddb.proxy.query_analysis import iter_terms
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import SYSTEM_DB
+
+RETHINKDB_SYSTEM_TABLES: Final = frozenset(
+    {
+        "cluster_config", "current_issues", "db_config", "jobs", "logs", "permissions", "server_config",
+        "server_status", "stats", "table_config", "table_status", "users",
+    }
+)  # fmt: skip
+
+_SYSTEM: Final = f'"{SYSTEM_DB}"'.encode()
+_AT: Final = b'"at"'
+
+
+class LocalQueryFilter:
+    """has_table: whether this server has a system table of this name."""
+
+    def __init__(self, has_table: Callable[[str], bool]) -> None:
+        self._has_table = has_table
+
+    def __call__(self, body: bytes) -> bool:
+        """Whether a START is answered here."""
+        if _SYSTEM not in body and _AT not in body:  # nearly all
+            return False
+        try:
+            _, root, *options = parse_query(body)
+        except (ReqlError, ValueError):
+            return False  # the cluster says what is wrong with it
+        if options and "at" in options[0]:
+            return True
+        names = (system_table_name(term, options[0] if options else {}) for term in iter_terms(root))
+        return any(
+            name and name not in RETHINKDB_SYSTEM_TABLES and name[0] != "_" and self._has_table(name) for name in names
+        )
+
+
+def system_table_name(term: list[Any], options: dict[str, Any]) -> str | None:
+    """The name of the system table that a term stands for, if it does. options: the query's, with its default
+    database."""
+    system = [Term.DB, [SYSTEM_DB]]
+    match term:
+        case [Term.TABLE, [database, str(name)], *_] if database == system:
+            return name
+        case [Term.TABLE, [str(name)], *_] if options.get("db") == system:
+            return name
+    return None

@@ -1,0 +1,429 @@
+"""A driver's connection at a port in front of a cluster: the cluster answers its queries, or this server does.
+
+While the cluster answers, the two connections live and end together, and each is read only as fast as the other takes
+what it is sent. While this server answers, the one to the cluster stays open: cursors of before go on there, and the
+client need not log in once more if the cluster takes over again.
+
+One rule: the side that answers changes only while all queries wait (`UpstreamSwitch`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any, Final
+
+import orjson
+
+from rewinddb.migration.upstream.login_observer import LoginObserver
+from rewinddb.migration.upstream.servers import UpstreamUnreachable
+from rewinddb.migration.upstream.streams import QueryFrame, QueryStream
+from rewinddb.migration.upstream.switch import UpstreamSwitch
+from rewinddb.migration.upstream.upstream_connection import UpstreamConnection, is_write, query_kind
+from rewinddb.model.errors import ReqlClientError, ReqlOpFailedError
+from rewinddb.proxy.clients import Clients
+from rewinddb.proxy.connection import Connection, ConnectionTransport
+from rewinddb.proxy.delegated_login import DelegatedLogin
+from rewinddb.proxy.frames import (
+    CONTINUE,
+    NOREPLY_WAIT,
+    START,
+    STOP,
+    end_frame,
+    error_frame,
+    frame,
+    unpack_header,
+)
+from rewinddb.proxy.handshake import MAGIC_V1_0, Handshake, HandshakeDone
+from rewinddb.proxy.session import Query, Session
+
+log = logging.getLogger("rewinddb.proxy")
+
+FEED_ENDED: Final = "The changefeed has ended, since another server answers here from now on. Open it again."
+STREAM_LOST: Final = "The server that this stream is read from was lost."
+
+
+class RelayedConnection(Connection):
+    """The side of the client."""
+
+    def __init__(self, clients: Clients, switch: UpstreamSwitch) -> None:
+        super().__init__(clients)
+        self._switch = switch
+        self._is_local = switch.is_local
+        self.is_local_user = switch.is_local
+        self._upstream = UpstreamConnection(self)
+        self._server: Any = None  # the transport to the cluster's server, while it stands
+        self._is_full = False  # that one
+        self._is_client_slow = False  # it does not read what it is sent
+        self._connecting: asyncio.Task[None] | None = None
+        self._login = LoginObserver()
+        self._queries = QueryStream(self._is_intercepted, self._upstream.note_forwarded)
+        self._queries.is_held = switch.is_held
+        self._waits: dict[int, bytes] = {}  # NOREPLY_WAITs by token, to be passed on when this server's part is done
+        self._early = b""  # what came before there was a server, or before the login was done
+        self._refusal = ""  # why there will be none
+        self._running: list[Query] = []  # that are waited for, see `hold`
+        self._ended_feeds: set[int] = set()  # of which the client is still to hear that
+
+    # -- called by the client's transport -------------------------------------------------------------------------
+
+    def connected(self, wire: ConnectionTransport, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
+        if self._is_local:
+            super().connected(wire, address, own_host)
+            return
+        self._wire = wire
+        self._own_host = own_host
+        self.address = address
+        refusal = self.clients.refusal()
+        self.clients.enter(self)
+        self._update_relay()
+        if refusal is not None:
+            self._refuse(refusal)
+            return
+        self._connecting = asyncio.ensure_future(self._connect())
+        self._timer = self.clients.timers.callLater(self.clients.limits.handshake_timeout_s, self.time_out)
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_local:
+            super().data_received(data)
+            return
+        if self._server is None:
+            self._early += data  # a transport may hand over what it had read before it was paused
+            self._send_refusal()
+            return
+        of_login = self._login.feed_client(data)
+        if of_login:
+            self._server.write(data[:of_login])
+            data = data[of_login:]
+        if data and not self._login.is_done:  # nothing is answered before the cluster has let the client in
+            self._early += data
+            self._update_relay()
+        elif data:
+            self._relay(data)
+
+    def _relay(self, data: bytes) -> None:
+        was_passing = self._queries.is_passing
+        for part in self._queries.feed(data):
+            if isinstance(part, QueryFrame):
+                self._intercept(part)
+            else:
+                self._server.write(part)
+        if was_passing and self._queries.is_held and not self._queries.is_passing:
+            self._upstream.await_writes()
+        self._update_relay()
+
+    def pause_writing(self) -> None:
+        self._is_client_slow = True
+        if self._server is not None:
+            self._server.pause_reading()
+        super().pause_writing()
+
+    def resume_writing(self) -> None:
+        self._is_client_slow = False
+        if self._server is not None:
+            self._server.resume_reading()
+        super().resume_writing()
+
+    def connection_lost(self, reason: BaseException | None) -> None:
+        if self._connecting is not None:
+            self._connecting.cancel()
+        if self._server is not None:
+            self._server.close()
+        super().connection_lost(reason)
+
+    def _update_reading(self, session: Session) -> None:
+        if self._is_local:
+            super()._update_reading(session)
+        else:
+            self._update_relay()
+
+    def _update_relay(self) -> None:
+        """Reads from the client, or not, while the cluster answers."""
+        is_waiting = (self._server is None and not self._refusal) or bool(self._early)
+        is_held = self._login.is_done and self._queries.is_held and not self._queries.is_passing
+        self._pause(is_waiting or is_held or self._is_full or self._is_finishing)
+
+    # -- the cluster's server -------------------------------------------------------------------------------------
+
+    async def _connect(self) -> None:
+        try:
+            await self._switch.servers.connect(lambda: self._upstream)
+        except UpstreamUnreachable as error:
+            why = f"No server behind this port can be reached: {error.message}"
+            log.warning("connection from %s:%d refused: %s", *self.address, why)
+            self._refuse(why)
+        except Exception:
+            log.exception("connection from %s:%d could not be passed on", *self.address)
+            self._wire.abort()
+
+    def server_connected(self, transport: Any) -> None:
+        if self._is_lost:
+            transport.abort()
+            return
+        self._server = transport
+        if self._is_local:
+            return
+        early, self._early = self._early, b""
+        self._update_relay()
+        if early:
+            self.data_received(early)
+
+    def server_data(self, data: bytes) -> None:
+        """Bytes for the client."""
+        of_login = self._login.feed_server(data)
+        if of_login:
+            self._wire.write(data[:of_login])
+            if not self._login.is_done:
+                return
+            self._stop_timer()
+            self.user = self._login.user
+            data = data[of_login:]
+            early, self._early = self._early, b""
+            self._relay(early)
+        if data:
+            self._write_out()
+            self._wire.write(self._upstream.answers.feed(data))
+            if self._is_finishing:
+                self._disconnect_if_finished()
+        if self._switch.is_local is not self._is_local:
+            self._switch_sides()
+
+    def server_lost(self) -> None:
+        """While the cluster answers, the client sees just that: the end of its connection."""
+        self._server = None
+        if self._is_lost:
+            return
+        if self._login.is_done:
+            log.info("the upstream server closed its connection for the client at %s:%d", *self.address)
+        if not self._is_local or not self._upstream.answers.is_between_frames:
+            self._wire.close()
+            return
+        self._write_out()
+        for token in self._upstream.lose():
+            self._wire.write(error_frame(token, ReqlOpFailedError(STREAM_LOST)))
+
+    def server_is_full(self, is_full: bool) -> None:
+        self._is_full = is_full
+        if not self._is_lost and not self._is_local:
+            self._update_relay()
+
+    @property
+    def cluster_port(self) -> int | None:
+        """The port of this machine from which the cluster is connected to."""
+        return None if self._server is None else int(self._server.get_extra_info("sockname")[1])
+
+    # -- queries on this server's own tables, while the cluster answers the others -----------------------------------
+
+    def _is_intercepted(self, token: int, body: bytes) -> bool:
+        """Whether a query is answered here, or forwarded in another form."""
+        kind = query_kind(body)
+        if kind == START:
+            self._ended_feeds.discard(token)
+            return self._switch.is_local_query(body) or self._switch.rewrite(body) is not None
+        if token in self._ended_feeds:
+            return True
+        session = self.session
+        if session is None:
+            return False
+        return kind == NOREPLY_WAIT or (kind in (CONTINUE, STOP) and token in session.queries)
+
+    def _intercept(self, query: QueryFrame) -> None:
+        if self._answer_ended_feed(*query):
+            return
+        kind, packed = query_kind(query.body), frame(*query)
+        if kind == START and not self._switch.is_local_query(query.body):
+            self._forward(query.token, self._switch.rewrite(query.body) or query.body)
+            return
+        if kind == NOREPLY_WAIT:
+            self._waits[query.token] = packed
+        self._receive(self._local_session(), packed)
+
+    def _forward(self, token: int, body: bytes) -> None:
+        self._upstream.note_forwarded(token, body)
+        self._server.write(frame(token, body))
+
+    def _local_session(self) -> Session:
+        is_old = self._login.is_one_at_a_time
+        return self.session or self._open_session(self.user, one_at_a_time=is_old, returns_empty_batches=is_old)
+
+    def _send(self, data: bytes) -> None:
+        waited = self._waits.pop(unpack_header(data[:12])[0], None) if self._waits else None
+        if waited is None:
+            super()._send(data)
+        elif self._server is not None:  # all that this server had to do is done: the cluster has the last word
+            self._forward(unpack_header(waited[:12])[0], waited[12:])
+
+    def _write(self, data: bytes) -> None:
+        if self._is_local:
+            super()._write(data)
+        elif not self._is_lost and (answer := self._upstream.answers.put(data)):
+            self._wire.write(answer)
+
+    # -- a change of sides, see `UpstreamSwitch` -----------------------------------------------------------------------------
+
+    def hold(self) -> None:
+        """Queries that have not begun wait from now on."""
+        if self._is_local:
+            if self.session is not None:
+                self.session.set_held(True)
+                queries = [query for query in self.session.queries.values() if query.is_running and not query.is_feed]
+                self._running = [query for query in queries if not self._switch.is_local_query(query.body)]
+            return
+        self._queries.is_held = True
+        if self._login.is_done and not self._queries.is_passing:
+            self._upstream.await_writes()
+        self._update_relay()
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether a query that was begun before `hold` may still write."""
+        if self._is_local:
+            self._running = [query for query in self._running if query.is_running and is_write(query.body)]
+            return bool(self._running)
+        return self._queries.is_passing or self._upstream.has_writes
+
+    @property
+    def is_stalled(self) -> bool:
+        """See `switch.Switched`. A client that does not read its responses only delays itself."""
+        is_on_old_side = self._switch.is_local and not self._is_local and self._login.is_done
+        return is_on_old_side and not self._is_client_slow and not self._is_lost
+
+    def release(self) -> None:
+        """They go on, where `UpstreamSwitch` says."""
+        if self._is_lost or self._switch_sides():
+            return
+        if not self._is_local:
+            self._queries.is_held = self._switch.is_local  # it will change sides once it can
+            if self._server is not None:
+                self._relay(b"")
+        elif self.session is not None:
+            self.session.set_held(False)
+            self._resume()
+
+    def _switch_sides(self) -> bool:
+        """Goes over to the side that answers, if it is on the other one and can; whether it did."""
+        switch = self._switch
+        if switch.is_local == self._is_local or switch.is_held or self._is_lost or not self._login.is_done:
+            return False
+        if switch.is_local:
+            return self._switch_to_local()
+        self._switch_to_upstream()
+        return True
+
+    def _switch_to_local(self) -> bool:
+        if not self._upstream.answers.is_between_frames:
+            return False
+        if not self.user or self._queries.is_passing:  # its user is unknown (see `login`), or a query was sent in part
+            self._disconnect()
+            return True
+        self._waits.clear()
+        session = self._local_session()
+        self._is_local = self.is_local_user = True
+        for token, is_awaited in self._upstream.end_feeds().items():
+            self._end_feed(token, is_awaited)
+        held = self._queries.take_held()
+        self._update_reading(session)
+        if held:
+            super().data_received(held)
+        return True
+
+    def _switch_to_upstream(self) -> None:
+        session = self.session
+        if session is None or self._server is None or session.is_draining:
+            log.info("closing the connection from %s:%d: it is not logged in at the upstream cluster", *self.address)
+            self.finish(None)
+            return
+        for query in [query for query in session.queries.values() if query.is_feed]:
+            is_awaited, query.noreply = query.is_running, True
+            self._perform(session.kill(query))
+            session.queries.pop(query.token, None)
+            self._end_feed(query.token, is_awaited)
+        self._write_out()
+        self._is_local = self.is_local_user = self._queries.is_held = False
+        held = session.take_held()
+        session.set_held(False)
+        self._relay(held)
+
+    def _end_feed(self, token: int, is_awaited: bool) -> None:
+        """The driver is told at once if it waits for changes, else when it asks for them."""
+        self._ended_feeds.add(token)
+        if is_awaited:
+            self._answer_ended_feed(token, b"")
+
+    def _answer_ended_feed(self, token: int, body: bytes) -> bool:
+        """Answers a query on a changefeed that has ended; false for any other."""
+        if token not in self._ended_feeds:
+            return False
+        self._ended_feeds.remove(token)
+        is_stop = query_kind(body) == STOP
+        self._write(end_frame(token) if is_stop else error_frame(token, ReqlClientError(FEED_ENDED)))
+        return True
+
+    def _upstream_stream_relay(self) -> Callable[[int, bytes], bool]:
+        return self._pass_to_stream
+
+    def _pass_to_stream(self, token: int, body: bytes) -> bool:
+        """A CONTINUE or STOP of a stream that is not open here: the cluster may have it."""
+        if self._answer_ended_feed(token, body):
+            return True
+        if not self._is_local or self._server is None:
+            return False
+        self._forward(token, body)
+        return True
+
+    # -- a login while this server answers ----------------------------------------------------------------------------
+
+    def _make_handshake(self, is_elsewhere: Callable[[str], bool]) -> Handshake:
+        """A login that a rollback overtakes is passed on to the cluster, which is to answer its queries."""
+        is_first = self._handshake is None
+        return super()._make_handshake(lambda user: is_elsewhere(user) or (is_first and not self._switch.is_local))
+
+    def _begin_session(self, event: HandshakeDone) -> None:
+        self._login.skip()
+        if isinstance(self._handshake, DelegatedLogin):
+            transport = self._handshake.take_connection()
+            transport.set_protocol(self._upstream)
+            self._upstream.connection_made(transport)
+        super()._begin_session(event)
+        self._switch_sides()
+
+    def _open_session(self, user: str, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
+        session = super()._open_session(user, one_at_a_time, returns_empty_batches)
+        session.set_held(self._is_local and self._switch.is_held)
+        return session
+
+    # -- the end --------------------------------------------------------------------------------------------------
+
+    def finish(self, message: str | None) -> None:
+        """Passes no more queries on, and closes once the cluster has answered those that run. With a message: now."""
+        if message is not None:
+            self._upstream.in_flight.clear()
+        if self._upstream.in_flight:
+            self._pause(True)
+        super().finish(message)
+
+    def _disconnect_if_finished(self) -> None:
+        if not self._upstream.in_flight:
+            super()._disconnect_if_finished()
+
+    def _refuse(self, why: str) -> None:
+        """There will be no connection. What that looks like depends on the version in which the client begins."""
+        self._refusal = why
+        self._update_relay()
+        self._send_refusal()
+
+    def _send_refusal(self) -> None:
+        if not self._refusal or len(self._early) < 4:
+            return
+        why, self._refusal = self._refusal, ""
+        if int.from_bytes(self._early[:4], "little") == MAGIC_V1_0:
+            self._wire.write(orjson.dumps({"error": why, "error_code": 0, "success": False}) + b"\0")
+        else:
+            self._wire.write(b"ERROR: " + why.encode() + b"\n\0")
+        self._wire.close()
+
+
+def relayed_connections(clients: Clients) -> list[RelayedConnection]:
+    """All such connections."""
+    return [connection for connection in clients.connections.values() if isinstance(connection, RelayedConnection)]

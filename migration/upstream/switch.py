@@ -1,0 +1,97 @@
+"""Decides who answers the clients of a proxy port: the upstream cluster or this server.
+
+The side changes only while all clients are held, so that no client is answered by both. A connection that fails while
+it is held or released is closed, and does not affect the others.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from rewinddb.migration.upstream.servers import UpstreamServers
+
+log = logging.getLogger("rewinddb.proxy")
+
+
+class Switchable(Protocol):
+    """A client's connection (`connection.RelayedConnection`)."""
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether a query that started before `hold` may still write."""
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether it cannot change sides because the upstream server has not finished sending a response."""
+
+    def hold(self) -> None:
+        """Queues all queries that have not started."""
+
+    def release(self) -> None:
+        """Runs the queued queries on the side that `UpstreamSwitch` names."""
+
+    def abort(self) -> None: ...
+
+
+class UpstreamSwitch:
+    """One per server.
+
+    is_own(body): whether a query is answered here although the cluster answers the others. rewrite(body): the query to
+    forward in its place, or None to forward it unchanged.
+    """
+
+    def __init__(
+        self,
+        servers: UpstreamServers,
+        is_local_query: Callable[[bytes], bool],
+        connections: Callable[[], Iterable[Switchable]],
+        is_local: bool,
+        rewrite: Callable[[bytes], bytes | None] = lambda body: None,
+    ) -> None:
+        self.servers = servers
+        self.is_local_query = is_local_query
+        self.rewrite = rewrite
+        self.is_local = is_local
+        self.is_held = False
+        self._connections = connections
+        self._writing: list[Switchable] = []  # those that had writes at the last check
+
+    def hold(self) -> None:
+        """Queues all queries that have not started."""
+        self.is_held = True
+        self._writing = list(self._connections())
+        for connection in self._writing:
+            _isolated(connection, lambda one: one.hold())
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether a query that started before `hold` may still write."""
+        self._writing = [
+            connection for connection in self._writing if _isolated(connection, lambda one: one.has_writes)
+        ]
+        return bool(self._writing)
+
+    def release(self, is_local: bool) -> None:
+        """Runs all queued queries, here or on the cluster."""
+        self.is_local, self.is_held, self._writing = is_local, False, []
+        for connection in list(self._connections()):
+            _isolated(connection, lambda one: one.release())
+
+    def stalled(self) -> list[Switchable]:
+        """The connections whose queries still wait after `release`."""
+        return [connection for connection in self._connections() if connection.is_stalled]
+
+
+def _isolated(connection: Switchable, step: Callable[[Switchable], bool | None]) -> bool:
+    """The result of a step on one connection; false if it failed, which closes the connection."""
+    try:
+        return bool(step(connection))
+    except Exception:
+        log.exception("closing a client connection that failed during a cutover")
+    try:
+        connection.abort()
+    except Exception:
+        log.exception("a client connection could not be closed")
+    return False

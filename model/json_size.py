@@ -1,0 +1,109 @@
+"""Estimates the JSON size of a datum before encoding it, to reject oversized values early.
+
+Datums can share substructures: thirty steps of `[x, x]` take a few hundred bytes of memory but a billion bytes of text,
+and an encoder cannot be interrupted. Callers that may produce such values enable the check with `CHECK_JSON_SIZE`.
+
+The check takes time proportional to the datum's memory, not to its text.
+"""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from itertools import chain
+from typing import Final
+
+from rewinddb.model.datum_types import Datum
+from rewinddb.model.errors import ReqlResourceLimitError
+
+MAX_TEXT_BYTES: Final = 128 << 20
+"""The limit for one datum, equal to that for a query."""
+
+MAX_SHOWN_BYTES: Final = 1 << 20
+"""The limit for a datum in an error message."""
+
+CHECK_JSON_SIZE: Final[ContextVar[bool]] = ContextVar("careful", default=False)
+"""Whether the running query has functions, and so may produce shared substructures."""
+
+
+def check_json_size(datum: Datum) -> None:
+    """Raises ReqlResourceLimitError for a datum whose text would be too long."""
+    if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(datum, MAX_TEXT_BYTES):
+        check_size(_size(datum, {}))
+
+
+def can_be_shown(datum: Datum) -> bool:
+    """Whether the text is short enough for a message."""
+    if datum.__class__ is str:
+        return len(datum) <= MAX_SHOWN_BYTES
+    if datum.__class__ is not list and datum.__class__ is not dict:
+        return True
+    return _is_flat(datum, MAX_SHOWN_BYTES) and (
+        _is_small(datum, MAX_SHOWN_BYTES) or _size(datum, {}) <= MAX_SHOWN_BYTES
+    )
+
+
+def _is_flat(datum: Datum, max_bytes: int) -> bool:
+    """Whether the total indentation of the pretty-printed text is at most `max_bytes`."""
+    size = depth = 0
+    level = [datum]
+    while level and size <= max_bytes:
+        depth += 1
+        size += depth * sum(map(len, level))
+        items = chain.from_iterable(
+            container.values() if container.__class__ is dict else container for container in level
+        )
+        level = [item for item in items if item.__class__ is dict or item.__class__ is list]
+    return size <= max_bytes
+
+
+def min_json_size(datum: list[Datum] | dict[str, Datum]) -> int:
+    """A lower bound on the JSON size; at least half of it if the contents are mostly strings."""
+    return _size(datum, {})
+
+
+def check_size(size: int) -> None:
+    """Like `check_json_size`, for a known size."""
+    if size > MAX_TEXT_BYTES:
+        raise ReqlResourceLimitError(f"A value over size limit `{MAX_TEXT_BYTES}` bytes.")
+
+
+MAX_QUICK_CONTAINERS: Final = 2000
+"""Up to this many arrays and objects, visiting shared ones repeatedly is faster than memoizing them."""
+
+
+def _is_small(datum: Datum, max_bytes: int) -> bool:
+    """Whether the text is certainly shorter than `max_bytes`. False if that cannot be decided quickly."""
+    waiting = [datum]
+    size = 0
+    for container in waiting:
+        if container.__class__ is dict:
+            size += len("".join(container))
+            container = container.values()
+        for item in container:
+            kind = item.__class__
+            if kind is str:
+                size += len(item)
+            elif kind is dict or kind is list:
+                waiting.append(item)
+        if len(waiting) > MAX_QUICK_CONTAINERS:
+            return False
+    return size < max_bytes // 2
+
+
+def _size(container: Datum, known: dict[int, int]) -> int:
+    """A lower bound on the JSON size of an array or object. `known` memoizes sizes by object ID."""
+    size = known.get(id(container))
+    if size is None:
+        size = 2 * len(container)
+        if container.__class__ is dict:
+            size += sum(map(len, container))
+            items = container.values()
+        else:
+            items = container
+        for item in items:
+            if item.__class__ is str:
+                size += len(item)
+            elif item.__class__ is list or item.__class__ is dict:
+                size += _size(item, known)
+        known[id(container)] = size
+    return size

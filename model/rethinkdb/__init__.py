@@ -1,0 +1,1 @@
+"""RethinkDB's own formats: serialization, JSON and number text, and printed queries."""

@@ -1,0 +1,121 @@
+"""Parses the options that select and rename tables: `-e`, `-i`, `-r` and `--as`.
+
+Names are validated here, so that no other code has to handle dots, slashes or system tables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.suggestions import did_you_mean
+
+NAME = re.compile(r"[A-Za-z0-9_-]+")
+SYSTEM_DATABASE = "rethinkdb"
+
+
+class TableName(NamedTuple):
+    """A table, or a whole database if `table` is None."""
+
+    database: str
+    table: str | None = None
+
+    def __str__(self) -> str:
+        return self.database if self.table is None else f"{self.database}.{self.table}"
+
+
+def parse_name(text: str) -> TableName:
+    """Parses `DB` or `DB.TABLE`. Raises BadSetting if it is malformed or names the system database."""
+    database, dot, table = text.partition(".")
+    if not NAME.fullmatch(database) or (dot and not NAME.fullmatch(table)):
+        raise BadSetting(f"Invalid db or db.table name: {text}")
+    if database == SYSTEM_DATABASE:
+        raise BadSetting(f"The `{SYSTEM_DATABASE}` database is special and cannot be used here")
+    return TableName(database, table if dot else None)
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The selected databases and tables; everything if `wanted` is empty."""
+
+    wanted: tuple[TableName, ...] = ()
+
+    @classmethod
+    def parse(cls, texts: Iterable[str]) -> Selection:
+        return cls(tuple(parse_name(text) for text in texts))
+
+    @property
+    def is_everything(self) -> bool:
+        return not self.wanted
+
+    def holds(self, database: str, table: str) -> bool:
+        return not self.wanted or any(name in self.wanted for name in ((database, table), (database, None)))
+
+    def choose(self, present: Sequence[TableName], databases: Iterable[str]) -> list[TableName]:
+        """Returns the selected tables among `present`, sorted. Raises ToolFailed if a selected name is missing."""
+        known = set(databases)
+        for name in self.wanted:
+            if name.database not in known:
+                raise ToolFailed(f"Database '{name.database}' not found.", did_you_mean(name.database, known))
+            if name.table is not None and name not in present:
+                raise ToolFailed(f"Table not found: '{name}'.", did_you_mean(str(name), map(str, present)))
+        return sorted(name for name in present if self.holds(name.database, name.table or ""))
+
+
+@dataclass(frozen=True)
+class Renames:
+    """The renames of `--as FROM=TO`, for databases and for tables. A table may move to another database."""
+
+    databases: dict[str, str]
+    tables: dict[TableName, TableName]
+
+    @classmethod
+    def parse(cls, texts: Iterable[str]) -> Renames:
+        """Parses `old=new` and `db.old=db.new`. Raises BadSetting if malformed or if a name is renamed twice."""
+        databases: dict[str, str] = {}
+        tables: dict[TableName, TableName] = {}
+        for text in texts:
+            old_text, equals, new_text = text.partition("=")
+            if not equals:
+                raise BadSetting(f"--as takes FROM=TO, not {text}")
+            old, new = parse_name(old_text), parse_name(new_text)
+            if (old.table is None) != (new.table is None):
+                raise BadSetting(f"--as takes a database for a database or a table for a table, not {text}")
+            if old.database in databases if old.table is None else old in tables:
+                raise BadSetting(f"--as renames {old} twice")
+            if old.table is None:
+                databases[old.database] = new.database
+            else:
+                tables[old] = new
+        return cls(databases, tables)
+
+    def database(self, name: str) -> str:
+        return self.databases.get(name, name)
+
+    def table(self, name: TableName) -> TableName:
+        if name in self.tables:
+            return self.tables[name]
+        return TableName(self.database(name.database), name.table)
+
+    def check_all_match(self, names: Collection[TableName]) -> None:
+        """Raises BadSetting if a rename matches none of the tables.
+
+        After a typo in FROM, a table would be restored under its own name and might overwrite the live one.
+        """
+        databases = {name.database for name in names}
+        unknown = [TableName(old) for old in self.databases if old not in databases]
+        unknown += [old for old in self.tables if old not in names]
+        if unknown:
+            raise BadSetting(f"{unknown[0]} is given another name, but it is not among the tables to be restored.")
+
+    def check_distinct(self, names: Iterable[TableName]) -> None:
+        """Raises BadSetting if two tables would get the same name."""
+        taken: dict[TableName, TableName] = {}
+        for name in names:
+            new = self.table(name)
+            if new in taken:
+                raise BadSetting(f"{taken[new]} and {name} would both become {new}")
+            taken[new] = name

@@ -1,0 +1,65 @@
+"""Adapts a stream's chunk size, so that a response batch meets its time limit.
+
+Queries whose terms may be slow for a single row start with one row per chunk. All others start with full chunks, and
+shrink them if they take too long.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.reql.ids import Term
+from rewinddb.reql.registry import has_trait
+from rewinddb.reql.traits import FINDS_ROWS, MAY_BE_SLOW
+
+MAX_ROWS: Final = 256  # see `stream_base.MAX_CHUNK`
+FIRST_ROWS: Final = 16  # the first chunk size of most streams
+CHUNKS_PER_BATCH: Final = 16  # target number of chunks per batch time limit
+GROWTH: Final = 4
+
+
+class ChunkSize:
+    """The number of rows that go through a stream's operations at once."""
+
+    __slots__ = ("_row_s", "rows")
+
+    def __init__(self, rows: int = MAX_ROWS) -> None:
+        self.rows = rows
+        self._row_s = 0.0  # recent time per row
+
+    def adapt(self, took_s: float, response_s: float) -> None:
+        """Adjusts the size after a chunk took `took_s`. `response_s` is the batch time limit."""
+        wanted_s = response_s / CHUNKS_PER_BATCH
+        rows = self.rows if took_s <= wanted_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
+        self._row_s = row_s = max(took_s / rows, self._row_s / 2)
+        fitting = MAX_ROWS if row_s * MAX_ROWS <= wanted_s else max(1, int(wanted_s / row_s))
+        self.rows = min(fitting, self.rows * GROWTH)
+
+
+FULL_CHUNKS: Final = ChunkSize()  # for consumers without a time limit; never adapted
+
+
+def may_be_slow_per_row(raw: Any, in_function: bool = False, finds_rows: bool = False) -> bool:
+    """Whether a raw tree may be slow for one row, because it makes external calls or loops beyond the row."""
+    while raw.__class__ is list and raw:
+        term = raw[0]
+        if term == Term.DATUM or term.__class__ not in (int, float):
+            return False  # data, not a term
+        if has_trait(int(term), MAY_BE_SLOW) or (
+            in_function and (term == Term.RANGE or (term == Term.TABLE and not finds_rows))
+        ):
+            return True
+        if len(raw) < 2 or raw[1].__class__ is not list:
+            return False
+        in_function |= term == Term.FUNC
+        first, *others = raw[1] or [None]
+        if any(may_be_slow_per_row(other, in_function) for other in others):
+            return True
+        if (
+            len(raw) > 2
+            and raw[2].__class__ is dict
+            and any(may_be_slow_per_row(v, in_function) for v in raw[2].values())
+        ):
+            return True
+        raw, finds_rows = first, has_trait(int(term), FINDS_ROWS)
+    return raw.__class__ is dict and any(may_be_slow_per_row(value, in_function) for value in raw.values())

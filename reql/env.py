@@ -1,0 +1,281 @@
+"""The environment of a running query, and its interfaces to data, time, randomness, permissions and limits.
+
+Terms use nothing else. `app/assembly` provides the implementations; tests use fakes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any, Final, Protocol, cast
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import ReqlError
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.profile import Trace
+from rewinddb.reql.responses import DoneCallback, Fibers
+from rewinddb.reql.traffic import TableCounters
+
+CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
+"""Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
+
+
+class RowReader(Protocol):
+    """Read access to the rows of a current or historical state."""
+
+    @property
+    def catalog(self) -> Catalog: ...
+    def get(self, table_id: int, key: bytes) -> bytes | None: ...
+    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
+    def scan_rows(
+        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], bytes]: ...
+    def scan_index_chunk(
+        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], list[bytes]]: ...
+    def scan_index_rows(
+        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], int, bytes]:
+        """Returns (the rows of at most `limit` entries, the entry count, the last index key if more may follow)."""
+
+    def count(self, table_id: int) -> int: ...
+    def index_ready(self, index_id: int) -> bool: ...
+    def index_progress(self, index_id: int) -> float: ...
+
+
+class Data(RowReader, Protocol):
+    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
+
+    @property
+    def applied_index(self) -> int: ...
+    @property
+    def newest_soft(self) -> tuple[int, int]:
+        """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
+
+    def log_first_index(self) -> int:
+        """Returns the index of the oldest retained log entry."""
+
+    def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
+        """Returns (log index, payload) for entries low to high: at least one, and about `max_bytes` at most."""
+
+    def replaced(self, table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], list[bytes]]]:
+        """Returns the old rows that entries from `log_index` on overwrote.
+
+        The result is (the first entry with complete information, old rows by (log index, key)). An entry may write a
+        row several times; there is one old row for each write that found one.
+        """
+
+    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
+        """Returns a row including all proposed writes. Leader only; the caller must `commit` before it yields."""
+
+    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """`get_pending` for many keys."""
+
+    def commit(self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0) -> None:
+        """Appends the effects as one log entry. Returns once they are applied ("hard") or in the log ("soft").
+
+        `new` is the number of rows that did not exist before.
+        """
+
+    def promise(
+        self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0
+    ) -> Callable[[DoneCallback], object] | None:
+        """Like `commit`, but returns a `begin(done)` to wait with, or None if there is nothing to wait for."""
+
+    def confirm(self) -> None:
+        """Waits until the results of `get_pending` can no longer be lost. For a write that changed nothing."""
+
+    def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
+        """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
+
+    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
+        """Like `prepare_read`, for one row. Returns whether other rows may also be read without a further check."""
+
+    def can_read(self, log_index: int) -> bool:
+        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
+
+    def can_write(self) -> bool:
+        """Whether a write would be accepted now. It may still be rejected later."""
+
+    def sync(self, table_id: int) -> None:
+        """Returns when all acknowledged writes are on disk."""
+
+    def view(self) -> Any:
+        """Returns a read-only view of the current state. The caller must close it."""
+
+    def hold(self) -> Any:
+        """Returns a `Data` that reads from a view of the current state but writes normally. The caller closes it."""
+
+
+class TableSource(Protocol):
+    """One table as terms see it: a stored table or a system table. Keys are data, rows JSON texts."""
+
+    uuid: str
+    primary_key: str
+
+    def get(self, env: Env, key: Any) -> bytes | None: ...
+    def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]: ...
+    def count(self, env: Env) -> int: ...
+
+    def doc_counts(self, env: Env) -> list[int]:
+        """Returns the estimated row count of each shard."""
+
+    def stream(self, env: Env, table: Any, part: Any) -> Any:
+        """The rows of a TableSlice as a Stream."""
+
+    def get_all(self, env: Env, table: Any, keys: list[Any], index_name: str | None) -> Any:
+        """Returns the rows that match any of the keys, as a Stream."""
+
+
+class SystemTables(Protocol):
+    """The tables of database `rethinkdb`."""
+
+    def names(self) -> list[str]: ...
+
+    def table_config_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
+        """The row of `table_config` for a stored table, identified by names."""
+
+    def planned_config_row(self, env: Env, table: CatalogTable, shards: int) -> dict[str, Any]:
+        """The row of `table_config` that a stored table would have with this number of shards."""
+
+    def table_status_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
+        """The row of `table_status` for a stored table, identified by names."""
+
+    def servers(self, catalog: Catalog) -> Sequence[Any]:
+        """The servers that tables can be put on (layouts.TaggedServer)."""
+
+    def is_complete(self, catalog: Catalog) -> bool:
+        """Whether all replicas of all tables are available."""
+
+    def has_leader(self, catalog: Catalog) -> bool:
+        """Whether writes and up-to-date reads are possible."""
+
+    def source(self, env: Env, name: str, identifier_format: str) -> TableSource | None: ...
+
+
+class World(Protocol):
+    """The services and settings shared by all queries of a server."""
+
+    data: Data
+
+    def data_at(self, env: Env, view: str) -> Data:
+        """Returns the data of a view (a row of `rethinkdb.views`)."""
+
+    def past_data(self, env: Env, at: Any) -> Data:
+        """Returns the data at a past point in time, given as a time value or a string."""
+
+    system: SystemTables
+    permissions: PermissionsCache
+    feeds: Any
+    http: Any
+    javascript: Any
+    threads: Any  # runs long GIL-releasing calls off the reactor thread; None runs them inline
+    server_name: str
+    lineage: str  # identifies the log's history; changes with every restore
+    server_uuid: str
+    array_limit: int  # default for queries
+    durability: str  # default for tables and writes
+    runs_write_hooks: bool
+
+    def traffic(self, table_id: int) -> TableCounters:
+        """Returns a table's read and write counters."""
+
+    def now_s(self) -> float: ...
+    def seconds(self) -> float:
+        """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
+
+    def random(self) -> Any:
+        """A source of random numbers, like random.Random."""
+
+    def new_uuid(self) -> str: ...
+
+    def pause(self, env: Env, seconds: float) -> None:
+        """Suspends the query while others run."""
+
+
+class Env:
+    """The state of one query execution. `slots` holds all variable values, at positions assigned by the compiler."""
+
+    __slots__ = (
+        "_now",
+        "array_limit",
+        "batch_error",
+        "checks_text_size",
+        "data",
+        "feeds",
+        "fibers",
+        "has_copies",
+        "javascript",
+        "may_be_slow_per_row",
+        "may_defer_response",
+        "options",
+        "params",
+        "parts",
+        "permissions",
+        "profile",
+        "projection",
+        "promise",
+        "query",
+        "read_mode",
+        "read_prepared",
+        "slots",
+        "stored",
+        "user",
+        "world",
+    )  # fmt: skip
+
+    def __init__(self, world: World, fibers: Fibers, user: str, slot_count: int) -> None:
+        self.world = world
+        self.data = world.data
+        self.fibers = fibers
+        self.user = user
+        self.permissions = None if user == ADMIN else world.permissions.of(user)
+        self.slots: list[Any] = [None] * slot_count
+        self.params: Sequence[Any] = ()
+        self.parts: Any = None  # see `parts.Parts`
+        self.array_limit = world.array_limit
+        self.read_mode = "single"
+        self.read_prepared = False
+        self.options: dict[str, Any] = {}
+        self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
+        self.profile: Trace | None = None  # of a query that is profiled
+        self._now: float | None = None
+        self.feeds: list[Any] = []  # the changefeeds that this query opened
+        self.checks_text_size = False  # see model/json_size
+        self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
+        self.has_copies = False  # an array was repeated, so static size bounds do not hold
+        self.projection: Hashable = None  # feeds with an equal key produce the same output for the same changes
+        self.javascript: Any = None  # the JavaScript session, once a script has run
+        self.may_be_slow_per_row = False  # for a single row
+        self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
+        self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response
+        self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
+
+    def divide(self, parts: Any) -> None:
+        """Sets how the query's scans are parallelized (`parts.Parts`)."""
+        self.parts = parts
+        self._now = parts.now_s
+
+    def now_s(self) -> float:
+        """Returns the query's timestamp in Unix seconds; constant within the query."""
+        if self._now is None:
+            self._now = self.world.now_s()
+        return self._now
+
+    def maybe_yield(self) -> None:
+        self.fibers.maybe_yield()
+
+    def prepare_read(self) -> None:
+        """Must be called before the first read of stored rows."""
+        if not self.read_prepared:
+            self.data.prepare_read(self.read_mode)
+            self.read_prepared = True
+
+
+NO_ENV: Final = cast(Env, None)
+"""For converting values that are already datums, which needs no query state."""

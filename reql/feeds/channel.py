@@ -1,0 +1,340 @@
+"""Changefeed buffers: a linked list of changes for each table or row (a channel), with each feed's position in it.
+
+Invariant: a change is stored once, however many feeds have yet to read it, and only while one of them may still read
+it. Its serialized form is computed for the first reader and cached for the others.
+
+    channel ─► link ─► link ─► link       each feed refers to the last link that it has read,
+                ▲               ▲         so a link lives as long as a feed is behind it
+               feed            feed
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import ReqlError
+from rewinddb.reql.responses import IsBusy, WakeCallback
+
+MAX_QUEUED_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceeding it counts as an overflow
+UNLIMITED: Final = 1 << 62
+
+
+class RowChange(Protocol):
+    """A row change as the state machine reports it. None means that the row does not exist."""
+
+    @property
+    def table_id(self) -> int: ...
+    @property
+    def key(self) -> bytes: ...
+    @property
+    def old(self) -> bytes | None: ...
+    @property
+    def new(self) -> bytes | None: ...
+
+
+class SharedChange:
+    """A change shared by all feeds of a table, so that it is decoded and serialized at most once.
+
+    Attributes:
+        ordinal: Its position among its table's changes in the log entry.
+        write: A number shared by the changes of one write.
+    """
+
+    __slots__ = ("_index_keys", "_new", "_old", "_text", "key", "log_index", "new_text", "old_text", "ordinal", "write")
+
+    def __init__(self, log_index: int, change: RowChange, ordinal: int = 0, is_alone: bool = False) -> None:
+        self.log_index = log_index
+        self.ordinal = ordinal
+        self.write = ordinal if is_alone else 0
+        self.key = change.key
+        self.old_text = change.old
+        self.new_text = change.new
+        self._old: Any = None
+        self._new: Any = None
+        self._text: bytes | None = None
+        self._index_keys: dict[int, tuple[list[bytes], list[bytes]]] | None = None
+
+    def old(self) -> Any:
+        if self._old is None and self.old_text is not None:
+            self._old = d.loads(self.old_text)
+        return self._old
+
+    def new(self) -> Any:
+        if self._new is None and self.new_text is not None:
+            self._new = d.loads(self.new_text)
+        return self._new
+
+    def index_keys(self, index_id: int, keys_of: Callable[[Any], list[bytes]]) -> tuple[list[bytes], list[bytes]]:
+        """The keys of the old and the new row in an index."""
+        known = self._index_keys
+        if known is None:
+            known = self._index_keys = {}
+        keys = known.get(index_id)
+        if keys is None:
+            old, new = self.old(), self.new()
+            keys = known[index_id] = ([] if old is None else keys_of(old), [] if new is None else keys_of(new))
+        return keys
+
+    def text(self) -> bytes:
+        """The element of a plain feed: {"new_val": ..., "old_val": ...} as JSON."""
+        if self._text is None:
+            self._text = pair_text(self.old_text, self.new_text)
+        return self._text
+
+
+def pair_text(old: bytes | None, new: bytes | None) -> bytes:
+    """Builds the JSON text of a change from the texts of the old and new row."""
+    return b'{"new_val":%b,"old_val":%b}' % (new or b"null", old or b"null")
+
+
+class ChangeLink:
+    """The changes of one log entry, as a node of the channel's list.
+
+    Attributes:
+        count: The cumulative number of changes on the channel, including this link.
+        size: The cumulative size of their rows in bytes.
+        shown: Cached output of this link, by projection.
+        shown_up_to: Cached output of a range of links that ends here, by projection and starting link.
+    """
+
+    __slots__ = ("changes", "count", "next", "output", "range_output", "size")
+
+    def __init__(self, changes: list[SharedChange], count: int, size: int) -> None:
+        self.changes = changes
+        self.count = count
+        self.size = size
+        self.next: ChangeLink | None = None
+        self.output: dict[Any, list[bytes]] | None = None
+        self.range_output: dict[Any, Any] | None = None
+
+
+class FeedChannel:
+    """The changes of one table or row, and the feeds that subscribe to them.
+
+    Attributes:
+        bodies: Cached responses from some link to the tail, for other readers at the same position.
+        polls: How often the rows of system tables may have changed.
+    """
+
+    __slots__ = (
+        "_next_check_count",
+        "_next_check_size",
+        "bodies",
+        "feeds",
+        "half_full_watchers",
+        "is_scheduled",
+        "polls",
+        "tail",
+        "waiting",
+    )
+
+    def __init__(self) -> None:
+        self.tail = ChangeLink([], 0, 0)
+        self.feeds: dict[Subscription, None] = {}
+        self.waiting: dict[Subscription, None] = {}  # feeds whose readers are waiting
+        self.half_full_watchers: set[Subscription] = set()  # feeds to notify when their queue is half full
+        self.bodies: dict[Any, bytes] = {}
+        self.is_scheduled = False  # the channel is scheduled for the hub's next round
+        self.polls = 0
+        self._next_check_count = UNLIMITED
+        self._next_check_size = MAX_QUEUED_BYTES
+
+    def enter(self, feed: Subscription) -> None:
+        self.feeds[feed] = None
+        self._next_check_count = min(self._next_check_count, self.tail.count + feed.limit + 1)
+
+    def append(self, changes: list[SharedChange]) -> None:
+        size = 0
+        for change in changes:
+            size += len(change.old_text or b"") + len(change.new_text or b"")
+        last = self.tail
+        self.tail = last.next = link = ChangeLink(changes, last.count + len(changes), last.size + size)
+        if self.bodies:
+            self.bodies.clear()
+        if link.count >= self._next_check_count or link.size >= self._next_check_size:
+            self._drop_overflowed_queues()
+
+    def _drop_overflowed_queues(self) -> None:
+        """Drops the backlog of feeds that have overflowed, and schedules the next check for half a queue later."""
+        smallest = UNLIMITED
+        for feed in self.feeds:
+            feed.drop_if_overflowed()
+            smallest = min(smallest, feed.limit)
+        self._next_check_count = self.tail.count + max(1, smallest // 2)
+        self._next_check_size = self.tail.size + MAX_QUEUED_BYTES // 2
+
+
+class Hub(Protocol):
+    """The part of `hub.FeedHub` that a feed uses."""
+
+    @property
+    def is_pausing(self) -> bool: ...
+    def wake_waiting(self, channel: FeedChannel) -> None: ...
+    def wake_one(self, feed: Subscription) -> None: ...
+    def leave(self, feed: Subscription) -> None: ...
+
+
+class Subscription:
+    """One reader's position on a channel.
+
+    `limit` is the queue size. If it is exceeded, all queued changes are dropped and the reader receives their count.
+    """
+
+    __slots__ = (
+        "_hub",
+        "_last",
+        "at",
+        "channel",
+        "closed",
+        "dropped_count",
+        "failure",
+        "guard",
+        "limit",
+        "on_half_full",
+        "poll_source",
+        "row_key",
+        "source",
+        "table_id",
+        "wake",
+    )
+
+    def __init__(
+        self, hub: Hub, channel: FeedChannel, limit: int, table_id: int = 0, row_key: bytes | None = None
+    ) -> None:
+        self._hub = hub
+        self.channel = channel
+        self.table_id = table_id
+        self.row_key = row_key  # None: all rows of the table
+        self.limit = limit
+        self.at = channel.tail  # the last link that was read
+        self._last: ChangeLink | None = None  # where the feed ends, once it has failed
+        self.dropped_count = 0  # dropped changes not yet reported to the reader
+        self.failure: ReqlError | None = None
+        self.guard: Callable[[], None] | None = None  # raises if the reader has lost read permission
+        self.source: Any = None  # the system table, for a polled feed
+        self.poll_source: Callable[[], bool] | None = None  # polls that table; returns whether it changed
+        self.wake: WakeCallback | None = None
+        self.on_half_full: Callable[[], None] | None = None  # called once when the queue is half full
+        self.closed = False
+
+    # -- the queue
+
+    @property
+    def tail(self) -> ChangeLink:
+        """The last link for this feed."""
+        return self._last or self.channel.tail
+
+    @property
+    def has_changes(self) -> bool:
+        tail = self._last or self.channel.tail
+        return self.at is not tail or self.failure is not None or self.dropped_count > 0
+
+    @property
+    def queued_count(self) -> int:
+        """The number of queued changes."""
+        return self.tail.count - self.at.count
+
+    @property
+    def is_overflowed(self) -> bool:
+        """Whether the queue exceeds its count or size limit."""
+        at, tail = self.at, self.tail
+        return tail.count - at.count > self.limit or tail.size - at.size > MAX_QUEUED_BYTES
+
+    @property
+    def has_skipped(self) -> bool:
+        """Whether the reader has to get the number of dropped changes."""
+        return self.dropped_count > 0 or self.is_overflowed
+
+    def drop_if_overflowed(self) -> None:
+        if self.has_skipped:
+            self.dropped_count += self.queued_count
+            self.at = self.tail
+
+    def take_skipped(self) -> int:
+        """Returns and resets the count of dropped changes. After an overflow, all queued changes are dropped."""
+        self.drop_if_overflowed()
+        skipped, self.dropped_count = self.dropped_count, 0
+        return skipped
+
+    def take_links(self, max_bytes: int = UNLIMITED) -> list[ChangeLink]:
+        """Dequeues links up to about `max_bytes` of rows; at least one if any is queued.
+
+        Raises the feed's failure once the queue is empty.
+        """
+        link, tail = self.at, self.tail
+        if link is tail and self.failure is not None:
+            raise self.failure
+        links = []
+        until = link.size + max_bytes
+        while link is not tail and link.size < until:
+            assert link.next is not None
+            link = link.next
+            links.append(link)
+        self.at = link
+        return links
+
+    def take_changes(self) -> list[SharedChange]:
+        """Like `take_links`, but returns all queued changes as one list."""
+        return [change for link in self.take_links() for change in link.changes]
+
+    # -- the reader
+
+    def listen(self, wake: WakeCallback) -> None:
+        """Registers `wake` to be called once when changes arrive."""
+        self.wake = wake
+        self.channel.waiting[self] = None
+
+    def waits_for_round(self, wake: WakeCallback) -> bool:
+        """If the hub is between rounds, registers `wake` for the next round and returns True."""
+        if not self._hub.is_pausing:
+            return False
+        self.listen(wake)
+        self._hub.wake_waiting(self.channel)
+        return True
+
+    def unlisten(self) -> None:
+        """Cancels the `wake` callback."""
+        if self.wake is not None:
+            self.wake = None
+            self.channel.waiting.pop(self, None)
+
+    def wake_reader(self) -> IsBusy | None:
+        """Called by the hub: wakes the reader if it is still waiting."""
+        wake, self.wake = self.wake, None
+        return None if wake is None else wake()
+
+    def watch_half_full(self, on_half_full: Callable[[], None] | None) -> None:
+        """Registers `on_half_full` to be called once when the queue is half full. None cancels it."""
+        self.on_half_full = on_half_full
+        if on_half_full is None:
+            self.channel.half_full_watchers.discard(self)
+        else:
+            self.channel.half_full_watchers.add(self)
+
+    # -- failure and closing
+
+    def fail(self, error: ReqlError) -> None:
+        """Changes until now can still be read, then the error is raised."""
+        if self.failure is None:
+            self.failure = error
+            self._last = self.channel.tail
+            self._hub.wake_one(self)
+
+    def recheck(self) -> None:
+        """Checks permissions again. If the reader has lost them, drops its queue and fails the feed."""
+        if self.guard is not None:
+            try:
+                self.guard()
+            except ReqlError as error:
+                self.at = self.tail
+                self.dropped_count = 0
+                self.fail(error)
+
+    def close(self) -> None:
+        if not self.closed:
+            self.closed = True
+            self.on_half_full = None
+            self.unlisten()
+            self._hub.leave(self)

@@ -1,0 +1,176 @@
+"""The cursor of a changefeed query: builds response batches and waits for changes.
+
+The first response is sent immediately, later ones when there are changes. Feeds never block; the cursor waits for all
+feeds of its query together.
+
+There are two ways to wait. `listen` needs no fiber: the hub calls back when there are changes, and the response body
+may already have been built for another reader. `next_batch` blocks its fiber, and is used for forwarded queries, HTTP,
+and feeds with timers.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.reql.batches import batch_limits
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.limit import LimitFeed
+from rewinddb.reql.feeds.row_feeds import RowChangeFeed
+from rewinddb.reql.feeds.streams import FeedStream
+from rewinddb.reql.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
+from rewinddb.reql.row_sources import Stream
+
+
+class FeedCursor:
+    """Implements `answers.ChangefeedCursor` for a query with changefeeds."""
+
+    __slots__ = ("_direct", "_empty_after_s", "_env", "_left", "_limits", "_squash_s", "_stream", "_was_full")
+
+    def __init__(self, env: Env, stream: Stream, returns_empty_batches: bool) -> None:
+        self._env = env
+        self._stream = stream
+        self._limits = batch_limits(env)
+        self._left: list[bytes] = []
+        self._was_full = False  # the last batch was full, so more may be ready or the stream may have ended
+        self._empty_after_s = self._limits.max_seconds if returns_empty_batches else None
+        self._squash_s = max((feed.options.squash_s or 0.0 for feed in env.feeds), default=0.0)
+        self._direct = stream if isinstance(stream, (RowChangeFeed, LimitFeed)) and len(env.feeds) == 1 else None
+
+    def first_batch(self) -> Response:
+        return self._collect(*self._limits.first()[:2])
+
+    def next_batch(self) -> Response:
+        max_rows, max_bytes, _ = self._limits.later()
+        if self._was_full:
+            answer = self._collect(max_rows, max_bytes)
+            if answer.items or answer.kind is not PARTIAL:
+                return answer
+        began_s = self._env.world.now_s()
+        while True:
+            if not self._wait(began_s):
+                return Response(PARTIAL, [], self._notes(), cursor=self)
+            answer = self._collect(max_rows, max_bytes)
+            if answer.items or answer.kind is not PARTIAL:
+                return answer
+
+    def listen(self, wake: WakeCallback, is_woken: bool = False) -> bytes | object | None:
+        """See `proxy.answers.ChangefeedCursor`."""
+        if self._was_full or self._squash_s > 0 or self._empty_after_s is not None:
+            return NEEDS_FIBER
+        direct = self._direct
+        if direct is not None:
+            if is_woken or direct.is_ready:
+                if not is_woken and direct.is_streaming_changes and direct.feed.waits_for_round(wake):
+                    return None
+                body = direct.body(self._limits.max_rows, self._limits.max_bytes)
+                if body != b"":
+                    return NEEDS_FIBER if body is None else body
+            direct.feed.listen(wake)
+            return None
+        feeds = self._env.feeds
+        if is_woken:
+            self.unlisten()
+        if any(feed.is_ready for feed in feeds):
+            return NEEDS_FIBER
+        for feed in feeds:
+            feed.feed.listen(wake)
+        return None
+
+    def unlisten(self) -> None:
+        """See `proxy.answers.ChangefeedCursor`."""
+        for feed in self._env.feeds:
+            feed.feed.unlisten()
+
+    def next_changes(self) -> Response | None:
+        """See `proxy.answers.ChangefeedCursor`."""
+        if self._squash_s > 0 or self._empty_after_s is not None:
+            return self.next_batch()
+        answer = self._collect(*self._limits.later()[:2])
+        return answer if answer.items or answer.kind is not PARTIAL else None
+
+    def close(self) -> None:
+        self._stream.close()
+        for feed in self._env.feeds:
+            feed.close()
+
+    def _notes(self) -> list[int]:
+        """Returns the response notes. States are noted only if the feed is the root (datum_stream_t::set_notes)."""
+        feed: FeedStream = self._env.feeds[0]
+        return feed.notes() if feed is self._stream else [feed.note]
+
+    def _collect(self, max_rows: int, max_bytes: int) -> Response:
+        env = self._env
+        CHECK_JSON_SIZE.set(env.checks_text_size)
+        items, self._left = self._left, []
+        size = sum(map(len, items))
+        while len(items) < max_rows and size < max_bytes:
+            texts = self._stream.texts(env)
+            if texts is None:
+                self.close()
+                return Response(SEQUENCE, items, self._notes())
+            items += texts
+            size += sum(map(len, texts))
+            env.fibers.maybe_yield()
+            if not texts and not any(feed.is_ready for feed in env.feeds):
+                break
+        self._left = items[max_rows:]
+        self._was_full = len(items) >= max_rows or size >= max_bytes
+        now_s = env.world.now_s()
+        for feed in env.feeds:
+            feed.last_sent_s = now_s
+        return Response(PARTIAL, items[:max_rows], self._notes(), cursor=self)
+
+    def _wait(self, began_s: float) -> bool:
+        """Waits until a feed has changes and the squash interval is over. False means: send an empty batch."""
+        env = self._env
+        if self._squash_s > 0:
+            rest_s = max(feed.last_sent_s for feed in env.feeds) + self._squash_s - env.world.now_s()
+            if rest_s > 0:
+                self._wait_squash_interval(rest_s)
+        if any(feed.is_ready for feed in env.feeds):
+            return True
+        timeout_s = None
+        if self._empty_after_s is not None:
+            timeout_s = self._empty_after_s - (env.world.now_s() - began_s)
+            if timeout_s <= 0:
+                return False
+        try:
+            wait_for_changes(env, timeout_s)
+        except WaitTimeout:
+            return False
+        return True
+
+    def _wait_squash_interval(self, rest_s: float) -> None:
+        """Waits out the squash interval, or until a queue is half full."""
+        feeds = [feed.feed for feed in self._env.feeds]
+
+        def listen(done: Any) -> None:
+            for feed in feeds:
+                feed.watch_half_full(lambda: done(None))
+
+        try:
+            if not any(feed.queued_count * 2 > feed.limit for feed in feeds):
+                self._env.fibers.wait_for(listen, rest_s)
+        except WaitTimeout:
+            return
+        finally:
+            for feed in feeds:
+                feed.watch_half_full(None)
+
+
+def wait_for_changes(env: Env, timeout_s: float | None = None) -> None:
+    """Waits in its fiber until a feed of the query has changes, or raises WaitTimeout."""
+    feeds = env.feeds
+
+    def listen(done: Any) -> None:
+        for feed in feeds:
+            feed.feed.listen(lambda: done(None))
+
+    if any(feed.is_ready for feed in feeds):
+        return
+    try:
+        env.fibers.wait_for(listen, timeout_s)
+    finally:
+        for feed in feeds:
+            feed.feed.unlisten()

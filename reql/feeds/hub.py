@@ -1,0 +1,319 @@
+"""The changefeed hub: dispatches applied changes to feeds and schedules the wakeups of their readers.
+
+Invariant: feeds receive changes in log order, and only after they are readable. The cost of applying a change does not
+depend on the number of feeds: decoding, transformations and serialization happen on demand, once for all readers.
+
+A range feed subscribes and pins a view at the same instant. It reads its initial rows from that view and continues with
+the changes, so no change is missed or duplicated.
+
+Readers are woken in rounds. The first change after an idle period is sent immediately. While changes keep arriving,
+rounds are separated by a pause that grows with the number of readers, so that each response carries several changes. A
+reader that sends CONTINUE during the pause also waits; otherwise fast readers would get one response per change.
+
+As in RethinkDB, a write is acknowledged only after the round that delivers it, because applications close a feed after
+a write and expect to have seen its change. The log delays its responses for this (`when_delivered`), also for readers
+that yielded before sending. A pause ends early once as many writes are waiting as the last round acknowledged, since
+their clients have nothing else in flight.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.feeds.channel import FeedChannel, RowChange, SharedChange, Subscription
+from rewinddb.reql.responses import IsBusy
+
+UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
+
+ROUND_S: Final = 0.002  # time slice for waking readers
+PAUSE_PER_READER_S: Final = 40e-6
+MAX_PAUSE_S: Final = 0.004
+
+
+class _TableChannels:
+    """The channels of one table: of all rows, and of single ones."""
+
+    __slots__ = ("all_rows", "rows")
+
+    def __init__(self) -> None:
+        self.all_rows: FeedChannel | None = None
+        self.rows: dict[bytes, FeedChannel] = {}
+
+    def channels(self) -> list[FeedChannel]:
+        return [*self.rows.values()] if self.all_rows is None else [self.all_rows, *self.rows.values()]
+
+
+class FeedHub:
+    """The registry of all open feeds.
+
+    Args:
+        watch: Makes the state machine report the old rows of a table.
+        unwatch: Reverses `watch`.
+        soon: Runs a function after the current entries are applied.
+        later: Runs a function after a delay in seconds. Without it, there are no pauses between rounds.
+        seconds: A monotonic clock. Without it, rounds are not time-sliced.
+        is_shared: Returns whether each change of a log entry is a separate write.
+    """
+
+    def __init__(
+        self,
+        watch: Callable[[int], None],
+        unwatch: Callable[[int], None],
+        soon: Callable[[Callable[[], None]], Any],
+        later: Callable[[float, Callable[[], None]], Any] | None = None,
+        seconds: Callable[[], float] = lambda: 0.0,
+        is_shared: Callable[[int], bool] = lambda log_index: False,
+    ) -> None:
+        self._watch = watch
+        self._unwatch = unwatch
+        self._soon = soon
+        self._later = later
+        self._seconds = seconds
+        self._tables: dict[int, _TableChannels] = {}
+        self.is_shared = is_shared
+        self._polled = FeedChannel()
+        self._woken: deque[Subscription] = deque()
+        self._scheduled: list[FeedChannel] = []
+        self._is_round_due = False
+        self._has_begun = False  # the round has started and its set of readers is fixed
+        self._round_count = 0  # readers that this round has woken
+        self._next_round_s = 0.0
+        self._pause: object | None = None  # identifies the pause before the scheduled round
+        self._is_check_scheduled = False  # whether `_end_pause_if_writers_wait` is going to be called
+        self._acknowledged = 0  # writes acknowledged after the last round
+        self._newest_index = 0  # the last log entry that feeds have
+        self._round_up_to = 0  # the last one when the round began
+        self._undelivered: dict[int, list[Callable[[], None]]] = {}  # see `when_delivered`
+        self._busy_readers: list[IsBusy] = []  # readers of this round that have not sent their changes yet
+
+    # -- for queries
+
+    def subscribe(self, table_id: int, limit: int, row_key: bytes | None = None) -> Subscription:
+        """A feed of a table's changes from now on, or of those of one of its rows."""
+        table = self._tables.get(table_id)
+        if table is None:
+            self._tables[table_id] = table = _TableChannels()
+            self._watch(table_id)
+        if row_key is None:
+            channel = table.all_rows = table.all_rows or FeedChannel()
+        else:
+            channel = table.rows[row_key] = table.rows.get(row_key) or FeedChannel()
+        feed = Subscription(self, channel, limit, table_id, row_key)
+        channel.enter(feed)
+        return feed
+
+    def subscribe_polled(self, limit: int, source: Any) -> Subscription:
+        """Subscribes to a system table, which is reread after `poll` or `written`."""
+        feed = Subscription(self, self._polled, limit)
+        feed.source = source
+        self._polled.enter(feed)
+        return feed
+
+    def leave(self, feed: Subscription) -> None:
+        """Unregisters a closed feed."""
+        channel = feed.channel
+        channel.feeds.pop(feed, None)
+        channel.half_full_watchers.discard(feed)
+        table = self._tables.get(feed.table_id)
+        if channel.feeds or table is None or channel is self._polled:
+            return
+        if channel is table.all_rows:
+            table.all_rows = None
+        elif feed.row_key is not None and table.rows.get(feed.row_key) is channel:
+            del table.rows[feed.row_key]
+        if table.all_rows is None and not table.rows:
+            del self._tables[feed.table_id]
+            self._unwatch(feed.table_id)
+
+    @property
+    def is_pausing(self) -> bool:
+        """Whether readers with changes must wait for the next round."""
+        return self._later is not None and (self._is_round_due or self._seconds() < self._next_round_s)
+
+    def wake_waiting(self, channel: FeedChannel) -> None:
+        """Schedules a channel's waiting readers for the next round."""
+        if channel.waiting and not channel.is_scheduled:
+            channel.is_scheduled = True
+            self._scheduled.append(channel)
+            self._schedule_round()
+
+    @property
+    def open_count(self) -> int:
+        channels = [channel for table in self._tables.values() for channel in table.channels()]
+        return sum(len(channel.feeds) for channel in channels) + len(self._polled.feeds)
+
+    # -- for the server
+
+    @property
+    def when_delivered(self) -> Callable[[int], list[Callable[[], None]] | None]:
+        """Maps the index of an undelivered log entry to the list of callbacks to run after its delivery."""
+        return self._undelivered.get
+
+    def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
+        """Receives from the state machine the changes of one log entry to watched tables."""
+        by_table: dict[int, list[SharedChange]] = {}
+        is_shared = self.is_shared(log_index)
+        for change in changes:
+            told = by_table.setdefault(change.table_id, [])
+            told.append(SharedChange(log_index, change, len(told), is_shared))
+        self._newest_index = log_index
+        is_awaited = bool(self._woken)  # readers not yet served in this round get this change too
+        for table_id, told in by_table.items():
+            table = self._tables.get(table_id)
+            if table is None:
+                continue
+            if table.all_rows is not None:
+                is_awaited |= self._publish(table.all_rows, told)
+            if table.rows:
+                for shared in told:
+                    channel = table.rows.get(shared.key)
+                    if channel is not None:
+                        is_awaited |= self._publish(channel, [shared])
+        if self._pause is not None and not self._is_check_scheduled:
+            self._is_check_scheduled = True
+            self._soon(self._end_pause_if_writers_wait)
+        if is_awaited:
+            self._undelivered[log_index] = []
+
+    def on_table_dropped(self, table_id: int) -> None:
+        """A table was dropped: its feeds end with an error once they are read."""
+        self._fail(self._feeds_of(table_id))
+
+    def fail_all(self) -> None:
+        """Fails all table feeds, because this server lost leadership or is stopping."""
+        for table_id in list(self._tables):
+            self._fail(self._feeds_of(table_id))
+
+    def recheck(self) -> None:
+        """Checks the permissions of all table feeds again."""
+        for table_id in list(self._tables):
+            for feed in self._feeds_of(table_id):
+                feed.recheck()
+
+    def poll(self) -> None:
+        """Marks system tables as possibly changed. Their feeds reread them on the next read."""
+        self._polled.polls += 1
+        self.wake_waiting(self._polled)
+
+    def written(self, table: str | None = None) -> None:
+        """Makes feeds record a write to a system table (given by UUID) or, with None, a catalog change.
+
+        Must be called in the writing query's fiber.
+        """
+        for feed in list(self._polled.feeds):
+            is_meant = feed.source.uuid == table if table is not None else feed.source.reflects_catalog
+            if is_meant and feed.poll_source is not None and feed.poll_source():
+                self.wake_one(feed)
+
+    # -- internals
+
+    def _feeds_of(self, table_id: int) -> list[Subscription]:
+        table = self._tables.get(table_id)
+        return [] if table is None else [feed for channel in table.channels() for feed in channel.feeds]
+
+    def _fail(self, feeds: list[Subscription]) -> None:
+        for feed in feeds:
+            feed.fail(ReqlOpFailedError(UNAVAILABLE))
+
+    def _publish(self, channel: FeedChannel, changes: list[SharedChange]) -> bool:
+        """Appends changes to a channel. Returns whether readers are waiting on it."""
+        channel.append(changes)
+        if channel.half_full_watchers:
+            for feed in list(channel.half_full_watchers):
+                if feed.queued_count * 2 > feed.limit and feed.on_half_full is not None:
+                    self._soon(feed.on_half_full)
+                    feed.watch_half_full(None)
+        self.wake_waiting(channel)
+        return bool(channel.waiting)
+
+    def wake_one(self, feed: Subscription) -> None:
+        """Schedules a single feed's reader to be woken."""
+        if feed.wake is not None:
+            self._woken.append(feed)
+            self._schedule_round()
+
+    def _schedule_round(self) -> None:
+        if self._is_round_due:
+            return
+        self._is_round_due = True
+        pause_s = self._next_round_s - self._seconds()
+        if pause_s > 0 and self._later is not None:
+            pause = self._pause = object()
+            self._later(pause_s, lambda: self._end_pause(pause))
+        else:
+            self._soon(self._round)
+
+    def _end_pause(self, pause: object | None) -> None:
+        if pause is not None and self._pause is pause:
+            self._pause = None
+            self._round()
+
+    def _end_pause_if_writers_wait(self) -> None:
+        """Ends the pause once as many writes are waiting as the last round acknowledged."""
+        self._is_check_scheduled = False
+        waiting = sum(map(len, self._undelivered.values()))
+        if waiting and waiting >= self._acknowledged:
+            self._end_pause(self._pause)
+
+    def _round(self) -> None:
+        """Wakes the readers that have changes, for one time slice."""
+        woken = self._woken
+        if not self._has_begun:
+            self._has_begun = True
+            for channel in self._scheduled:
+                channel.is_scheduled = False
+                woken += channel.waiting
+                channel.waiting.clear()
+            self._scheduled.clear()
+            self._round_up_to = self._newest_index
+        until_s = self._seconds() + ROUND_S
+        told = 0
+        try:
+            while woken:
+                is_busy = woken.popleft().wake_reader()
+                if is_busy is not None:
+                    self._busy_readers.append(is_busy)
+                told += 1
+                if not told % 16 and self._seconds() >= until_s:
+                    break
+        finally:
+            self._round_count += told
+            self._end_round()
+
+    def _end_round(self) -> None:
+        if self._woken:
+            self._soon(self._round)
+            return
+        pause_s = min(MAX_PAUSE_S, self._round_count * PAUSE_PER_READER_S)
+        self._round_count = 0
+        self._next_round_s = self._seconds() + pause_s
+        self._is_round_due = self._has_begun = False
+        if self._scheduled:
+            self._schedule_round()
+        working, self._busy_readers = self._busy_readers, []
+        if self._undelivered:
+            answers = self._take_delivered()
+            self._acknowledged = len(answers)
+            self._acknowledge_writes(answers, working)
+
+    def _take_delivered(self) -> list[Callable[[], None]]:
+        """Removes and returns the callbacks of delivered writes.
+
+        These are the writes from before the round began, and also later ones if no further round is due.
+        """
+        when_delivered = self._undelivered
+        up_to = self._round_up_to if self._scheduled else self._newest_index
+        indexes = [log_index for log_index in when_delivered if log_index <= up_to]
+        return [answer for log_index in indexes for answer in when_delivered.pop(log_index)]
+
+    def _acknowledge_writes(self, answers: list[Callable[[], None]], working: list[IsBusy]) -> None:
+        """Acknowledges the writes once all busy readers have sent their changes."""
+        working = [is_busy for is_busy in working if is_busy()]
+        if working:
+            self._soon(lambda: self._acknowledge_writes(answers, working))
+            return
+        for answer in answers:
+            answer()

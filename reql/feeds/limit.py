@@ -1,0 +1,444 @@
+"""Changefeeds on `order_by(...).limit(n)`: tracks which rows enter and leave the top n.
+
+As in RethinkDB, changes are reported step by step: an entering row pushes one out, and a leaving row lets the next one
+in. A step concerns one index entry; with a multi index a row may have several (limit_manager_t and limit_sub_t in
+changefeed.cc). With `squash`, only the net result is reported. In primary key order, the steps describe the net effect
+of each batch of a write (rdb_batched_replace).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Hashable, Iterable
+from itertools import chain, groupby
+from typing import Any, Final, NamedTuple
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.model.keys import key_range, primary_key_bytes
+from rewinddb.proxy.frames import partial_body
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription
+from rewinddb.reql.feeds.row_feeds import squashed
+from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
+from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED
+from rewinddb.reql.row_sources import Operation, Rows, slice_stream
+from rewinddb.reql.stored_tables import IndexScan, TableScan
+from rewinddb.reql.values import TableSlice
+
+MARGIN: Final = 16  # minimum spare entries beyond the limit, so that leaving rows need no reread
+MAX_STEPS: Final = 1000  # for more changes at once, only the net result is reported
+
+EntryId = tuple[bytes, int]
+"""Identifies an index entry: (encoded primary key, position among the row's keys in a multi index)."""
+
+VisibleRow = tuple[int, Any]
+"""A row within the limit: (offset, row)."""
+
+EntryKey = tuple[bytes, EntryId]
+"""An index entry without its row: (key, identity)."""
+
+Move = tuple[list["IndexEntry"], list["IndexEntry"]]
+"""A row's entries before and after a change."""
+
+
+class IndexEntry(NamedTuple):
+    """An index entry with its row. `key` is unique and sorts in index order."""
+
+    key: bytes
+    identity: EntryId
+    row: Any
+
+
+class OrderPrefix(NamedTuple):
+    """A prefix of the order: all entries up to the key `bound`, or all entries if `bound` is None."""
+
+    entries: list[IndexEntry]
+    bound: bytes | None
+
+
+class SliceOrder:
+    """The sort order of a slice: computes a row's entries and reads the first ones."""
+
+    def __init__(self, scan: TableScan | IndexScan, operations: list[Operation], count: int) -> None:
+        part: TableSlice = scan.part
+        self.count = count
+        self.is_reversed = part.sorting < 0
+        self._part = part
+        self._operations = operations
+        self._primary_key = scan.source.primary_key
+        self.index_id = 0  # no index: the order of the primary keys
+        self._keys_of: Callable[[Any], list[bytes]] | None = None
+        is_primary = isinstance(scan, TableScan)
+        self._low, self._high = key_range(part.low, part.high, part.low_open, part.high_open, is_primary)
+        if isinstance(scan, IndexScan):
+            function = index_function(scan.source.table, scan.index)
+            self._keys_of = lambda row: function.keys_of([row])[0]
+            self.index_id = scan.index.index_id
+
+    def read_prefix(self, env: Env, more: int = 0) -> OrderPrefix:
+        """Reads the entries within the limit, plus a margin, plus `more`."""
+        if not self.count:
+            return OrderPrefix([], b"")
+        wanted = self.count + max(MARGIN, self.count // 4) + more
+        entries = self._first(env, wanted)
+        return OrderPrefix(entries, entries[-1].key if len(entries) == wanted else None)
+
+    def _first(self, env: Env, wanted: int) -> list[IndexEntry]:
+        found: list[IndexEntry] = []
+        met: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
+        for rows in slice_stream(env, self._part).chunks(env):
+            for row in rows:
+                primary_key = primary_key_bytes(row[self._primary_key])
+                entries = met.get(primary_key)
+                if entries is None:
+                    keys = [primary_key] if self._keys_of is None else self._keys_of(row)
+                    entries = met[primary_key] = self._within(primary_key, keys)
+                if not entries:
+                    continue  # the index has changed since
+                key, identity = entries.pop(0)
+                shown = apply_to_row(env, self._operations, row)
+                if shown:
+                    found.append(IndexEntry(key, identity, shown[0]))
+                    if len(found) == wanted:
+                        return found
+        return found
+
+    def entry_keys(self, change: SharedChange) -> tuple[list[EntryKey], list[EntryKey]]:
+        """Returns the entries of a change's old and new row, before transformations."""
+        if self._keys_of is None:
+            spots = self._within(change.key, [change.key])
+            return spots if change.old_text is not None else [], spots if change.new_text is not None else []
+        old, new = change.index_keys(self.index_id, self._keys_of)
+        return self._within(change.key, old), self._within(change.key, new)
+
+    def _within(self, primary_key: bytes, keys: list[bytes]) -> list[EntryKey]:
+        if self._keys_of is None:
+            return [(primary_key, (primary_key, 0))] if self._low <= primary_key < self._high else []
+        found = [
+            (key + primary_key + at.to_bytes(4, "big"), (primary_key, at))
+            for at, key in enumerate(keys)
+            if self._low <= key < self._high
+        ]
+        return sorted(found, reverse=self.is_reversed) if len(found) > 1 else found
+
+    def batches(self, changes: list[SharedChange]) -> list[list[Any]]:
+        """Groups the changes that are reported together, omitting rows inserted and deleted within a group."""
+        if self._keys_of is not None:
+            return [[change] for change in changes]
+        batches = groupby(changes, key=lambda change: (change.log_index, change.write))
+        return [squashed(list(batch)) for _, batch in batches]
+
+    def is_within(self, key: bytes, bound: bytes | None) -> bool:
+        """Whether a key is at or before the bound of a prefix."""
+        return bound is None or (key >= bound if self.is_reversed else key <= bound)
+
+    def entries(self, env: Env, spots: list[EntryKey], row: Any) -> list[IndexEntry]:
+        """Returns a row's entries with the transformed row, or [] if it is filtered out."""
+        shown = apply_to_row(env, self._operations, row) if spots else []
+        return [IndexEntry(key, identity, shown[0]) for key, identity in spots] if shown else []
+
+
+def _range_output(link: ChangeLink) -> dict[Any, Any]:
+    if link.range_output is None:
+        link.range_output = {}
+    return link.range_output
+
+
+class PrefixUpdate:
+    """The effect of some changes on the prefix `before`: the new prefix and the feed elements that report it."""
+
+    __slots__ = ("_texts", "after", "before", "elements")
+
+    def __init__(self, before: OrderPrefix, after: OrderPrefix, elements: Rows) -> None:
+        self.before = before
+        self.after = after
+        self.elements = elements
+        self._texts: list[bytes] | None = None
+
+    def texts(self) -> list[bytes]:
+        if self._texts is None:
+            self._texts = list(map(d.dumps, self.elements))
+        return self._texts
+
+
+class LimitFeed(FeedStream):
+    """A feed of the first rows in an order. Feeds with equal `projection` share output; None disables that."""
+
+    note = ORDER_BY_LIMIT_FEED
+
+    def __init__(
+        self, env: Env, feed: Subscription, options: FeedOptions, order: SliceOrder, projection: Hashable
+    ) -> None:
+        super().__init__(env, feed, options)
+        self._order = order
+        self._lacks_changes = False  # changes were dropped in an overflow
+        self._projection: Hashable = None
+        if projection is not None:
+            squashes = options.squash_s is not None
+            self._projection = projection, order.index_id, options.include_offsets, squashes, *options.format_key
+        self._known = self._initial_prefix(env)
+
+    def _initial_prefix(self, env: Env) -> OrderPrefix:
+        """Returns the initial prefix. Identical feeds that start at the same link share one object."""
+        if self._projection is None:
+            return self._order.read_prefix(env)
+        shown = _range_output(self.feed.at)
+        known: OrderPrefix | None = shown.get(self._projection)
+        if known is None:
+            known = shown[self._projection] = self._order.read_prefix(env)
+        return known
+
+    @property
+    def _first(self) -> list[IndexEntry]:
+        return self._known.entries[: self._order.count]
+
+    @property
+    def has_texts(self) -> bool:  # type: ignore[override]
+        return self.is_streaming_changes and not self.operations
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        return self._process_changes(env).texts()
+
+    def _new_changes(self, env: Env) -> Rows:
+        return self._process_changes(env).elements
+
+    def _process_changes(self, env: Env) -> PrefixUpdate:
+        """Processes the queued changes. Among identical feeds, only the first computes the result."""
+        begin = self.feed.at
+        changes = self.feed.take_changes()
+        shown = None if self._projection is None or self._lacks_changes else _range_output(self.feed.at)
+        news: PrefixUpdate | None = None if shown is None else shown.get((self._projection, begin))
+        if news is None or news.before is not self._known:
+            before = self._known
+            elements = self._elements(env, changes)
+            news = PrefixUpdate(before, self._known, elements)
+            if shown is not None:
+                shown[self._projection, begin] = news
+        self._known = news.after
+        return news
+
+    def initial_chunks(self, env: Env) -> Any:
+        elements = []
+        for offset, ranked in enumerate(self._first):
+            element = {"new_val": ranked.row}
+            if self.options.include_offsets:
+                element["new_offset"] = offset
+            elements.append(element)
+        return iter([elements])
+
+    def _on_overflow(self) -> None:
+        self._lacks_changes = True
+
+    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
+        """Like `RowChangeFeed.body`, but only if an identical feed has already computed the changes."""
+        feed = self.feed
+        at, tail = feed.at, feed.tail
+        if (
+            self._projection is None
+            or tail.range_output is None
+            or tail.count - at.count > feed.limit
+            or self._lacks_changes
+            or self.options.squash_s is not None
+            or self.operations
+            or not self.is_streaming_changes
+            or feed.failure is not None
+        ):
+            return None
+        news: PrefixUpdate | None = tail.range_output.get((self._projection, at))
+        if news is None or news.before is not self._known:
+            return None
+        bodies, key = feed.channel.bodies, (at, self._projection, self.options.include_states)
+        body = bodies.get(key)
+        if body is None:
+            texts = news.texts()
+            if len(texts) > max_rows or sum(map(len, texts)) > max_bytes:
+                return None
+            body = bodies[key] = partial_body(texts, self.notes()) if texts else b""
+        feed.at = tail
+        self._known = news.after
+        return body
+
+    def _elements(self, env: Env, changes: list[SharedChange]) -> Rows:
+        if not changes and not self._lacks_changes:
+            return []
+        if self.options.squash_s is not None or len(changes) > MAX_STEPS or self._lacks_changes:
+            was, self._known = self._first, self._order.read_prefix(env)
+            self._lacks_changes = False
+            return self._outcome(was, self._first)
+        batches = self._order.batches(changes)
+        spots = [[self._order.entry_keys(change) for change in batch] for batch in batches]
+        if not self._touches_prefix(chain.from_iterable(spots)):
+            return []
+        moves = [
+            [
+                (self._order.entries(env, old, change.old()), self._order.entries(env, new, change.new()))
+                for change, (old, new) in zip(*pairs, strict=True)
+            ]
+            for pairs in zip(batches, spots, strict=True)
+        ]
+        steps = self._steps_within(moves)
+        return self._steps_after_reread(env, batches, moves) if steps is None else steps
+
+    def _touches_prefix(self, spots: Iterable[tuple[list[EntryKey], list[EntryKey]]]) -> bool:
+        """Whether any entry falls within the known prefix. In a large table, most changes do not."""
+        bound = self._known.bound
+        if not self._order.count:
+            return False
+        return any(self._order.is_within(key, bound) for old, new in spots for key, _ in (*old, *new))
+
+    def _steps_within(self, moves: list[list[Move]]) -> Rows | None:
+        """Computes the steps from the known prefix. Returns None if too many rows left it."""
+        ranks, bound = self._order, self._known.bound
+        ranking = Ranking(self._known.entries, ranks)
+        steps: Rows = []
+        for batch in moves:
+            known = [(old, [ranked for ranked in new if ranks.is_within(ranked.key, bound)]) for old, new in batch]
+            steps += self._steps_of_batch(ranking, known)
+            if bound is not None and ranking.has_underflowed:
+                return None
+        entries = ranking.all()
+        most = ranks.count + 2 * max(MARGIN, ranks.count // 4)
+        if len(entries) > most:
+            del entries[most:]
+            bound = entries[-1].key
+        self._known = OrderPrefix(entries, bound)
+        return steps
+
+    def _steps_after_reread(self, env: Env, batches: list[list[Any]], moves: list[list[Move]]) -> Rows:
+        """Computes the steps after rereading the prefix from the table."""
+        before: dict[bytes, list[IndexEntry]] = {}
+        for change, (old, _) in zip(chain.from_iterable(batches), chain.from_iterable(moves), strict=True):
+            before.setdefault(change.key, old)
+        # An unchanged row that is within the limit at any step ends up at most this many entries beyond it.
+        after = self._order.read_prefix(env, sum(len(new) for batch in moves for _, new in batch))
+        ranking = self._ranking(before, after.entries)
+        self._known = after
+        steps = [step for batch in moves for step in self._steps_of_batch(ranking, batch)]
+        return steps + self._outcome(ranking.first(), self._first)  # covers later changes that the read saw
+
+    def _ranking(self, before: dict[bytes, list[IndexEntry]], after: list[IndexEntry]) -> Ranking:
+        """Reconstructs the entries before the changes, as far as they may come within the limit.
+
+        `before` holds the old entries of the changed rows by primary key; `after` is the current prefix.
+        """
+        entries = list(self._known.entries)
+        has = {ranked.identity for ranked in entries}
+        changed = [ranked for old in before.values() for ranked in old]
+        for ranked in [*changed, *(ranked for ranked in after if ranked.identity[0] not in before)]:
+            if ranked.identity not in has:  # otherwise it had already changed earlier
+                has.add(ranked.identity)
+                entries.append(ranked)
+        return Ranking(entries, self._order)
+
+    def _steps_of_batch(self, ranking: Ranking, batch: list[Move]) -> Rows:
+        """Returns the steps for the net effect of a batch on the rows within the limit."""
+        if len(batch) == 1:
+            return self._steps(ranking, *batch[0])
+        before = ranking.first()
+        for old, new in sorted(batch, key=lambda move: not move[1]):  # insertions first, to keep enough entries
+            ranking.move(old[0] if old else None, new[0] if new else None)
+        return self._steps(Ranking(before, self._order), before, ranking.first())
+
+    def _steps(self, ranking: Ranking, before: list[IndexEntry], after: list[IndexEntry]) -> Rows:
+        """Returns the steps of one change: kept entries first, then removed ones paired with added ones.
+
+        If a row has more entries than the limit, the excess ones produce no steps (limit_manager_t::commit).
+        """
+        count, is_reversed = self._order.count, self._order.is_reversed
+        left, joined = (sorted(entries, reverse=is_reversed) for entries in (before, after))
+        for ranked in left[count:]:
+            ranking.move(ranked, None)
+        old, new = ({ranked.identity: ranked for ranked in entries[:count]} for entries in (left, joined))
+        kept = sorted(old.keys() & new.keys())
+        gone = [old[identity] for identity in sorted(old.keys() - new.keys())]
+        come = sorted((new[identity] for identity in new.keys() - old.keys()), reverse=not is_reversed)
+        pairs: list[tuple[IndexEntry | None, IndexEntry | None]] = [(old[identity], new[identity]) for identity in kept]
+        pairs += [(gone[at] if at < len(gone) else None, come[at] if at < len(come) else None)
+                  for at in range(max(len(gone), len(come)))]  # fmt: skip
+        moves = [ranking.move(*pair) for pair in pairs]
+        for ranked in joined[count:]:
+            ranking.move(None, ranked)
+        return [self._element(*move) for move in moves if self._is_visible_change(*move)]
+
+    def _is_visible_change(self, went: VisibleRow | None, came: VisibleRow | None) -> bool:
+        if went is None or came is None:
+            return went is not came
+        return not order.equal(went[1], came[1]) or (self.options.include_offsets and went[0] != came[0])
+
+    def _outcome(self, before: list[IndexEntry], after: list[IndexEntry]) -> Rows:
+        """Returns the difference between two lists, pairing removed rows with added rows."""
+        old = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(before)}
+        new = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(after)}
+        out = [
+            self._element(old[identity], there)
+            for identity, there in new.items()
+            if identity in old and not order.equal(old[identity][1], there[1])
+        ]
+        gone = [there for identity, there in old.items() if identity not in new]
+        come = [there for identity, there in new.items() if identity not in old]
+        for at in range(max(len(gone), len(come))):
+            out.append(self._element(gone[at] if at < len(gone) else None, come[at] if at < len(come) else None))
+        return out
+
+    def _element(self, old: VisibleRow | None, new: VisibleRow | None) -> dict[str, Any]:
+        element = self.pair(None if old is None else old[1], None if new is None else new[1])
+        if self.options.include_offsets:
+            element["old_offset"] = None if old is None else old[0]
+            element["new_offset"] = None if new is None else new[0]
+        return element
+
+
+class Ranking:
+    """A sorted set of entries, of which the first `order.count` are visible."""
+
+    def __init__(self, entries: list[IndexEntry], order: SliceOrder) -> None:
+        self._entries = {ranked.key: ranked for ranked in entries}
+        self._identities = {ranked.identity for ranked in entries}
+        self._keys = sorted(self._entries)
+        self._count = order.count
+        self._is_reversed = order.is_reversed
+        self.has_underflowed = False  # at some point there were fewer entries than the limit
+
+    def first(self) -> list[IndexEntry]:
+        return [self._at(rank) for rank in range(min(self._count, len(self._keys)))]
+
+    def all(self) -> list[IndexEntry]:
+        return [self._entries[key] for key in (reversed(self._keys) if self._is_reversed else self._keys)]
+
+    def _at(self, rank: int) -> IndexEntry:
+        return self._entries[self._keys[-1 - rank if self._is_reversed else rank]]
+
+    def _rank(self, position: int) -> int:
+        return len(self._keys) - 1 - position if self._is_reversed else position
+
+    def move(self, old: IndexEntry | None, new: IndexEntry | None) -> tuple[VisibleRow | None, VisibleRow | None]:
+        """Removes `old` and inserts `new` (limit_sub_t::note_change_impl).
+
+        Returns the (offset, row) that left the visible entries and the one that entered them.
+        """
+        count, keys = self._count, self._keys
+        went = came = None
+        if old is not None and old.key in self._entries:
+            position = bisect_left(keys, old.key)
+            rank, row = self._rank(position), self._entries.pop(old.key).row
+            self._identities.discard(old.identity)
+            del keys[position]
+            if rank < count:
+                went = rank, row
+        if new is not None and new.identity not in self._identities:  # otherwise it has changed again since
+            position = bisect_left(keys, new.key)
+            keys.insert(position, new.key)
+            self._entries[new.key] = new
+            self._identities.add(new.identity)
+            rank = self._rank(position)
+            if rank < count:
+                came = rank, new.row
+        if came is not None and went is None and len(keys) > count:
+            went = count - 1, self._at(count).row
+        elif went is not None and came is None and len(keys) >= count:
+            came = count - 1, self._at(count - 1).row
+        if len(keys) < count:
+            self.has_underflowed = True
+        return went, came

@@ -1,0 +1,286 @@
+"""Range feeds and point feeds, which report each row change independently of earlier ones.
+
+The JSON output for a change is cached under the feed's projection, so only the first of several identical feeds
+computes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.proxy.frames import partial_body
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription, pair_text
+from rewinddb.reql.feeds.resume import position_text
+from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
+from rewinddb.reql.responses import ATOM_FEED
+from rewinddb.reql.row_sources import Operation, Rows, Stream
+from rewinddb.reql.row_writer import is_changed
+
+ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
+CHUNK_BYTES: Final = 1 << 20
+
+
+class RowChangeFeed(FeedStream):
+    """Base class of feeds whose output for a change does not depend on earlier changes.
+
+    Args:
+        is_literal: Its elements are built from the stored row texts, without evaluation.
+        projection: Feeds of one channel with equal projections share their output. None disables sharing.
+    """
+
+    def __init__(
+        self, env: Env, feed: Subscription, options: FeedOptions, is_literal: bool, projection: Hashable
+    ) -> None:
+        super().__init__(env, feed, options)
+        self._is_literal = is_literal
+        self._projection = None if projection is None else (projection, *options.format_key)
+        self._is_bare = not any(options.format_key)
+
+    @property
+    def has_texts(self) -> bool:  # type: ignore[override]
+        return self.is_streaming_changes and (self._is_literal or not self.operations)
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        if self.options.squash_s is not None:
+            return self._serialize(squashed(self.feed.take_changes()))
+        texts: list[bytes] = []
+        for link in self.feed.take_links(CHUNK_BYTES):
+            texts += self._texts_of(link)
+        return texts
+
+    def _new_changes(self, env: Env) -> Rows:
+        if self.options.squash_s is not None:
+            return self.elements(squashed(self.feed.take_changes()))
+        return self.elements([change for link in self.feed.take_links(CHUNK_BYTES) for change in link.changes])
+
+    def _texts_of(self, link: ChangeLink) -> list[bytes]:
+        projection = self._projection
+        if projection is None:
+            return self._serialize(link.changes)
+        shown = link.output
+        if shown is None:
+            shown = link.output = {}
+        texts = shown.get(projection)
+        if texts is None:
+            texts = shown[projection] = self._serialize(link.changes)
+        return texts
+
+    def _serialize(self, changes: list[Any]) -> list[bytes]:
+        if not self._is_literal:
+            return [d.dumps(element) for element in self.elements(changes)]
+        if self._is_bare:
+            return [change.text() for change in changes]
+        return [self._literal(change) for change in changes]
+
+    def _literal(self, change: Any) -> bytes:
+        """Like `pair`, but builds JSON text directly."""
+        parts = [change.text()[:-1]]
+        options = self.options
+        if options.lineage is not None:
+            parts.append(
+                b',"position":"%b"' % position_text(options.lineage, change.log_index, change.ordinal).encode()
+            )
+        if options.include_types:
+            kind = b"add" if change.old_text is None else b"remove" if change.new_text is None else b"change"
+            parts.append(b',"type":"%b"' % kind)
+        parts.append(b"}")
+        return b"".join(parts)
+
+    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
+        """Returns a response body with all queued changes, b"" if none is visible, or None if evaluation is needed."""
+        feed = self.feed
+        at, tail = feed.at, feed.tail
+        count = tail.count - at.count
+        if (
+            count > max_rows
+            or count > feed.limit
+            or tail.size - at.size > max_bytes
+            or self.options.squash_s is not None
+            or self.operations
+            or not self._begun
+            or self._initial is not None
+            or feed.dropped_count
+            or feed.failure is not None
+        ):
+            return None
+        bodies, key = feed.channel.bodies, (at, self._projection, self.options.include_states)
+        body = bodies.get(key)
+        if body is None:
+            texts = self._all_texts(at, tail)
+            if texts is None:
+                return None
+            body = bodies[key] = partial_body(texts, self.notes()) if texts else b""
+        feed.at = tail
+        return body
+
+    def _all_texts(self, at: ChangeLink, tail: ChangeLink) -> list[bytes] | None:
+        """Returns the output of the links after `at` up to `tail`, or None if any of them needs evaluation."""
+        texts: list[bytes] = []
+        link = at
+        while link is not tail:
+            assert link.next is not None
+            link = link.next
+            if self._is_literal:
+                texts += self._texts_of(link)
+            elif self._projection is None or link.output is None or self._projection not in link.output:
+                return None
+            else:
+                texts += link.output[self._projection]
+        return texts
+
+
+class RangeFeed(RowChangeFeed):
+    """A feed of the rows in a range.
+
+    `copies(key, row text or None)` returns how often the range contains a row; None means once for every row. As in
+    RethinkDB, a change is reported that many times.
+    """
+
+    def __init__(
+        self,
+        env: Env,
+        feed: Subscription,
+        options: FeedOptions,
+        copies: Callable[[bytes, bytes | None], int] | None,
+        transformations: list[Operation],
+        initial: Stream | None,
+        at: Any,
+        projection: Hashable,
+    ) -> None:
+        is_literal = copies is None and not transformations
+        super().__init__(env, feed, options, is_literal, ALL_ROWS if is_literal else projection)
+        self._copies = copies
+        self._transformations = transformations
+        self._initial_rows = initial
+        self._at = at  # the view that the initial rows are read from
+        self._env = env
+
+    def close(self) -> None:
+        self._initial = None
+        self._release_view()
+        super().close()
+
+    def _release_view(self) -> None:
+        at, self._at = self._at, None
+        if at is not None:
+            at.close()
+
+    def initial_chunks(self, env: Env) -> Any:
+        if self._initial_rows is None:
+            return None
+        return self._read_initial(env, self._initial_rows)
+
+    def _read_initial(self, env: Env, stream: Stream) -> Any:
+        live = env.data
+        try:
+            while True:
+                env.data = self._at
+                try:
+                    rows = stream.chunk(env)
+                finally:
+                    env.data = live
+                if rows is None:
+                    return
+                yield [{"new_val": row} for row in rows if row is not None]
+        finally:
+            self._release_view()
+
+    def _transform(self, row: Any) -> Any:
+        """Applies the transformations to a row. Returns None if they filter it out."""
+        rows = apply_to_row(self._env, self._transformations, row)
+        return rows[0] if rows else None  # a row mapped to null counts as filtered out
+
+    def elements(self, changes: list[Any]) -> Rows:
+        if self._is_literal:
+            return [self.pair(change.old(), change.new(), change) for change in changes]
+        out: Rows = []
+        copies = self._copies
+        for change in changes:
+            before = after = 1
+            if copies is not None:
+                before, after = copies(change.key, change.old_text), copies(change.key, change.new_text)
+                if not before and not after:
+                    continue
+                if self.options.squash_s is not None:
+                    before, after = min(before, 1), min(after, 1)
+            old = self._transform(change.old()) if before and change.old_text is not None else None
+            new = self._transform(change.new()) if after and change.new_text is not None else None
+            both = min(before, after)
+            if both and not order.equal(old, new):
+                out += [self.pair(old, new, change)] * both
+            if old is not None and before > both:
+                out += [self.pair(old, None, change)] * (before - both)
+            if new is not None and after > both:
+                out += [self.pair(None, new, change)] * (after - both)
+        return out
+
+
+class _Squashed:
+    """Several changes of one row as one."""
+
+    __slots__ = ("first", "last")
+
+    def __init__(self, first: SharedChange, last: SharedChange) -> None:
+        self.first = first
+        self.last = last
+
+    @property
+    def key(self) -> bytes:
+        return self.first.key
+
+    @property
+    def log_index(self) -> int:
+        return self.last.log_index
+
+    @property
+    def ordinal(self) -> int:
+        return self.last.ordinal
+
+    @property
+    def old_text(self) -> bytes | None:
+        return self.first.old_text
+
+    @property
+    def new_text(self) -> bytes | None:
+        return self.last.new_text
+
+    def old(self) -> Any:
+        return self.first.old()
+
+    def new(self) -> Any:
+        return self.last.new()
+
+    def text(self) -> bytes:
+        return pair_text(self.old_text, self.new_text)
+
+
+def squashed(changes: list[SharedChange]) -> list[Any]:
+    """One change per row: from its first old value to its last new one; none if they are equal."""
+    by_key: dict[bytes, Any] = {}
+    for change in changes:
+        found = by_key.get(change.key)
+        by_key[change.key] = change if found is None else _Squashed(getattr(found, "first", found), change)
+    return [
+        change for change in by_key.values() if is_changed(change.old(), change.old_text, change.new(), change.new_text)
+    ]
+
+
+class PointFeed(RowChangeFeed):
+    """Changes of one row."""
+
+    note = ATOM_FEED
+
+    def __init__(self, env: Env, feed: Subscription, options: FeedOptions, key: bytes, row: bytes | None) -> None:
+        super().__init__(env, feed, options, True, ALL_ROWS)
+        self._key = key
+        self._row = row
+
+    def initial_chunks(self, env: Env) -> Any:
+        return iter([[{"new_val": None if self._row is None else d.loads(self._row)}]])
+
+    def elements(self, changes: list[Any]) -> Rows:
+        return [self.pair(change.old(), change.new(), change) for change in changes if change.key == self._key]

@@ -1,0 +1,262 @@
+"""The stream that `changes` returns: its options, its base class, and polled feeds of system tables.
+
+A feed stream never blocks; an empty chunk means that there are no changes yet. The cursor does the waiting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from rewinddb.model import order
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.channel import Subscription
+from rewinddb.reql.feeds.resume import FeedPosition, past_changes, position_text
+from rewinddb.reql.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED
+from rewinddb.reql.row_sources import Operation, Rows, Stream
+
+
+def apply_to_row(env: Env, operations: list[Operation], row: Any) -> Rows:
+    """Applies operations to one row. As in an index, a row that raises an error is omitted."""
+    rows: Rows = [row]
+    try:
+        for operation in operations:
+            rows = operation.apply(env, rows)
+    except ReqlError:
+        return []
+    return rows
+
+
+def skipped_element(count: int) -> dict[str, str]:
+    """Builds the element that reports dropped changes."""
+    return {"error": f"Changefeed cache over array size limit, skipped {count} elements."}
+
+
+class FeedOptions:
+    """The optargs of `changes`.
+
+    Attributes:
+        squash_s: The minimum time between batches, or None for no squashing.
+        lineage: The lineage for position tokens, or None for no positions.
+        resume_after: The position to resume from.
+    """
+
+    __slots__ = (
+        "include_initial",
+        "include_offsets",
+        "include_states",
+        "include_types",
+        "lineage",
+        "queue_size",
+        "resume_after",
+        "squash_s",
+    )
+
+    def __init__(
+        self,
+        squash_s: float | None,
+        queue_size: int,
+        include_initial: bool,
+        include_states: bool,
+        include_offsets: bool,
+        include_types: bool,
+        lineage: str | None = None,
+        resume_after: FeedPosition | None = None,
+    ) -> None:
+        self.lineage = lineage
+        self.resume_after = resume_after
+        self.squash_s = squash_s
+        self.queue_size = queue_size
+        self.include_initial = include_initial
+        self.include_states = include_states
+        self.include_offsets = include_offsets
+        self.include_types = include_types
+
+    @property
+    def format_key(self) -> tuple[bool, bool]:
+        """The options that affect an element's format."""
+        return self.include_types, self.lineage is not None
+
+
+class FeedStream(Stream):
+    """Base class of feeds: emits states, initial values, then changes. `note` is its response note."""
+
+    note = SEQUENCE_FEED
+
+    def __init__(self, env: Env, feed: Subscription, options: FeedOptions) -> None:
+        super().__init__(is_infinite=True)
+        self.feed = feed
+        self.options = options
+        self._begun = False
+        self._initial: Any = None
+        self._opened_at: int = env.data.applied_index if options.resume_after is not None else 0
+        self.last_sent_s = 0.0
+        env.feeds.append(self)
+
+    def notes(self) -> list[int]:
+        return [self.note, INCLUDES_STATES] if self.options.include_states else [self.note]
+
+    def close(self) -> None:
+        self.feed.close()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the next chunk may have elements."""
+        return not self._begun or self._initial is not None or self.feed.has_changes
+
+    @property
+    def is_streaming_changes(self) -> bool:
+        """Whether the next element is a change, rather than a state, an initial value or an overflow report."""
+        return self._begun and self._initial is None and not self.feed.has_skipped
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        if not self._begun:
+            self._begun = True
+            return self._begin(env)
+        if self._initial is not None:
+            return self._continue_initial(env)
+        skipped = self.feed.take_skipped()
+        if skipped:
+            self._on_overflow()
+            return [skipped_element(skipped)]
+        return self._new_changes(env)
+
+    def _on_overflow(self) -> None:
+        """Hook called after changes were dropped in an overflow."""
+
+    def _begin(self, env: Env) -> Rows:
+        """Emits the first state and starts reading initial values, if requested."""
+        out: Rows = []
+        options = self.options
+        if options.resume_after is not None:
+            self._initial = self._past(env, options.resume_after)
+            return out
+        if options.include_initial:
+            if options.include_states:
+                out.append(self._typed({"state": "initializing"}, "state"))
+            self._initial = self.initial_chunks(env)
+            if self._initial is None:
+                out += self._end_initial()
+            return out
+        if options.include_states:
+            out.append(self._typed({"state": "ready"}, "state"))
+        return out
+
+    def _continue_initial(self, env: Env) -> Rows:
+        rows = next(self._initial, None)
+        if rows is None:
+            self._initial = None
+            return self._end_initial()
+        if self.options.resume_after is not None:
+            return rows  # type: ignore[no-any-return]
+        return [self._typed(row, "initial") for row in rows]
+
+    def _past(self, env: Env, after: FeedPosition) -> Iterator[Rows]:
+        """Yields the elements for the changes between a position and the opening of the feed."""
+        for changes in past_changes(env, self.feed.table_id, after, self._opened_at):
+            elements = self.elements(changes)
+            if elements:
+                yield elements
+
+    def elements(self, changes: list[Any]) -> Rows:
+        """Converts changes to feed elements."""
+        raise AssertionError("a feed without elements cannot be resumed")
+
+    def _end_initial(self) -> Rows:
+        return [self._typed({"state": "ready"}, "state")] if self.options.include_states else []
+
+    def initial_chunks(self, env: Env) -> Any:
+        """An iterator of lists of initial elements, or None if there are none."""
+        raise AssertionError("a feed must say what it begins with")
+
+    def _new_changes(self, env: Env) -> Rows:
+        raise AssertionError("a feed must say what is new")
+
+    def _typed(self, element: dict[str, Any], type_name: str) -> dict[str, Any]:
+        return {**element, "type": type_name} if self.options.include_types else element
+
+    def pair(self, old: Any, new: Any, change: Any = None) -> dict[str, Any]:
+        """One change as an element."""
+        element = {"old_val": old, "new_val": new}
+        if self.options.lineage is not None and change is not None:
+            element["position"] = position_text(self.options.lineage, change.log_index, change.ordinal)
+        if self.options.include_types:
+            element["type"] = "add" if old is None else "remove" if new is None else "change"
+        return element
+
+
+class PolledFeed(FeedStream):
+    """A feed of a system table, which recomputes the rows and diffs them. `read(env)` returns rows by identity.
+
+    A write to the table triggers a diff immediately (`poll_source`), so every step is reported even to a slow reader. Other
+    changes are detected when the feed is read, at most once per `FeedHub.poll`. With `is_append_only`, removed rows are not
+    reported.
+    """
+
+    def __init__(
+        self,
+        env: Env,
+        feed: Subscription,
+        options: FeedOptions,
+        read: Callable[[Any], dict[Any, Any]],
+        note: int,
+        is_append_only: bool = False,
+    ) -> None:
+        super().__init__(env, feed, options)
+        self.note = note
+        self._env = env
+        self._read = read
+        self._reads = 0
+        self._polls = feed.channel.polls  # the poll count at the last read
+        self._rows = read(env)
+        self._found: Rows = []
+        self._skipped = 0
+        self._is_append_only = is_append_only
+        feed.poll_source = self._poll_source
+
+    @property
+    def is_ready(self) -> bool:
+        is_due = self._polls != self.feed.channel.polls
+        return not self._begun or self._initial is not None or bool(self._found) or is_due or self.feed.has_changes
+
+    def _poll_source(self) -> bool:
+        """Queues the changes since the last read. Returns whether there is anything to report."""
+        if self._polls != self.feed.channel.polls:
+            try:
+                self._found += self._differences(self._env)
+            except (ReqlError, RewindError):
+                return True  # the reader runs into the same error
+        if len(self._found) > self.options.queue_size:
+            self._skipped += len(self._found)
+            self._found = []
+        return bool(self._found or self._skipped)
+
+    def initial_chunks(self, env: Env) -> Any:
+        if self.note == ATOM_FEED:
+            return iter([[{"new_val": row} for row in self._rows.values()] or [{"new_val": None}]])
+        return iter([[{"new_val": row} for row in self._rows.values()]])
+
+    def _new_changes(self, env: Env) -> Rows:
+        later = self._differences(env)
+        found, self._found = self._found, []
+        skipped, self._skipped = self._skipped, 0
+        return [*([skipped_element(skipped)] if skipped else []), *found, *later]
+
+    def _differences(self, env: Env) -> Rows:
+        """Rereads the rows and returns the changes. Returns [] if a newer read started meanwhile and will
+        report them.
+        """
+        self._reads = number = self._reads + 1
+        polls = self.feed.channel.polls
+        after = self._read(env)
+        if number != self._reads:
+            return []
+        self._polls = polls
+        before, self._rows = self._rows, after
+        out = []
+        for identity in after if self._is_append_only else {**before, **after}:
+            old, new = before.get(identity), after.get(identity)
+            if old is None or new is None or not order.equal(old, new):
+                out.append(self.pair(old, new))
+        return out

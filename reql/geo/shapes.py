@@ -1,0 +1,344 @@
+"""Points, lines and polygons on the sphere, and their predicates. Built on Google's S2, as in RethinkDB.
+
+Edges are great circle arcs. Every shape that `shape_of` returns is valid.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import pairwise
+from operator import sub
+from typing import Any, Final, NoReturn
+
+from rewinddb.reql.geo import geometry as geo
+from rewinddb.reql.geo.clip import has_remaining_segment
+from rewinddb.reql.geo.edges import nearest_of
+from rewinddb.reql.geo.s2 import s2
+from rewinddb.reql.geo.simple_rings import SimpleRing, UnitVector, simple_ring, unit_vector
+from rewinddb.reql.registry import fail
+
+TOUCH_TOLERANCE: Final = 1e-14  # points closer than this fraction of the radius may be identical
+MAX_CACHED_SHAPES: Final = 32
+MAX_EXACT_EDGES: Final = 1000  # with more edges, the nearest point comes from S2 and is not bit-exact
+
+
+class Point:
+    """A point. `raw` is its unit vector, used for comparisons; `position` is that vector in degrees."""
+
+    __slots__ = ("position", "raw")
+
+    def __init__(self, coordinates: Any) -> None:
+        self.raw = unit_vector(geo.checked_position(coordinates))
+        self.position = _degrees(self.raw)
+
+    @property
+    def point(self) -> Any:
+        """The S2 point."""
+        return s2.S2Point_FromRaw(*self.raw)
+
+
+class Line:
+    """A line of at least two vertices."""
+
+    __slots__ = ("line",)
+
+    def __init__(self, coordinates: Any) -> None:
+        positions = geo.items(coordinates)
+        if len(positions) < 2:
+            fail("GeoJSON LineString must have at least two positions.")
+        self.line = s2.S2Polyline()
+        self.line.InitFromS2Points(
+            [s2.S2Point_FromRaw(*unit_vector(geo.checked_position(position))) for position in positions]
+        )
+        if not self.line.IsValid():
+            fail("Invalid LineString.  Are there antipodal or duplicate vertices?")
+
+    def vertices(self) -> list[UnitVector]:
+        return [s2.S2Point_ToRaw(self.line.vertex(at)) for at in range(self.line.num_vertices())]
+
+    def edges(self) -> list[tuple[UnitVector, UnitVector]]:
+        return list(pairwise(self.vertices()))
+
+
+class Polygon:
+    """A shell with holes, or empty if it has no rings. A simple shell is converted to S2 only on demand."""
+
+    __slots__ = ("_outlines", "_polygon", "_shell")
+
+    def __init__(self, coordinates: Any) -> None:
+        self._outlines: list[Any] | None = None
+        self._shell: SimpleRing | None = None
+        rings = geo.items(coordinates)
+        if len(rings) != 1:
+            self._polygon = _nested_or_joined([_loop(_ring(ring)) for ring in rings])
+            return
+        vertices = _ring(rings[0])
+        self._shell = simple_ring(vertices)
+        self._polygon = s2.S2Polygon(_loop(vertices)) if self._shell is None else None
+
+    @property
+    def polygon(self) -> Any:
+        """The S2 polygon."""
+        if self._polygon is None:
+            assert self._shell is not None
+            self._polygon = s2.S2Polygon(_loop(self._shell.vertices))
+        return self._polygon
+
+    @property
+    def is_empty(self) -> bool:
+        return self._shell is None and bool(self.polygon.num_vertices() == 0)
+
+    def surely_contains(self, point: Point) -> bool | None:
+        """Tests containment without S2. Returns None near an edge, or if the polygon is not a simple shell."""
+        return None if self._shell is None else self._shell.contains(point.raw)
+
+    def contains(self, point: Point) -> bool:
+        is_inside = self.surely_contains(point)
+        return bool(self.polygon.Contains(point.point)) if is_inside is None else is_inside
+
+    def rings(self) -> list[list[Any]]:
+        """The vertices of each loop, the first again at the end. They live as long as the polygon."""
+        loops = [self.polygon.loop(at) for at in range(self.polygon.num_loops())]
+        return [[loop.vertex(at) for at in range(loop.num_vertices() + 1)] for loop in loops]
+
+    def outlines(self) -> list[Any]:
+        """Each loop as a line."""
+        if self._outlines is None:
+            self._outlines = []
+            for ring in self.rings():
+                line = s2.S2Polyline()
+                line.InitFromS2Points(ring)
+                self._outlines.append(line)
+        return self._outlines
+
+    def edges(self) -> list[tuple[UnitVector, UnitVector]]:
+        """Returns the edges in RethinkDB's order: a shell starts at its second vertex, a hole at its last."""
+        if self._shell is not None:
+            vertices = self._shell.vertices
+            return list(pairwise([*vertices[1:], *vertices[:2]]))
+        out: list[tuple[UnitVector, UnitVector]] = []
+        for number, ring in enumerate(self.rings()):
+            edges = list(pairwise(map(s2.S2Point_ToRaw, ring)))
+            first = -1 if number else 1
+            out += edges[first:] + edges[:first]
+        return out
+
+
+Shape = Point | Line | Polygon
+
+_CACHE: dict[int, tuple[Any, Shape]] = {}  # by id(); holds the geometry so that its id is not reused
+
+
+def shape_of(geometry: Any) -> Shape:
+    """Parses a geometry or GeoJSON object. Raises RethinkDB's errors if it is invalid."""
+    name = geo.type_of(geometry)
+    coordinates = geo.field(geometry, "coordinates")
+    if name == "Point":
+        return Point(coordinates)
+    if name == "LineString":
+        return Line(coordinates)
+    if name == "Polygon":
+        return Polygon(coordinates)
+    if name == geo.RECTANGLE:
+        _reject_rectangle(coordinates)
+    if name in geo.UNSUPPORTED:
+        fail(f"GeoJSON type `{name}` is not supported.")
+    fail(f"Unrecognized GeoJSON type `{name}`.")
+
+
+def cached_shape_of(geometry: Any) -> Shape:
+    """Like `shape_of` with a small cache, for geometries that are reused, such as query constants."""
+    kept = _CACHE.get(id(geometry))
+    if kept is not None and kept[0] is geometry:
+        return kept[1]
+    shape = shape_of(geometry)
+    if isinstance(shape, Polygon) and shape.polygon.num_vertices() <= MAX_EXACT_EDGES:
+        if len(_CACHE) >= MAX_CACHED_SHAPES:
+            del _CACHE[next(iter(_CACHE))]
+        _CACHE[id(geometry)] = geometry, shape
+    return shape
+
+
+def polygon_of(geometry: Any) -> Polygon:
+    """Parses a geometry that must be a polygon."""
+    return Polygon(geo.expect_type(geometry, "Polygon"))
+
+
+def point_of(geometry: Any) -> Point:
+    """Parses a geometry that must be a point."""
+    return Point(geo.expect_type(geometry, "Point"))
+
+
+def validate(geojson: Any) -> None:
+    """Raises RethinkDB's error unless the GeoJSON object stands for a valid shape in the default coordinates."""
+    geo.expect_default_coordinates(geojson)
+    shape_of(geojson)
+
+
+def _degrees(raw: UnitVector) -> geo.Position:
+    """The longitude and latitude of a point of the unit sphere."""
+    x, y, z = raw
+    longitude, latitude = math.atan2(y, x), math.atan2(z, math.sqrt(x * x + y * y))
+    return 180 / math.pi * longitude, 180 / math.pi * latitude
+
+
+def _reject_rectangle(coordinates: Any) -> NoReturn:
+    """RethinkDB's internal shape, which no query can have made."""
+    if len(geo.items(coordinates)) != 4:
+        fail("LatLngRect must have four angles in its coordinates field.")
+    fail("LatLngRect cannot be generated by a user query.  The `$reql_LatLngRect$` type is reserved for internal use.")
+
+
+# ---- polygons from rings ---------------------------------------------------------------------------------------
+
+
+def _ring(ring: Any) -> list[UnitVector]:
+    """Returns the vertices of a ring, without the closing duplicate."""
+    positions = geo.items(ring)
+    if len(positions) < 4:
+        fail("GeoJSON LinearRing must have at least four positions.")
+    vertices = [unit_vector(geo.checked_position(position)) for position in positions]
+    if vertices[0] != vertices.pop():
+        fail("First and last vertex of GeoJSON LinearRing must be identical.")
+    return vertices
+
+
+def _nested_or_joined(loops: list[Any]) -> Any:
+    polygon = _nested(loops)
+    return polygon if polygon.IsValid() else _assembled(loops)
+
+
+def _loop(ring: list[UnitVector]) -> Any:
+    """Builds an S2 loop with its interior on the left, regardless of the ring's orientation."""
+    loop = s2.S2Loop([s2.S2Point_FromRaw(*vertex) for vertex in ring])
+    if not loop.IsValid():
+        fail("Invalid LinearRing.  Are there antipodal or duplicate vertices? Is it self-intersecting?")
+    loop.Normalize()
+    return loop
+
+
+def _nested(loops: list[Any]) -> Any:
+    polygon = s2.S2Polygon()
+    polygon.InitNested(loops)
+    return polygon
+
+
+def _assembled(loops: list[Any]) -> Any:
+    """The polygon of rings that share edges or vertices: see `_joined`."""
+    polygon = _nested(_joined(loops))
+    if not polygon.IsValid():
+        fail("Some edges in GeoJSON polygon could not be used.  Are they intersecting?")
+    return polygon
+
+
+def _joined(loops: list[Any]) -> list[Any]:
+    """Reassembles loops from the edges of a shell and its reversed holes.
+
+    A hole's edge cancels a coincident shell edge, which turns the hole into a notch. At a vertex with several outgoing
+    edges the leftmost is taken, so that touching loops stay separate.
+    """
+    points: dict[UnitVector, Any] = {}
+    ways: dict[UnitVector, list[UnitVector]] = {}
+    for number, loop in enumerate(loops):
+        ring = [loop.vertex(at) for at in range(loop.num_vertices())]
+        if number:
+            ring.reverse()
+        keys = [s2.S2Point_ToRaw(point) for point in ring]
+        points.update(zip(keys, ring, strict=True))
+        for start, end in zip(keys, keys[1:] + keys[:1], strict=True):
+            if start in ways.get(end, ()):
+                ways[end].remove(start)
+            else:
+                ways.setdefault(start, []).append(end)
+    found = []
+    for start in ways:
+        while ways[start]:
+            found.append(_walk(points, ways, start))
+    parts = [s2.S2Loop([points[key] for key in keys]) for keys in found]
+    for part in parts:
+        part.Normalize()
+    return parts
+
+
+def _walk(
+    points: dict[UnitVector, Any], ways: dict[UnitVector, list[UnitVector]], start: UnitVector
+) -> list[UnitVector]:
+    """Returns the first cycle on a walk from `start`, and removes its edges."""
+    path = [start, ways[start][0]]
+    while path[-1] not in path[:-1]:
+        before, here = path[-2:]
+        ahead = ways[here]
+        best = ahead[0]
+        for other in ahead[1:]:
+            if best == before or s2.OrderedCCW(points[before], points[other], points[best], points[here]):
+                best = other
+        path.append(best)
+    loop = path[path.index(path[-1]) : -1]
+    for begin, end in zip(loop, loop[1:] + loop[:1], strict=True):
+        ways[begin].remove(end)
+    return loop
+
+
+# ---- predicates ------------------------------------------------------------------------------------------------
+
+
+def intersects(first: Shape, second: Shape) -> bool:
+    """Whether two shapes have a point in common."""
+    if isinstance(first, Point):
+        return _touches(first, second)
+    if isinstance(second, Point):
+        return _touches(second, first)
+    if isinstance(first, Line):
+        if isinstance(second, Line):
+            return bool(second.line.Intersects(first.line))
+        return not second.is_empty and _has_segment(first, second, inside=True)
+    if isinstance(second, Line):
+        return not first.is_empty and _has_segment(second, first, inside=True)
+    return not first.is_empty and not second.is_empty and bool(second.polygon.Intersects(first.polygon))
+
+
+def _touches(point: Point, other: Shape) -> bool:
+    """Whether the point is on or in the shape, that is, equal to the shape's nearest point."""
+    if isinstance(other, Point):
+        return bool(point.raw == other.raw)
+    if isinstance(other, Polygon):
+        if other.is_empty:
+            return False
+        is_inside = other.surely_contains(point)
+        if is_inside is not None:
+            return is_inside
+    gap = max(map(abs, map(sub, s2.S2Point_ToRaw(_projected(point, other)), point.raw)))
+    return gap <= TOUCH_TOLERANCE and nearest(point, other) is None
+
+
+def _has_segment(line: Line, polygon: Polygon, inside: bool) -> bool:
+    """Whether any segment of the line is inside the polygon, or outside if not `inside`."""
+    begins = bool(polygon.polygon.Contains(line.line.vertex(0))) is inside
+    if not any(ring.Intersects(line.line) for ring in polygon.outlines()):
+        return begins
+    return has_remaining_segment(line.vertices(), begins, polygon.edges())
+
+
+def includes(polygon: Polygon, other: Shape) -> bool:
+    """Whether all of `other` is within the polygon."""
+    if isinstance(other, Point):
+        return _touches(other, polygon)
+    if isinstance(other, Line):
+        return not _has_segment(other, polygon, inside=False)
+    return bool(polygon.polygon.Contains(other.polygon))
+
+
+def nearest(point: Point, other: Line | Polygon) -> geo.Position | None:
+    """Returns the nearest point of a line or polygon on the sphere, in degrees; None if it is `point` itself."""
+    if isinstance(other, Polygon) and other.contains(point):
+        return None
+    edges = other.edges()
+    if not edges:
+        fail("An empty polygon is at no distance.")
+    raw = nearest_of(point.raw, edges) if len(edges) <= MAX_EXACT_EDGES else s2.S2Point_ToRaw(_projected(point, other))
+    return None if raw == point.raw else _degrees(raw)
+
+
+def _projected(point: Point, other: Line | Polygon) -> Any:
+    """Returns S2's nearest point, which is fast for any number of edges."""
+    return other.line.Project(point.point)[0] if isinstance(other, Line) else other.polygon.Project(point.point)

@@ -1,0 +1,330 @@
+"""Permissions on dropped tables and databases, and on historical data. Used by every way of reading past data.
+
+When a table or database is dropped, its grants move from the user documents to the `dropped_rights` collection, keyed
+by its UUID, and they are reinstated if it is restored. For a table that a restore replaced, only its successor ("heir")
+is recorded, and the successor's permissions apply.
+
+Invariant: reading a table's history requires permission on the table as it is now, and on whichever table has its name
+now. Denials on a dropped table remain in force. Grants on it count only if a table has its name again, since otherwise
+nobody could see or revoke them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.scratch_databases import SCRATCH_UUID
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB_UUID, USERS, Permissions, Scope, UserGrants, with_scope
+
+DROPPED_GRANTS: Final = "dropped_rights"
+MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or heir; evicting one grants nothing
+
+Document = dict[str, Any]
+"""{"at": number, "users": {name: {"scope": Scope, "despite": [...]}}} or {"at": number, "heir": UUID}.
+
+`despite` lists the permissions that were granted although the database or global scope denied them.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class HistoricalTable:
+    """A table as it was identified at some past time, or a database if `table` is None."""
+
+    database: str
+    database_name: str
+    table: str | None
+    table_name: str | None
+
+
+class HistoricalPermissions(Permissions):
+    """A user's permissions on historical data, whose names are in the catalog `then`."""
+
+    __slots__ = ("_then",)
+
+    def __init__(self, world: Any, user: str, then: Catalog) -> None:
+        super().__init__(world, user)
+        self._then = then
+
+    def require(self, permission: str, database: str | None = None, table: str | None = None) -> None:
+        if database is None or database == SYSTEM_DB_UUID:
+            super().require(permission, database, table)
+        elif not has_historical_permission(
+            self._world.data.catalog, self.user, permission, self._place(database, table)
+        ):
+            raise self.refusal(permission)
+
+    def _place(self, database: str, table: str | None) -> HistoricalTable:
+        named = self._then.tables_by_uuid.get(table or "")
+        return HistoricalTable(
+            database, self._then.databases_by_uuid[database].name, table, None if named is None else named.name
+        )
+
+
+def current_grants(catalog: Catalog, user: str) -> UserGrants:
+    """Returns a user's current grants; empty for an unknown user."""
+    return UserGrants(catalog.documents(USERS).get(user, {}).get("permissions", {}))
+
+
+def has_historical_permission(
+    now: Catalog, user: str, permission: str, place: HistoricalTable, include_dropped: bool = False
+) -> bool:
+    """Whether a user has a permission on historical data from `place`.
+
+    With `include_dropped`, grants on a dropped table or database also count.
+    """
+    rights = current_grants(now, user)
+    home = now.databases.get(place.database_name)
+    named = None if home is None else home.tables.get(place.table_name or "")
+    if named is not None and not rights.has(permission, named.database, named.uuid):
+        return False
+    if place.table is not None:
+        last = latest_successor(now, place.table)
+        heir = _existing_table(now, last)
+        if heir is not None:
+            return heir is named or rights.has(permission, heir.database, heir.uuid)
+        said = grant_on_dropped(now, user, last, permission)
+        if said is False or (said and (named is not None or include_dropped)):
+            return said
+    database = now.databases_by_uuid.get(place.database)
+    if database is None:
+        said = grant_on_dropped(now, user, place.database, permission)
+        if said is False or (said and include_dropped and home is None):
+            return said
+    present = [found for found in (database, home) if found is not None]
+    if not present:
+        return rights.global_scope.get(permission) is True
+    return all(rights.has(permission, found.uuid) for found in present)
+
+
+def is_denied(now: Catalog, user: str, permission: str, place: HistoricalTable) -> bool:
+    """Whether a user is denied the table or its database, either now or at the time it was dropped."""
+    rights = current_grants(now, user)
+    last = latest_successor(now, place.table or "")
+    heir = _existing_table(now, last)
+    if heir is not None:
+        return rights.denies(permission, heir.database, heir.uuid)
+    said = grant_on_dropped(now, user, last, permission)
+    if said is None and place.database in now.databases_by_uuid:
+        said = rights.databases.get(place.database, {}).get(permission)
+    elif said is None:
+        said = grant_on_dropped(now, user, place.database, permission)
+    return said is False
+
+
+def is_known(now: Catalog, place: HistoricalTable) -> bool:
+    """Whether a table, or its database, is or was one of this server's."""
+    present = now.databases_by_uuid.keys() | now.tables_by_uuid.keys() | now.documents(DROPPED_GRANTS).keys()
+    return place.database in present or place.table in present
+
+
+def latest_successor(now: Catalog, table: str) -> str:
+    """Returns the table's UUID, or that of its latest successor through restores."""
+    records, seen = now.documents(DROPPED_GRANTS), set()
+    while _existing_table(now, table) is None and table not in seen:
+        seen.add(table)
+        table = records.get(table, {}).get("heir", table)
+    return table
+
+
+def grant_on_dropped(now: Catalog, user: str, uuid: str, permission: str) -> bool | None:
+    """Returns a user's grant (True) or denial (False) on a dropped table or database, or None."""
+    scope: Scope = _saved_grants(now, user, uuid)["scope"]
+    return scope.get(permission)
+
+
+def restored_scope(now: Catalog, user: str, uuid: str, denies_around: Callable[[str], bool]) -> Scope:
+    """Returns a user's grants and denials on a table or database that is being restored.
+
+    `denies_around` returns whether a wider scope denies a permission. A denial newer than the grant cancels it.
+    """
+    kept = _saved_grants(now, user, uuid)
+    return {
+        name: said
+        for name, said in kept["scope"].items()
+        if not said or name in kept["despite"] or not denies_around(name)
+    }
+
+
+def _saved_grants(now: Catalog, user: str, uuid: str) -> dict[str, Any]:
+    kept = now.documents(DROPPED_GRANTS).get(uuid, {}).get("users", {}).get(user)
+    if kept is None:  # earlier versions left it in the user's document
+        rights = current_grants(now, user)
+        scope = rights.tables.get(uuid) or rights.databases.get(uuid) or {}
+        return {"scope": scope, "despite": list(scope)}
+    found: dict[str, Any] = kept
+    return found
+
+
+def _existing_table(now: Catalog, table: str) -> Any:
+    found = now.tables_by_uuid.get(table)
+    return None if found is None or found.database.startswith(SCRATCH_UUID) else found
+
+
+def _is_system_table(table: str) -> bool:
+    """System tables have name-based (version 5) UUIDs; user tables have random ones."""
+    return table[14:15] == "5"
+
+
+# -- how a log entry affects permissions ---------------------------------------------------------------------------
+
+
+def with_permission_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
+    """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
+    if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS) for effect in effects):
+        return [*effects, *_PermissionEffects(catalog, effects).found()]
+    return effects
+
+
+_DROPS: Final = (Kind.DROP_TABLE, Kind.DROP_DATABASE, Kind.CREATE_DATABASE)
+_DOCUMENTS: Final = (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM)
+
+
+class _PermissionEffects:
+    """Replays the effects of one entry, then moves grants between user documents and `dropped_rights`."""
+
+    def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
+        self._catalog = catalog
+        self._documents = {name: dict(catalog.documents(name)) for name in (USERS, DROPPED_GRANTS)}
+        self._written: set[str] = set()  # users
+        self._deleted: set[str] = set()
+        self._gone: dict[str, bool] = {}  # UUID -> whether it is a database
+        self._made: set[str] = set()
+        self._made_databases: set[str] = set()
+        for effect in effects:
+            self._read(effect)
+        self._before = {name: dict(documents) for name, documents in self._documents.items()}
+
+    def found(self) -> list[Effect]:
+        """Returns the additional effects."""
+        for uuid in self._made_databases & self._documents[DROPPED_GRANTS].keys():
+            self._reinstate(uuid)
+        concerned = set(self._written)
+        if self._gone:
+            concerned |= {name for name, document in self._documents[USERS].items() if self._loses(document)}
+        for name in concerned & self._documents[USERS].keys() - {ADMIN}:
+            self._move_out(name)
+        for uuid, is_database in self._gone.items():
+            if is_database and uuid not in self._documents[DROPPED_GRANTS]:
+                self._put(uuid, {"users": {}})
+        for name in self._deleted - self._documents[USERS].keys():
+            self._remove_user(name)
+        self._evict_oldest()
+        return list(self._differences())
+
+    def _read(self, effect: Effect) -> None:
+        kind = effect[0]
+        if kind == Kind.DROP_TABLE:
+            table = self._catalog.tables.get(effect[1])
+            if table is not None and not table.database.startswith(SCRATCH_UUID):
+                self._gone[table.uuid] = False
+        elif kind == Kind.DROP_DATABASE and not effect[1].startswith(SCRATCH_UUID):
+            self._gone[effect[1]] = True
+        elif kind == Kind.CREATE_DATABASE:
+            self._made_databases.add(effect[1])
+        elif kind == Kind.CREATE_TABLE:
+            self._made.add(effect[2])
+        elif kind in _DOCUMENTS and effect[1] in self._documents:
+            documents = self._documents[effect[1]]
+            if kind == Kind.PUT_SYSTEM:
+                documents[effect[2]] = effect[3]
+            else:
+                documents.pop(effect[2], None)
+            if effect[1] == USERS:
+                (self._written if kind == Kind.PUT_SYSTEM else self._deleted).add(effect[2])
+
+    def _loses(self, document: Document) -> bool:
+        """Whether a user has grants on a dropped object. Kept cheap, since there may be many users."""
+        granted = document.get("permissions", {})
+        scopes = [found for kind in ("tables", "databases") if (found := granted.get(kind))]
+        return any(uuid in found for found in scopes for uuid in self._gone)
+
+    def _is_gone(self, uuid: str, present: Mapping[str, Any], made: set[str]) -> bool:
+        return uuid in self._gone or (uuid not in present and uuid not in made)
+
+    def _move_out(self, name: str) -> None:
+        """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
+        document = self._documents[USERS][name]
+        granted = document.get("permissions", {})
+        rights = UserGrants(granted)
+        catalog = self._catalog
+        gone: list[tuple[str, tuple[str, ...], Scope, str | None]] = []
+        for uuid, scope in rights.tables.items():
+            if not _is_system_table(uuid) and self._is_gone(uuid, catalog.tables_by_uuid, self._made):
+                table = catalog.tables_by_uuid.get(uuid)
+                gone.append((uuid, ("", uuid), scope, None if table is None else table.database))
+        gone += [
+            (uuid, (uuid,), scope, None)
+            for uuid, scope in rights.databases.items()
+            if uuid != SYSTEM_DB_UUID and self._is_gone(uuid, catalog.databases_by_uuid, self._made_databases)
+        ]
+        if not gone:
+            return
+        for uuid, target, scope, around in gone:
+            granted = with_scope(granted, target, {})
+            record = self._documents[DROPPED_GRANTS].get(uuid, {"users": {}})
+            if "heir" not in record:
+                wider = {**rights.global_scope, **rights.databases.get(around or "", {})}
+                despite = [right for right in scope if wider.get(right) is False]
+                kept = {"scope": scope, "despite": despite}
+                self._put(uuid, {**record, "users": {**record["users"], name: kept}})
+        self._documents[USERS][name] = {**document, "permissions": granted}
+
+    def _reinstate(self, database: str) -> None:
+        """Reinstates the grants on a database that a restore or replication recreated with the same UUID."""
+        for name in self._documents[DROPPED_GRANTS].pop(database).get("users", {}):
+            document = self._documents[USERS].get(name)
+            if document is None:
+                continue
+            granted = document.get("permissions", {})
+            everywhere = granted.get("global", {})
+            scope = restored_scope(self._catalog, name, database, lambda right: everywhere.get(right) is False)  # noqa: B023
+            said = granted.get("databases", {}).get(database, {})
+            document = {**document, "permissions": with_scope(granted, (database,), {**scope, **said})}
+            self._documents[USERS][name] = document
+
+    def _remove_user(self, name: str) -> None:
+        """Removes a deleted user's grants, so that a new user of the same name does not inherit them."""
+        for uuid, record in list(self._documents[DROPPED_GRANTS].items()):
+            if name in record.get("users", {}):
+                users = {other: kept for other, kept in record["users"].items() if other != name}
+                self._documents[DROPPED_GRANTS][uuid] = {**record, "users": users}
+
+    def _put(self, uuid: str, record: Document) -> None:
+        records = self._documents[DROPPED_GRANTS]
+        if "at" not in record:
+            record = {"at": 1 + max((other["at"] for other in records.values()), default=0), **record}
+        records[uuid] = record
+
+    def _evict_oldest(self) -> None:
+        records = self._documents[DROPPED_GRANTS]
+        if len(records) <= MAX_EVICTABLE_RECORDS:
+            return
+        harmless = [uuid for uuid, record in records.items() if _is_evictable(record)]
+        harmless.sort(key=lambda uuid: records[uuid]["at"])
+        for uuid in harmless[: max(0, len(harmless) - MAX_EVICTABLE_RECORDS)]:
+            del records[uuid]
+
+    def _differences(self) -> Iterator[Effect]:
+        for collection, documents in self._documents.items():
+            before = self._before[collection]
+            for key, document in documents.items():
+                if before.get(key) is not document:
+                    yield int(Kind.PUT_SYSTEM), collection, key, document
+            for key in before.keys() - documents.keys():
+                yield int(Kind.DELETE_SYSTEM), collection, key
+
+
+def _is_evictable(record: Document) -> bool:
+    return "heir" not in record and all(all(kept["scope"].values()) for kept in record["users"].values())
+
+
+def successor_record(catalog: Catalog, heir: str) -> Document:
+    """Builds the record of a table that `heir` replaces."""
+    return {
+        "at": 1 + max((record["at"] for record in catalog.documents(DROPPED_GRANTS).values()), default=0),
+        "heir": heir,
+    }

@@ -1,0 +1,62 @@
+"""The HTTP client interface of `r.http`, with its request and response types.
+
+The implementation decides which addresses may be reached. This module opens no connections.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from rewinddb.reql.env import Env
+
+
+@dataclass(slots=True, frozen=True)
+class HttpCredentials:
+    """HTTP credentials. `kind` is "basic" or "digest"."""
+
+    kind: str
+    user: str
+    password: str
+
+
+@dataclass(slots=True, frozen=True)
+class HttpRequest:
+    """`url` is complete and encoded. `header` holds whole lines. `cookies` come from an earlier WebResponse."""
+
+    method: str
+    url: str
+    header: Sequence[str] = ()
+    body: bytes | None = None
+    login: HttpCredentials | None = None
+    cookies: Sequence[str] = ()
+    timeout_ms: int = 30_000
+    attempts: int = 5
+    redirects: int = 1
+    verify: bool = True
+
+
+@dataclass(slots=True, frozen=True)
+class HttpResponse:
+    """The final response, after redirects, authentication and retries. `header` is as received."""
+
+    status: int
+    header: Sequence[tuple[str, str]]
+    body: bytes
+    content_type: str
+    cookies: Sequence[str]
+
+
+class HttpFailure(Exception):
+    """No response was received. `in_time` is False for a timeout."""
+
+    def __init__(self, message: str, in_time: bool = True) -> None:
+        super().__init__(message)
+        self.message = message
+        self.in_time = in_time
+
+
+class HttpFetcher(Protocol):
+    def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
+        """Waits for the response; raises WebFailure."""

@@ -1,0 +1,43 @@
+"""The error for a missing field, with a lazily formatted message.
+
+The message prints the whole row. A filter over a million rows without the field raises the error a million times and
+never reads it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from rewinddb.model.datum import loads, print_datum
+from rewinddb.model.errors import Frame, Path, ReqlNonExistenceError
+
+
+class MissingFieldError(ReqlNonExistenceError):
+    """The `No attribute ... in object` error."""
+
+    def __init__(self, key: str, row: dict[str, Any]) -> None:
+        super().__init__("")
+        self._key = key
+        self._row = row
+
+    @property
+    def message(self) -> str:
+        return f"No attribute `{self._key}` in object:\n{print_datum(self._row)}"
+
+    @message.setter
+    def message(self, text: str) -> None:
+        """Ignores the assignment made by ReqlError."""
+
+    def restore_full_row(self, rows: Sequence[Any], texts: Sequence[bytes]) -> None:
+        """Replaces a partially decoded row with the complete one, given the rows and their JSON texts."""
+        for row, text in zip(rows, texts, strict=True):
+            if row is self._row:
+                self._row = loads(text)
+
+    def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlNonExistenceError:
+        """Returns a plain error, which no longer refers to the row."""
+        return ReqlNonExistenceError(message, path, at)
+
+    def __str__(self) -> str:
+        return self.message

@@ -1,0 +1,73 @@
+"""Fast path for a query that is exactly `table.get(key)`, the most common query.
+
+It never blocks, so it needs no fiber or Env. Anything unusual about the query, table or key, and any need to wait,
+falls back to the general path. `tests/reql/test_point_get.py` checks that both paths return the same responses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.env import Env, World
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, Parameter
+from rewinddb.reql.permissions import require_table
+from rewinddb.reql.row_writer import UNBROKEN
+from rewinddb.reql.stored_tables import StoredTable, has_constant_name
+
+PointGet = Callable[[World, str, list[Any]], bytes | None]
+"""(world, user, the query's literals) -> the row's JSON or `null`; None to fall back to the general path."""
+
+_PLAIN_KEYS: Final = (str, int, float)
+
+
+def compile_point_get(root: Node) -> PointGet | None:
+    """Returns the fast path for a compiled query, if it is a point get."""
+    if root.term != Term.GET or root.optargs or len(root.arguments) != 2:
+        return None
+    target, key_node = root.arguments
+    if target.term != Term.TABLE or key_node.raw.__class__ is not Parameter or not has_constant_name(target):
+        return None
+    find, at = target.run, key_node.raw[1]
+    known: tuple[Any, int, Any, int] = (None, 0, None, 0)  # catalog, revision, table counters, table ID
+    readers: set[str] = set()  # users verified to have read permission in that revision
+
+    def look_up(world: World, user: str, parameters: list[Any]) -> bytes | None:
+        nonlocal known
+        data = world.data
+        key = parameters[at]
+        if key.__class__ not in _PLAIN_KEYS or not data.can_read(data.newest_soft[0]):
+            return None
+        catalog, revision, traffic, table_id = known
+        if catalog is not data.catalog or revision != catalog.revision or user not in readers:
+            source = _source(find, world, user)
+            if source is None:
+                return None
+            traffic, table_id = source.traffic, source.table.table_id
+            if catalog is not data.catalog or revision != catalog.revision:
+                readers.clear()
+            readers.add(user)
+            known = (data.catalog, data.catalog.revision, traffic, table_id)
+        try:
+            row = data.get(table_id, primary_key_bytes(key))
+        except (ReqlError, RewindError):
+            return None  # the general path raises it again, with its backtrace
+        traffic.read += 1
+        return b"null" if row is None else row
+
+    return look_up
+
+
+def _source(find: Callable[[Any], Any], world: World, user: str) -> StoredTable | None:
+    """Resolves the stored table. Returns None if there is none or the user may not read it."""
+    env = Env(world, UNBROKEN, user, 0)
+    try:
+        table = find(env)
+        require_table(env, "read", table)
+    except ReqlError:
+        return None
+    source = table.source
+    return source if source.__class__ is StoredTable else None

@@ -1,0 +1,208 @@
+"""Formats a query as ReQL text with its data redacted, for logs and for the record of who wrote what.
+
+    r.db("shop").table("items").filter({group: ...}).update({price: ..., sale: ...})
+
+Invariant: names are shown, data never. Names are those of databases, tables, indexes and users, and of the fields that
+the query selects or changes. Nested keys, and keys that look like an address or a token, count as data.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final
+
+from rewinddb.model.errors import ReqlCompileError
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Parameter
+from rewinddb.reql.registry import has_trait
+from rewinddb.reql.traits import ADMINISTERS, ENDS_WITH_NAME, PICKS_FIELDS, RETURNS_PARTS
+
+MAX_DEPTH: Final = 20
+MAX_ARGUMENTS: Final = 20
+MAX_FIELDS: Final = 6  # per object
+MAX_NAME: Final = 200
+MAX_CACHED_TEXTS: Final = 100  # cached texts per shape
+MAX_CHARACTERS: Final = 300  # per text
+END_CHARACTERS: Final = 80
+
+_NAMES: Final = {int(id): id.name.lower() for id in Term}
+_LABEL: Final = re.compile(r"[\w /#-]{1,60}")
+_FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
+
+FormatValue = Callable[[Any], str]
+
+
+def redact(value: Any) -> str:
+    """Returns the placeholder for a redacted value."""
+    return "{...}" if value.__class__ is dict else "[...]" if value.__class__ is list else "..."
+
+
+def query_text(term: Any, show: FormatValue = redact, parameters: Sequence[Any] = ()) -> str:
+    """Formats a raw term. Raises LookupError or TypeError if it is malformed.
+
+    Args:
+        show: Formats a data value.
+        parameters: The literals that were lifted out of the term (`shapes`).
+    """
+    return _Printer(show, parameters).term(term, 0, False)
+
+
+class ShapeTexts:
+    """Caches the texts of one query shape (`shapes`), since nearly every write needs one.
+
+    The texts differ in the fields that a query selects or changes.
+
+    Args:
+        raw: The shape's term.
+        label: The run option `query_label`, used as a prefix.
+    """
+
+    __slots__ = ("_known", "_label", "_picked", "_raw")
+
+    def __init__(self, raw: Any, label: Any = None) -> None:
+        """Raises ReqlCompileError for a label that is not allowed."""
+        if label is not None and not (label.__class__ is str and _LABEL.fullmatch(label)):
+            raise ReqlCompileError(
+                "`query_label` must be a constant of 1 to 60 letters, digits, spaces and `_-/#`.", ()
+            )
+        self._raw = raw
+        self._label = "" if label is None else f"{label}: "
+        self._known: dict[Any, str] = {}
+        self._picked: list[int] | None = None  # the parameters whose field names are shown
+
+    def of(self, parameters: Sequence[Any]) -> str:
+        """The text of the query with these parameters, shortened; "" for a malformed one, which is about to fail."""
+        picked = self._picked
+        if picked is None:
+            printer = _Printer(redact, parameters)
+            with suppress(LookupError, TypeError):
+                printer.term(self._raw, 0, False)
+            self._picked = picked = printer.picked
+        fields: Any = None
+        if picked:
+            first = parameters[picked[0]]
+            if len(picked) > 1:
+                fields = tuple(_first_names(parameters[at]) for at in picked)
+            elif first.__class__ is dict:  # as in most updates
+                fields = tuple(first) if len(first) <= MAX_FIELDS else _first_names(first)
+        elif parameters:  # a single row is printed differently from an array of rows
+            fields = parameters[0].__class__ if len(parameters) == 1 else tuple(map(type, parameters))
+        text = self._known.get(fields)
+        return self._add(fields, parameters) if text is None else text
+
+    def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
+        text = ""
+        with suppress(LookupError, TypeError):
+            text = _shortened(self._label + query_text(self._raw, redact, parameters))
+        if len(self._known) >= MAX_CACHED_TEXTS:
+            self._known.clear()
+        self._known[fields] = text
+        return text
+
+
+def _first_names(value: Any) -> tuple[str, ...] | None:
+    """Returns the keys of an object that affect the text."""
+    if value.__class__ is not dict:
+        return None
+    return tuple(value) if len(value) <= MAX_FIELDS else tuple(islice(value, MAX_FIELDS + 1))
+
+
+def _shortened(text: str) -> str:
+    """Elides the middle of a long text. The end is kept, since it shows the write."""
+    return (
+        text
+        if len(text) <= MAX_CHARACTERS
+        else f"{text[: MAX_CHARACTERS - END_CHARACTERS]} ... {text[-END_CHARACTERS:]}"
+    )
+
+
+class _Printer:
+    """Formats raw terms. `picked` collects the indexes of parameters whose field names were shown."""
+
+    def __init__(self, show: FormatValue, parameters: Sequence[Any]) -> None:
+        self._show = show
+        self._parameters = parameters
+        self.picked: list[int] = []
+
+    def term(self, raw: Any, depth: int, picks: bool) -> str:
+        """Formats a term. With `picks`, an object's top-level keys are field names and are shown."""
+        if raw.__class__ is Parameter:
+            if picks:
+                self.picked.append(raw[1])
+            raw = self._parameters[raw[1]]
+            return self._fields(raw, depth, is_data=True) if picks and _is_plain(raw) else self._show(raw)
+        if raw.__class__ is dict and picks and _is_plain(raw):
+            return self._fields(raw, depth, is_data=False)
+        if raw.__class__ is not list or not raw or raw[0] == Term.DATUM:
+            return self._show(raw[1] if raw.__class__ is list and raw else raw)
+        if depth > MAX_DEPTH:
+            return "..."
+        arguments = raw[1] if len(raw) > 1 and raw[1].__class__ is list else []
+        if raw[0] == Term.MAKE_ARRAY:
+            return self._array(arguments, depth)
+        if raw[0] == Term.FUNC:
+            return f"x => {self.term(arguments[1], depth + 1, picks)}"
+        if raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
+            return "x"
+        return self._call(raw[0], arguments, depth)
+
+    def _call(self, id: int, arguments: list[Any], depth: int) -> str:
+        picks = has_trait(id, PICKS_FIELDS)
+        texts = [
+            self.term(argument, depth + 1, picks and at > 0) for at, argument in enumerate(arguments[:MAX_ARGUMENTS])
+        ]
+        if has_trait(id, ADMINISTERS):
+            texts = [_admin_argument(argument) or text for argument, text in zip(arguments, texts, strict=False)]
+        elif has_trait(id, ENDS_WITH_NAME) and arguments and arguments[-1].__class__ is str:
+            texts[-1] = (
+                _field(arguments[-1], arguments[0])
+                if has_trait(id, RETURNS_PARTS)
+                else json.dumps(arguments[-1][:MAX_NAME])
+            )
+        if id == Term.FUNCALL and len(texts) > 1:
+            return f"{texts[1]}.do({', '.join((*texts[2:], texts[0]))})"
+        is_chained = bool(arguments) and arguments[0].__class__ is list and id != Term.BRANCH
+        if id == Term.BRACKET and is_chained:
+            return f"{texts[0]}({', '.join(texts[1:])})"
+        if is_chained:
+            return f"{texts[0]}.{_NAMES[id]}({', '.join(texts[1:])})"
+        return f"r.{_NAMES[id]}({', '.join(texts)})"
+
+    def _array(self, items: list[Any], depth: int) -> str:
+        if self._show is redact:
+            return "[...]"
+        return f"[{', '.join(self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS])}]"
+
+    def _fields(self, fields: Mapping[str, Any], depth: int, is_data: bool) -> str:
+        """Formats an object by its top-level keys. `is_data` means that it contains no terms."""
+        texts = []
+        for name, value in islice(fields.items(), MAX_FIELDS):
+            is_term = not is_data and value.__class__ is list
+            text = self.term(value, depth + 1, False) if is_term else self._show(value)
+            texts.append(f"{name if _FIELD.fullmatch(name) else '...'}: {text}")
+        if len(fields) > MAX_FIELDS:
+            texts.append("...")
+        return f"{{{', '.join(texts)}}}"
+
+
+def _is_plain(value: Any) -> bool:
+    return value.__class__ is dict and bool(value) and "$reql_type$" not in value
+
+
+def _field(name: str, of: Any) -> str:
+    """Formats a top-level field name. Nested names are redacted, since they may be data."""
+    is_deep = of.__class__ is not list or not of or has_trait(of[0], RETURNS_PARTS)
+    return "..." if is_deep or not _FIELD.fullmatch(name) else json.dumps(name, ensure_ascii=False)
+
+
+def _admin_argument(argument: Any) -> str:
+    """Formats a name or permissions argument of an admin term; "" for anything else."""
+    if argument.__class__ is str:
+        return json.dumps(argument[:MAX_NAME])
+    if argument.__class__ is dict and all(value in (True, False, None) for value in argument.values()):
+        return json.dumps(argument)
+    return ""

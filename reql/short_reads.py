@@ -1,0 +1,125 @@
+"""Fast path for short reads: key lookups of a few rows, and expressions over them, run without a fiber.
+
+As in `point_get`, a query that fails, would block or runs too long restarts on the general path. This is safe because
+such queries have no side effects.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NoReturn
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.reql.env import Env, World
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.registry import has_trait
+from rewinddb.reql.stored_tables import has_constant_name
+from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.traits import BY_INDEX, FINDS_ROWS, INLINABLE
+from rewinddb.reql.values import DATUM_TYPES, SingleSelection
+
+MAX_YIELDS: Final = 12
+"""The number of yield points that a query may pass. Each loop ends with one."""
+
+
+MAX_RESULT_BYTES: Final = 1 << 20
+"""Maximum response size; larger responses take the general path."""
+
+
+class NeedsFiber(BaseException):
+    """The query is too long for the fast path. A BaseException, so that query error handlers do not catch it."""
+
+
+class _Breaths:
+    """Implements `Fibers` outside a fiber, raising NotShort instead of suspending."""
+
+    __slots__ = ("_left",)
+
+    def __init__(self) -> None:
+        self._left = MAX_YIELDS
+
+    def wait(self, deferred: Any, timeout_s: float | None = None) -> NoReturn:
+        raise NeedsFiber
+
+    def wait_for(self, begin: Any, timeout_s: float | None = None) -> NoReturn:
+        raise NeedsFiber
+
+    def maybe_yield(self) -> None:
+        self._left -= 1
+        if self._left < 0:
+            raise NeedsFiber
+
+    def run_s(self) -> float:
+        return 0.0
+
+
+def tables_if_short(root: Node) -> list[Node] | None:
+    """Returns the tables that a compiled query reads if its terms qualify for the fast path, else None."""
+    tables: list[Node] = []
+    return tables if _is_short(root, tables) else None
+
+
+def _is_short(node: Node, tables: list[Node]) -> bool:
+    if node.term == Term.FUNC:
+        return _is_short(node.arguments[0], tables)
+    if not has_trait(node.term, INLINABLE):
+        return False
+    if (
+        node.optargs
+        and node.term != Term.MAKE_OBJ
+        and not (has_trait(node.term, BY_INDEX) and set(node.optargs) == {"index"})
+    ):
+        return False
+    for part in (*node.arguments, *node.optargs.values()):
+        if part.term != Term.TABLE:
+            if not _is_short(part, tables):
+                return False
+        elif has_trait(node.term, FINDS_ROWS) and has_constant_name(part):
+            tables.append(part)
+        else:
+            return False
+    return True
+
+
+def read_inline(
+    root: Node,
+    tables: list[Node],
+    world: World,
+    user: str,
+    parameters: list[Any],
+    slot_count: int,
+    checks_text_size: bool,
+) -> bytes | None:
+    """Runs a short query and returns its result as JSON, or None to fall back to the general path.
+
+    `tables` comes from `tables_if_short`. Raises NotShort if the shape should not be tried again.
+    """
+    data = world.data
+    if not data.can_read(data.newest_soft[0]):
+        return None
+    env = Env(world, _Breaths(), user, slot_count)
+    env.params = parameters
+    env.read_prepared = True
+    env.checks_text_size = checks_text_size
+    CHECK_JSON_SIZE.set(checks_text_size)
+    counts: list[tuple[TableCounters, int]] = []
+    text: bytes | None = None
+    try:
+        for table in tables:
+            traffic = table.run(env).source.traffic
+            counts.append((traffic, traffic.read))
+        value = root.run(env)
+        if value.__class__ is not SingleSelection and value.__class__ not in DATUM_TYPES:
+            raise NeedsFiber  # a stream needs a cursor
+        found: bytes = value.text() if value.__class__ is SingleSelection else d.dumps(value)
+        if len(found) <= MAX_RESULT_BYTES:
+            text = found
+    except (ReqlError, RewindError):
+        pass  # the general path raises it again, with its backtrace
+    finally:
+        if text is None:  # the general path reads and counts the same rows again
+            for traffic, read in counts:
+                traffic.read = read
+    return text

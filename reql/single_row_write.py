@@ -1,0 +1,205 @@
+"""Fast path for single-row writes, the most common kind: no groups, batches or returned changes.
+
+Anything unusual about the query, user, table, row or new value falls back to the general path before any side effect,
+so errors, backtraces, statistics and waits come from there. `tests/reql/test_one_row.py` checks that both paths produce
+the same responses and rows.
+
+A write that is the whole query and can be answered with a promise needs no fiber (`write_inline`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.env import Env, World
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, Run
+from rewinddb.reql.permissions import require_table
+from rewinddb.reql.registry import CONSTANT_NOW
+from rewinddb.reql.responses import ATOM, DeferredResponse, Response
+from rewinddb.reql.row_writer import UNBROKEN, is_changed, stored_text
+from rewinddb.reql.stored_tables import StoredTable, has_constant_name
+
+_PLAIN_KEYS: Final = (str, int, float)
+_UNKNOWN: Final = object()
+
+
+def _result(inserted: int = 0, replaced: int = 0, deleted: int = 0) -> dict[str, Any]:
+    return {
+        "deleted": deleted, "errors": 0, "inserted": inserted, "replaced": replaced, "skipped": 0, "unchanged": 0
+    }  # fmt: skip
+
+
+# Datums are immutable, so all queries share these results and their serialized responses.
+_INSERTED: Final = _result(inserted=1)
+_REPLACED: Final = _result(replaced=1)
+_DELETED: Final = _result(deleted=1)
+_RESPONSES: Final = {id(result): Response(ATOM, [d.dumps(result)]) for result in (_INSERTED, _REPLACED, _DELETED)}
+
+
+def write_inline(
+    write: Run, world: World, query: WritingQuery, parameters: list[Any], slot_count: int
+) -> DeferredResponse | bytes | None:
+    """Runs a write that is the whole query without a fiber. `write` is a node's `run_inline`.
+
+    Returns a promise, or the result's JSON if there is nothing to wait for. None means that nothing was executed.
+    """
+    env = Env(world, UNBROKEN, query.client[0], slot_count)
+    env.query = query
+    env.params = parameters
+    env.may_defer_response = True
+    try:
+        result = write(env)
+    except (ReqlError, RewindError):
+        return None  # no effect: errors precede the proposal, or reject it
+    if result is None:
+        return None
+    answer = _RESPONSES.get(id(result)) or Response(ATOM, [d.dumps(result)])
+    return answer.items[0] if env.promise is None else DeferredResponse(answer, env.promise)
+
+
+def insert_runner(node: Node) -> Run:
+    """Wraps a compiled `insert` with the fast path for one document into a named table.
+
+    Also sets the node's `run_inline`, if applicable.
+    """
+    durability = _durability(node)
+    if durability is _UNKNOWN or len(node.arguments) != 2:
+        return node.run
+    target, document = node.arguments
+    if target.term != Term.TABLE or document.term != Term.DATUM:
+        return node.run
+    find, document_of = target.run, document.run
+
+    def write(env: Env) -> dict[str, Any] | None:
+        row = document_of(env)
+        if row.__class__ is not dict or d.PTYPE_KEY in row:
+            return None
+        table = find(env)
+        source = table.source
+        if source.__class__ is not StoredTable or source.table.write_hook is not None:
+            return None
+        made = None
+        table_id = source.table.table_id
+        try:
+            require_table(env, "write", table)
+            if source.primary_key not in row:
+                made = env.world.new_uuid()
+                row = {**row, source.primary_key: made}
+            key = primary_key_bytes(row[source.primary_key])
+            if env.data.get_pending(table_id, key) is not None:
+                return None
+            text = stored_text(row)
+        except ReqlError:
+            return None
+        _commit(env, source, (PUT_ROW, table_id, key, text), durability, 1)
+        return _INSERTED if made is None else {**_INSERTED, "generated_keys": [made]}
+
+    if has_constant_name(target):
+        node.run_inline = write
+    return _with_fallback(write, node.run)
+
+
+def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) -> Run:
+    """Like `insert_runner`, for a compiled `update`, `replace` or `delete`.
+
+    `rule_of(env)` returns the function from old row to new row that the general path uses.
+    """
+    durability = _durability(node)
+    target = node.arguments[0]
+    if durability is _UNKNOWN or target.term != Term.GET or target.optargs or len(target.arguments) != 2:
+        return node.run
+    if any(argument.determinism & ~CONSTANT_NOW for argument in node.arguments[1:]):
+        return node.run
+    table_node, key_node = target.arguments
+    if table_node.term != Term.TABLE or key_node.term != Term.DATUM:
+        return node.run
+    find, key_of = table_node.run, key_node.run
+
+    def write(env: Env) -> dict[str, Any] | None:
+        table = find(env)
+        source = table.source
+        row_key = key_of(env)
+        if (
+            source.__class__ is not StoredTable
+            or source.table.write_hook is not None
+            or row_key.__class__ not in _PLAIN_KEYS
+        ):
+            return None
+        table_id = source.table.table_id
+        effect: Effect | None = None
+        new: Any = None
+        fibers, env.fibers = env.fibers, UNBROKEN
+        try:
+            require_table(env, "write", table)
+            rule = rule_of(env)
+            key = primary_key_bytes(row_key)
+            old_text = env.data.get_pending(table_id, key)
+            if old_text is not None:
+                old = d.loads(old_text)
+                new = rule(old)
+                if new is None:
+                    effect = (DELETE_ROW, table_id, key)
+                elif _preserves_primary_key(source.primary_key, old, new):
+                    text = stored_text(new)
+                    if is_changed(old, old_text, new, text):
+                        effect = (PUT_ROW, table_id, key, text)
+        except ReqlError:
+            pass
+        finally:
+            env.fibers = fibers
+        if effect is None:
+            return None
+        _commit(env, source, effect, durability, 0)
+        source.traffic.read += 1
+        return _DELETED if new is None else _REPLACED
+
+    # Other expressions may need to yield, which requires a fiber.
+    if has_constant_name(table_node) and all(change.term in (Term.DATUM, Term.FUNC) for change in node.arguments[1:]):
+        node.run_inline = write
+    return _with_fallback(write, node.run)
+
+
+def _with_fallback(write: Run, general: Run) -> Run:
+    """Tries the fast path, and falls back to the general one if it returns None."""
+
+    def run(env: Env) -> Any:
+        result = write(env)
+        return general(env) if result is None else result
+
+    return run
+
+
+def _preserves_primary_key(primary_key: str, old: dict[str, Any], new: Any) -> bool:
+    """Whether `new` is an object with the key of `old`. False if that needs a full comparison."""
+    if new.__class__ is not dict or d.PTYPE_KEY in new:
+        return False
+    kept, given = old[primary_key], new.get(primary_key)
+    return given is kept or (given.__class__ is str and given == kept)
+
+
+def _durability(node: Node) -> Any:
+    """Returns the term's own durability, None for the table's, or _UNKNOWN if there are other optargs."""
+    if not node.optargs:
+        return None
+    given = node.optargs.get("durability")
+    if given is None or len(node.optargs) > 1 or given.constant not in ("hard", "soft"):
+        return _UNKNOWN
+    return given.constant
+
+
+def _commit(env: Env, source: StoredTable, effect: Effect, durability: str | None, new: int) -> None:
+    durability = durability or source.table.options.get("durability") or "hard"
+    if env.may_defer_response:
+        env.promise = env.data.promise([effect], durability, env.query, new)
+        source.traffic.written += 1  # afterwards, since a rejected write is retried by the general path
+    else:
+        source.traffic.written += 1
+        env.data.commit([effect], durability, env.query, new)
+        env.read_prepared = False  # a soft commit may not be applied yet

@@ -1,0 +1,459 @@
+"""Read access to stored tables: key lookups, and primary and secondary index scans that return rows as JSON text.
+
+Between chunks a scan holds only its last key, so an idle cursor uses no memory and pins no data. As in RethinkDB, a
+long read is therefore not a point-in-time view.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.catalog import Index
+from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.key_splits import Range, split_points, split_range
+from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
+from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.values import Table, TableSlice
+
+FIRST_ENTRIES: Final = 64  # first chunk of an index scan; entries are small, and a lookup should fit in one chunk
+EMPTY_RANGE: Final[Range] = (b"", b"")  # a range without keys
+RANGES_PER_YIELD: Final = 32  # index ranges read between two yields
+
+
+class StoredTable:
+    """Implements `TableSource` for a table in the catalog."""
+
+    __slots__ = ("db_name", "primary_key", "table", "traffic", "uuid")
+
+    def __init__(self, table: CatalogTable, db_name: str, traffic: TableCounters) -> None:
+        self.table = table
+        self.traffic = traffic
+        self.db_name = db_name
+        self.uuid = table.uuid
+        self.primary_key = table.primary_key
+
+    def get(self, env: Env, key: Any) -> bytes | None:
+        """The row's JSON text; raises RethinkDB's errors for data that cannot be keys."""
+        encoded = primary_key_bytes(key)
+        if env.permissions is not None:
+            env.permissions.require("read", self.table.database, self.uuid)
+        table_id = self.table.table_id
+        if not env.read_prepared:
+            env.read_prepared = env.data.prepare_get(env.read_mode, table_id, encoded)
+        self.traffic.read += 1
+        row: bytes | None = env.data.get(table_id, encoded)
+        return row
+
+    def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
+        encoded = [primary_key_bytes(key) for key in keys]
+        self.prepare_read(env)
+        self.traffic.read += len(encoded)
+        rows: list[bytes | None] = env.data.get_many(self.table.table_id, encoded)
+        return rows
+
+    def count(self, env: Env) -> int:
+        """The exact number of rows, without reading them."""
+        self.prepare_read(env)
+        rows: int = env.data.count(self.table.table_id)
+        return rows
+
+    def doc_counts(self, env: Env) -> list[int]:
+        """The number of rows in each shard as RethinkDB estimates it: one too many for each of its 8 hash shards
+        that has any. Shards are configuration only, so they share the rows evenly."""
+        count = self.count(env)
+        shards = self.table.options.get("shards", 1)
+        whole, rest = divmod(count + min(count, 8), shards)
+        return [whole + (at < rest) for at in range(shards)]
+
+    def prepare_read(self, env: Env) -> None:
+        """Must be called before each read, since the user's permission may have been revoked."""
+        if env.permissions is not None:
+            env.permissions.require("read", self.table.database, self.uuid)
+        env.prepare_read()
+
+    def index(self, env: Env, name: str) -> Index:
+        """The secondary index of that name, when it can be read."""
+        index = self.table.indexes.get(name)
+        if index is None:
+            raise ReqlOpFailedError(f"Index `{name}` was not found on table `{self.db_name}.{self.table.name}`.")
+        if not env.data.index_ready(index.index_id):
+            raise ReqlOpFailedError(
+                f"Index `{name}` on table `{self.db_name}.{self.table.name}` "
+                "was accessed before its construction was finished."
+            )
+        return index
+
+    def ordered_index(self, env: Env, name: str) -> Index:
+        """Like `index`, but rejects geospatial indexes, which have no order."""
+        index = self.index(env, name)
+        if index.definition.get("geo"):
+            raise ReqlQueryLogicError(
+                f"Index `{name}` is a geospatial index.  Only get_nearest and get_intersecting can use a geospatial "
+                "index."
+            )
+        return index
+
+    def stream(self, env: Env, table: Table, part: TableSlice) -> Stream:
+        """Returns the rows of a slice, in its order if it has one. Errors are deferred until the stream is read."""
+        try:
+            if part.index is None or part.index == self.primary_key:
+                bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
+                scan: Stream = TableScan(self, bounds, part)
+            else:
+                index = self.ordered_index(env, part.index)
+                bounds = key_range(part.low, part.high, part.low_open, part.high_open)
+                scan = IndexScan(self, index, bounds, part)
+        except ReqlError as error:
+            scan = TableScan(self, EMPTY_RANGE, part) if part.is_empty else FailingStream(error)
+        scan.ordered = part.sorting != 0
+        return scan
+
+    def get_all(self, env: Env, table: Table, keys: list[Any], index_name: str | None) -> Stream:
+        """The rows under any of the keys, as often as the key is given."""
+        if index_name is None or index_name == self.primary_key:
+            return PrimaryKeyLookup(self, [primary_key_bytes(key) for key in keys], keys)
+        try:
+            self.index(env, index_name)
+            ranges = list(map(_entry_range, keys))
+            return IndexLookup(self, self.ordered_index(env, index_name), keys, ranges)
+        except ReqlError as error:
+            return FailingStream(error)
+
+
+class RangeScan(Stream):
+    """A scan in primary key or secondary index order. Implements `parts.Scan`.
+
+    `part` is the requested slice, for `changes` and the planner.
+    """
+
+    __slots__ = ("_done", "_high", "_limit", "_low", "ends", "is_reverse", "part", "source")
+    has_texts = True
+    is_stored = True
+    growth = 4  # factor by which each chunk is larger than the last
+
+    def __init__(self, source: StoredTable, bounds: Range, part: TableSlice, first_chunk: int) -> None:
+        super().__init__()
+        self.source = source
+        self.part = part
+        self.is_reverse = part.sorting < 0
+        self.ends: Callable[[], bool] | None = None
+        self._limit = first_chunk
+        self.restrict(*bounds)
+
+    @property
+    def scan(self) -> RangeScan:
+        return self
+
+    @property
+    def scan_id(self) -> tuple[int, int]:
+        """The table ID and the index ID."""
+        raise AssertionError("a child says it")
+
+    @property
+    def rest(self) -> Range | None:
+        return None if self._done else (self._low, self._high)
+
+    def restrict(self, low: bytes, high: bytes) -> None:
+        self._low, self._high = low, high
+        self._done = low >= high
+        self._expanding.clear()
+
+    def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
+        first, last = (self._next_key(env, *keys, reverse) for reverse in (False, True))
+        return split_range(keys, split_points(first, last, count))
+
+    def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
+        """The first key of a range, or the last one; empty if there is none."""
+        raise AssertionError("a child says how")
+
+    def expect(self, rows: int) -> None:
+        self._limit = max(1, min(rows, MAX_CHUNK))
+
+    def _may_read(self, env: Env) -> bool:
+        """Whether there is more to read."""
+        if self._done or (self.ends is not None and self.ends()):
+            return False
+        self.source.prepare_read(env)
+        if self.operations:
+            self._limit = min(self._limit, self.chunk_size.rows)
+        return True
+
+    def _passed(self, count: int, last: bytes) -> None:
+        """Advances past `count` rows, the last of which had the key `last`."""
+        self.source.traffic.read += count
+        limit = self._limit
+        if count < limit:
+            self._done = True
+        elif self.is_reverse:
+            self._high = last
+        else:
+            self._low = last + b"\x00"
+        self._limit = min(limit * self.growth, MAX_CHUNK)
+
+    def is_over(self) -> bool:
+        return self._done and not self._expanding
+
+    def is_exhausted(self) -> bool:
+        return self.part.is_empty
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        texts = self.source_texts(env)
+        return None if texts is None else list(map(d.loads, texts))
+
+
+class TableScan(RangeScan):
+    """Rows in the order of their primary keys."""
+
+    __slots__ = ()
+
+    def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
+        super().__init__(source, bounds, part, FIRST_CHUNK)
+
+    @property
+    def scan_id(self) -> tuple[int, int]:
+        return self.source.table.table_id, 0
+
+    def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
+        key: bytes = env.data.scan_rows(self.source.table.table_id, low, high, 1, reverse)[1]
+        return key
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        if not self._may_read(env):
+            return None
+        table_id = self.source.table.table_id
+        rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
+        self._passed(len(rows), last)
+        return rows
+
+
+class IndexScan(RangeScan):
+    """Rows in the order of a secondary index."""
+
+    __slots__ = ("index",)
+    growth = 2
+
+    def __init__(self, source: StoredTable, index: Index, bounds: Range, part: TableSlice) -> None:
+        super().__init__(source, bounds, part, FIRST_ENTRIES)
+        self.index = index
+
+    @property
+    def scan_id(self) -> tuple[int, int]:
+        return self.source.table.table_id, self.index.index_id
+
+    def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
+        return next_entry(env, self.index, low, high, reverse)
+
+    def entries(self, env: Env) -> tuple[list[bytes], list[bytes]] | None:
+        """The next index keys and primary keys; None at the end."""
+        if not self._may_read(env):
+            return None
+        index_keys, keys = env.data.scan_index_chunk(
+            self.index.index_id, self._low, self._high, self._limit, self.is_reverse
+        )
+        self._passed(len(keys), index_keys[-1] if index_keys else b"")
+        return index_keys, keys
+
+    def source_count(self, env: Env) -> int | None:
+        found = self.entries(env)
+        return None if found is None else len(found[1])
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        if not self._may_read(env):
+            return None
+        rows, count, last = env.data.scan_index_rows(
+            self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
+        )
+        self._passed(count, last)
+        return rows
+
+
+def next_entry(env: Env, index: Index, low: bytes, high: bytes, reverse: bool) -> bytes:
+    """The first key of an index in a range, or the last one; empty if there is none."""
+    keys: list[bytes] = env.data.scan_index_chunk(index.index_id, low, high, 1, reverse)[0]
+    return keys[0] if keys else b""
+
+
+class PrimaryKeyLookup(Stream):
+    """get_all by primary key."""
+
+    __slots__ = ("_at", "_encoded", "keys", "source")
+    has_texts = True
+    is_stored = True
+
+    def __init__(self, source: StoredTable, encoded: list[bytes], keys: list[Any]) -> None:
+        super().__init__()
+        self.source = source
+        self.keys = keys
+        self._encoded = sorted(encoded)
+        self._at = 0
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        at = self._at
+        if at >= len(self._encoded):
+            return None
+        self.source.prepare_read(env)
+        keys = self._encoded[at : at + self.chunk_size.rows]
+        self._at = at + len(keys)
+        self.source.traffic.read += len(keys)
+        rows = env.data.get_many(self.source.table.table_id, keys)
+        return [row for row in rows if row is not None]
+
+    def is_over(self) -> bool:
+        return self._at >= len(self._encoded) and not self._expanding
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        texts = self.source_texts(env)
+        return None if texts is None else list(map(d.loads, texts))
+
+
+def _entry_range(key: Any) -> Range:
+    """The range of an index's entries under a key."""
+    return prefix_range(bound_key(key, primary=False))
+
+
+class IndexLookup(Stream):
+    """get_all by secondary index: one range for each key, in the order of the keys' bytes."""
+
+    __slots__ = ("_high", "_limit", "_low", "_of_keys", "_ranges", "_wanted", "ends", "index", "keys", "source")
+    has_texts = True
+    is_stored = True
+    is_reverse = False
+
+    def __init__(self, source: StoredTable, index: Index, keys: list[Any], ranges: list[Range]) -> None:
+        super().__init__()
+        self.source = source
+        self.index = index
+        self.keys = keys
+        self.ends: Callable[[], bool] | None = None
+        self._of_keys = sorted(ranges, reverse=True)
+        self._ranges = self._of_keys.copy()  # the remaining ranges
+        self._low = self._high = b""  # the remainder of the current range
+        self._wanted = self._limit = FIRST_ENTRIES
+
+    @property
+    def scan(self) -> IndexLookup | None:
+        ranges = self._of_keys
+        return self if len(ranges) == 1 or len(set(ranges)) == len(ranges) else None
+
+    @property
+    def scan_id(self) -> tuple[int, int]:
+        return self.source.table.table_id, self.index.index_id
+
+    @property
+    def rest(self) -> Range | None:
+        if not self._ranges:
+            return (self._low, self._high) if self._low else None
+        return self._low or self._ranges[-1][0], self._ranges[0][1]
+
+    def restrict(self, low: bytes, high: bytes) -> None:
+        self._ranges = self._within(low, high)
+        self._low = b""
+        self._expanding.clear()
+
+    def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
+        ranges = self._within(*keys)[::-1]
+        if len(ranges) >= count:
+            marks = [ranges[len(ranges) * at // count][0] for at in range(count)]
+        else:
+            marks = []
+            for low, high in ranges:
+                first, last = (next_entry(env, self.index, low, high, reverse) for reverse in (False, True))
+                marks += [low, *split_points(first, last, -(-count // len(ranges)))]
+        return split_range(keys, marks[1:])
+
+    def _within(self, low: bytes, high: bytes) -> list[Range]:
+        return [(max(first, low), min(last, high)) for first, last in self._of_keys if first < high and last > low]
+
+    def expect(self, rows: int) -> None:
+        self._wanted = max(1, min(rows, MAX_CHUNK))
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        if (not self._low and not self._ranges) or (self.ends is not None and self.ends()):
+            return None
+        source = self.source
+        source.prepare_read(env)
+        table_id, index_id = source.table.table_id, self.index.index_id
+        rows: list[bytes] = []
+        wanted = min(self._wanted, self.chunk_size.rows)
+        for _ in range(RANGES_PER_YIELD):
+            if not self._low:
+                if not self._ranges:
+                    break
+                self._low, self._high = self._ranges.pop()
+                self._limit = wanted
+            limit = min(self._limit, self.chunk_size.rows)
+            more, count, last = env.data.scan_index_rows(index_id, table_id, self._low, self._high, limit)
+            source.traffic.read += count
+            rows += more
+            self._low = last and last + b"\x00"
+            if last:
+                self._limit = min(limit * 4, MAX_CHUNK)
+            if len(rows) >= wanted:
+                break
+        return rows
+
+    def source_count(self, env: Env) -> int | None:
+        if not self._low:
+            if not self._ranges:
+                return None
+            self._low, self._high = self._ranges.pop()
+        self.source.prepare_read(env)
+        entries, _ = env.data.scan_index_chunk(self.index.index_id, self._low, self._high, MAX_CHUNK)
+        self.source.traffic.read += len(entries)
+        self._low = entries[-1] + b"\x00" if len(entries) == MAX_CHUNK else b""
+        return len(entries)
+
+    def is_over(self) -> bool:
+        return not self._low and not self._ranges and not self._expanding
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        texts = self.source_texts(env)
+        return None if texts is None else list(map(d.loads, texts))
+
+
+class FailingStream(Stream):
+    """A stream that raises a deferred error when it is read. The error has an empty backtrace."""
+
+    __slots__ = ("error",)
+
+    def __init__(self, error: ReqlError) -> None:
+        super().__init__()
+        error.path = ()
+        self.error = error
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        raise self.error
+
+
+class SystemTableRows(IteratorStream):
+    """The rows of a system table at one point in time. `recompute` recomputes them, for changefeeds."""
+
+    __slots__ = ("_is_empty", "recompute", "source")
+
+    def __init__(self, source: Any, again: Callable[[Any], Rows], rows: Rows) -> None:
+        super().__init__(chunked(rows))
+        self.source = source
+        self.recompute = again
+        self._is_empty = not rows
+
+    def is_exhausted(self) -> bool:
+        return self._is_empty
+
+
+def has_constant_name(node: Node) -> bool:
+    """Whether a compiled `table` stands for the same stored table as long as the catalog stays as it is."""
+    databases = [*node.arguments[:-1], *node.optargs.values()]
+    return (
+        set(node.optargs) <= {"db"}
+        and node.arguments[-1].constant.__class__ is str
+        and all(d.term == Term.DB and d.arguments[0].constant.__class__ is str for d in databases)
+        and all(d.arguments[0].constant != SYSTEM_DB for d in databases)
+    )

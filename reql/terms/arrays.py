@@ -1,0 +1,251 @@
+"""Array terms: inserting, changing and removing elements, and set operations (terms/arr.cc).
+
+Input arrays are never modified. Positions between elements (insert_at, splice_at) range one further than positions of
+elements (change_at, delete_at); negative ones count from the end.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError
+from rewinddb.reql.call_runners import call_runner
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, convert_argument, producer_path
+from rewinddb.reql.positional_access import resolve_index
+from rewinddb.reql.registry import TermSpec, fail, fail_non_existence, special, term
+from rewinddb.reql.row_sources import RowOperation, Rows, as_stream, grouped_value, preserve_selection, to_list
+from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, PROPAGATES_ROWS, SIZE_OF_ALL, SIZE_OF_FIRST
+from rewinddb.reql.values import Grouped, as_datum, check_array_size, wrong_kind
+
+
+def _array(env: Env, value: Any) -> list[Any]:
+    """Like `as_array`, but blames the term itself for a type error, as RethinkDB does here."""
+    d.expect(value, "ARRAY")
+    return value  # type: ignore[no-any-return]
+
+
+def _as_array(env: Env, value: Any) -> list[Any]:
+    """`_array` as an argument converter, so that it fails before later arguments are evaluated."""
+    return convert_argument(_array, env, as_datum(env, value), THE_TERM)  # type: ignore[no-any-return]
+
+
+def _as_index(env: Env, value: Any) -> int:
+    return convert_argument(_index, env, as_datum(env, value), THE_TERM)  # type: ignore[no-any-return]
+
+
+def _size_checked(env: Env, items: list[Any]) -> list[Any]:
+    check_array_size(env, len(items))
+    return items
+
+
+# ---- elements --------------------------------------------------------------------------------------------------
+
+
+@term(
+    Term.APPEND,
+    "append",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+    result_kind="array",
+)
+def append(env: Env, array: Any, item: Any) -> list[Any]:
+    return _size_checked(env, [*_array(env, array), item])
+
+
+@term(
+    Term.PREPEND,
+    "prepend",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+    result_kind="array",
+)
+def prepend(env: Env, array: Any, item: Any) -> list[Any]:
+    return _size_checked(env, [item, *_array(env, array)])
+
+
+def _index(env: Env, value: Any) -> int:
+    d.expect(value, "NUMBER")
+    return d.to_int(value)
+
+
+def _out_of_bounds(place: int, size: int) -> None:
+    fail_non_existence(f"Index `{place}` out of bounds for array of size: `{size}`.")
+
+
+def _insertion_index(array: list[Any], index: int) -> int:
+    """Resolves an index to a position between elements."""
+    size = len(array)
+    place = resolve_index(index, size + 1)
+    if place > size:
+        _out_of_bounds(place, size)
+    return place
+
+
+def _element_index(array: list[Any], index: int) -> int:
+    """Resolves an index to an existing element."""
+    size = len(array)
+    place = resolve_index(index, size)
+    if place >= size:
+        _out_of_bounds(place, size)
+    return place
+
+
+@term(Term.INSERT_AT, "insert_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
+def insert_at(env: Env, array: list[Any], index: int, item: Any) -> list[Any]:
+    place = _insertion_index(array, index)
+    return _size_checked(env, [*array[:place], item, *array[place:]])
+
+
+@term(Term.SPLICE_AT, "splice_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
+def splice_at(env: Env, array: list[Any], index: int, items: Any) -> list[Any]:
+    place = _insertion_index(array, index)
+    return _size_checked(env, [*array[:place], *_array(env, items), *array[place:]])
+
+
+@term(Term.CHANGE_AT, "change_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
+def change_at(env: Env, array: list[Any], index: int, item: Any) -> list[Any]:
+    place = _element_index(array, index)
+    return [*array[:place], item, *array[place + 1 :]]
+
+
+@term(Term.DELETE_AT, "delete_at", "2..3", takes=(_as_array, _as_index, _as_index), traits=SIZE_OF_FIRST, lifts=ALL)
+def delete_at(env: Env, array: list[Any], index: int, *end: int) -> list[Any]:
+    """Removes one element, or those in [index, end)."""
+    if not end:
+        place = _element_index(array, index)
+        return [*array[:place], *array[place + 1 :]]
+    size = len(array)
+    first, last = resolve_index(index, size), resolve_index(end[0], size)
+    for bound in (first, last):
+        if bound > size:
+            _out_of_bounds(bound, size)
+    if first > last:
+        fail(f"Start index `{first}` is greater than end index `{last}`.")
+    return [*array[:first], *array[last:]]
+
+
+# ---- arrays as sets --------------------------------------------------------------------------------------------
+
+
+def _distinct(items: list[Any], seen: set[Any]) -> list[Any]:
+    """Returns the items that are not in `seen`, without duplicates, and adds them to it."""
+    out = []
+    for item in items:
+        key = order.hashable_key(item)
+        if key not in seen:
+            seen.add(key)
+            out.append(item)
+    return out
+
+
+@term(
+    Term.SET_INSERT,
+    "set_insert",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+    result_kind="array",
+)
+def set_insert(env: Env, array: Any, item: Any) -> list[Any]:
+    return _size_checked(env, _distinct([*_array(env, array), item], set()))
+
+
+@term(
+    Term.SET_UNION,
+    "set_union",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+    result_kind="array",
+)
+def set_union(env: Env, left: Any, right: Any) -> list[Any]:
+    return _size_checked(env, _distinct([*_array(env, left), *_array(env, right)], set()))
+
+
+@term(
+    Term.SET_INTERSECTION,
+    "set_intersection",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+    result_kind="array",
+)
+def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
+    """The elements of both, in the order of the second."""
+    common = set(map(order.hashable_key, _array(env, left)))
+    return _distinct([item for item in _array(env, right) if order.hashable_key(item) in common], set())
+
+
+@term(
+    Term.SET_DIFFERENCE,
+    "set_difference",
+    "2",
+    takes=(as_datum, as_datum),
+    traits=CHEAP | INLINABLE | SIZE_OF_FIRST,
+    lifts=ALL,
+    result_kind="array",
+)
+def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
+    array = _array(env, left)
+    return _distinct(array, set(map(order.hashable_key, _array(env, right))))
+
+
+@special(Term.DIFFERENCE, "difference", "2", traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST, lifts=ALL)
+def difference(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Returns the elements of a sequence that are not in another one, keeping duplicates.
+
+    It is a filter (terms/rewrites.cc): the other sequence is evaluated only when the first row arrives, and a
+    non-existence error in it filters out all rows.
+    """
+    node = compiler.compile_call(_DIFFERENCE, raw, path)
+    if all(argument.term != Term.ARGS for argument in node.arguments):
+        first, second = node.arguments
+        later = Node(lambda env: partial(_others, env, second, path), second.term, second.path, second.raw)
+        node.run = call_runner(_DIFFERENCE, [first, later], {}, path, False)
+    return node
+
+
+def _others(env: Env, node: Node, path: Path) -> Any:
+    value = node.run(env)
+    try:
+        if grouped_value(env, value) is not None:
+            raise wrong_kind("DATUM", Grouped())
+        return to_list(env, as_stream(env, value))
+    except ReqlError as error:
+        if error.path is None:
+            error.path = producer_path(env, node) if error.at == 0 else path
+        raise
+
+
+def _without(env: Env, value: Any, others: Any) -> Any:
+    left_out: set[Any] = set()
+    is_known = False
+
+    def apply(env: Env, rows: Rows) -> Rows:
+        nonlocal is_known
+        if rows and not is_known:
+            try:
+                given = others() if others.__class__ is partial else to_list(env, as_stream(env, others))
+            except ReqlNonExistenceError:
+                return []
+            left_out.update(map(order.hashable_key, given))
+            is_known = True
+        return [row for row in rows if order.hashable_key(row) not in left_out]
+
+    return preserve_selection(value, as_stream(env, value).add(RowOperation("filter", (), apply)), env)
+
+
+_DIFFERENCE: Final = TermSpec(Term.DIFFERENCE, "difference", 2, 2, grouped="stream", body=_without)

@@ -1,0 +1,326 @@
+"""The `changes` term: builds the feed that matches the stream it is called on (terms/seq.cc, changefeed.cc)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.model.errors import Path, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.channel import Subscription
+from rewinddb.reql.feeds.limit import LimitFeed, SliceOrder
+from rewinddb.reql.feeds.resume import check_retained, parse_position
+from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
+from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
+from rewinddb.reql.geo.lookups import IntersectingRows
+from rewinddb.reql.ids import Term
+from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, fail, term
+from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED
+from rewinddb.reql.row_sources import Stream, as_stream, slice_stream
+from rewinddb.reql.stored_tables import (
+    FailingStream,
+    IndexLookup,
+    IndexScan,
+    PrimaryKeyLookup,
+    StoredTable,
+    SystemTableRows,
+    TableScan,
+)
+from rewinddb.reql.terms.http import HttpPages
+from rewinddb.reql.terms.slices import SliceStream
+from rewinddb.reql.terms.union import FeedUnion, UnionStream
+from rewinddb.reql.traits import RETURNS_ROWS
+from rewinddb.reql.values import SingleSelection, as_bool, as_datum, as_integer, as_string
+
+DEFAULT_QUEUE_SIZE = 100_000
+STORED_READS = (TableScan, IndexScan, PrimaryKeyLookup, IndexLookup, IntersectingRows)
+EAGER = "Cannot call `changes` on an eager stream."
+NO_TRANSFORMATIONS = (
+    "Changefeeds are not supported on queries that have a transformation following a `limit` term.  "
+    "Transformations include terms such as `filter`, `map`, `pluck`, etc.  Consider moving the "
+    "transformation before the `limit` term."
+)
+NO_SYSTEM_LIMITS = "System tables don't support changefeeds on `.limit()`."
+
+CHANGES_OPTARGS: dict[str, Any] = {
+    "squash": as_datum,
+    "changefeed_queue_size": as_integer,
+    "include_initial": as_bool,
+    "include_offsets": as_bool,
+    "include_states": as_bool,
+    "include_types": as_bool,
+    "include_positions": as_bool,
+    "resume_after": as_string,
+}
+
+
+@term(
+    Term.CHANGES,
+    "changes",
+    "1",
+    optargs=CHANGES_OPTARGS,
+    grouped="never",
+    determinism=NEVER,
+    needs_path=True,
+    traits=RETURNS_ROWS,
+)
+def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
+    """An endless stream of {old_val, new_val} for the rows that `value` selects."""
+    if "at" in env.options or "view" in env.options:
+        fail("Data of a fixed moment do not change: run this query without `at` and `view`.")
+    options = _options(env, optargs)
+    if isinstance(value, SingleSelection):
+        return _with_path(_row_feed(env, value, options), (*path, 0))
+    stream = as_stream(env, value)
+    if isinstance(stream, UnionStream):
+        return FeedUnion([_stream_feed(env, part, options, path) for part in _union_inputs(stream)], path)
+    return _with_path(_stream_feed(env, stream, options, path), path)
+
+
+def _union_inputs(union: UnionStream) -> list[Stream]:
+    """Flattens nested unions and pushes the union's operations down to each input (union_datum_stream_t)."""
+    parts: list[Stream] = []
+    for stream in union.streams:
+        parts += _union_inputs(stream) if isinstance(stream, UnionStream) else [stream]
+    for part in parts:
+        for operation in union.operations:
+            part.add(operation)
+    return parts
+
+
+def _with_path(feed: FeedStream, path: Path) -> FeedStream:
+    """Sets the feed's error path and returns the feed."""
+    feed.path = path
+    return feed
+
+
+def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
+    squash = optargs.get("squash", False)
+    if d.is_number(squash):
+        if squash < 0:
+            fail("Expected BOOL or a positive NUMBER but found a negative NUMBER.", "squash")
+        squash_s: float | None = float(squash)
+    elif squash.__class__ is bool:
+        squash_s = 0.0 if squash else None
+    else:
+        fail(f"Expected BOOL or NUMBER but found {d.type_name(squash)}.", "squash")
+    queue_size = optargs.get("changefeed_queue_size", DEFAULT_QUEUE_SIZE)
+    if queue_size < 1:
+        fail(f"Illegal changefeed queue size `{queue_size}`.  (Must be >= 1.)")
+    resume_after = None
+    if "resume_after" in optargs:
+        if optargs.get("include_initial"):
+            fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
+        resume_after = parse_position(optargs["resume_after"], env.world.lineage)
+    return FeedOptions(
+        squash_s,
+        queue_size,
+        optargs.get("include_initial", False),
+        optargs.get("include_states", False),
+        optargs.get("include_offsets", False),
+        optargs.get("include_types", False),
+        env.world.lineage if optargs.get("include_positions") or resume_after is not None else None,
+        resume_after,
+    )
+
+
+def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> FeedStream:
+    origin = selection.origin
+    source = selection.table.source
+    if origin is not None and origin[0] == "extreme":  # the first row of a slice
+        if not isinstance(source, StoredTable):
+            raise ReqlOpFailedError(NO_SYSTEM_LIMITS)
+        return _limit_feed(env, slice_stream(env, origin[1]), [], 1, options)
+    if options.include_offsets:
+        fail("Cannot include offsets for point subs.")
+    if not isinstance(source, StoredTable):
+        return _polled_feed(env, source, options, ATOM_FEED, lambda env: _row_of(env, source, selection.key), [])
+    _prepare(env, source)
+    key = primary_key_bytes(selection.key)
+    check_resumption(env, options)
+    feed = _subscribe(env, source, options, key)
+    return PointFeed(env, feed, options, key, env.data.get(source.table.table_id, key))
+
+
+def _stream_feed(env: Env, stream: Stream, options: FeedOptions, path: Path) -> FeedStream:
+    if isinstance(stream, SliceStream) and not stream.is_array:
+        if any(operation.kind != "filter" for operation in stream.operations):
+            raise ReqlQueryLogicError(NO_TRANSFORMATIONS, (*path, 0))
+        if stream.left == 0 and stream.right is not None:
+            return _first_rows_feed(env, stream, stream.right, options, path)
+    if stream.grouped:
+        fail(EAGER)
+    if isinstance(stream, FailingStream):
+        raise stream.error
+    if isinstance(stream, SystemTableRows):
+        _check_operations(stream.operations)
+        return _polled_feed(env, stream.source, options, SEQUENCE_FEED, stream.recompute, stream.operations)
+    if isinstance(stream, STORED_READS) and not any(operation.kind == "distinct" for operation in stream.operations):
+        return _range_feed(env, stream, options)
+    if isinstance(stream, HttpPages):
+        raise ReqlQueryLogicError(stream.changes_error_message, stream.path)
+    raise ReqlQueryLogicError(EAGER, _innermost(stream, path))
+
+
+def _innermost(stream: Stream, path: Path) -> Path:
+    """Returns the path of the stream beneath nested slices, each of which is the first argument of its parent."""
+    path = (*path, 0)
+    while isinstance(stream, SliceStream):
+        stream, path = stream.inner, (*path, 0)
+    return path
+
+
+def _first_rows_feed(env: Env, stream: SliceStream, count: int, options: FeedOptions, path: Path) -> FeedStream:
+    source = stream.inner
+    if isinstance(source, SystemTableRows):
+        raise ReqlOpFailedError(NO_SYSTEM_LIMITS)
+    if isinstance(source, UnionStream):
+        for part in _union_inputs(source):
+            _stream_feed(env, part, options, path).close()
+        raise ReqlQueryLogicError("Cannot call `changes` on a slice of a union.", source.path)
+    if not isinstance(source, (*STORED_READS, FailingStream)) or _is_empty(source):
+        raise ReqlQueryLogicError(EAGER, _innermost(stream, path))
+    if not source.ordered:
+        raise ReqlQueryLogicError("Cannot get changes on the first elements of an unordered stream.", ())
+    if count > env.array_limit:
+        raise ReqlResourceLimitError(
+            f"Array size limit `{env.array_limit}` exceeded.  (`.limit(X).changes()` is illegal "
+            "if X is larger than the array size limit.)"
+        )
+    return _limit_feed(env, source, [*source.operations, *stream.operations], count, options)
+
+
+def _is_empty(stream: Any) -> bool:
+    """Whether the stream's range is empty, in which case RethinkDB replaces it with an empty array."""
+    return isinstance(stream, (TableScan, IndexScan)) and stream.part.is_empty
+
+
+def _check_operations(operations: list[Any]) -> None:
+    for operation in operations:
+        if operation.kind in ("concat_map", "zip"):
+            fail(f"Cannot call `changes` after `{operation.kind}`.")
+        function = operation.func
+        if function is not None and function.determinism & ~(CONSTANT_NOW | SINGLE_SERVER):
+            raise ReqlQueryLogicError("Cannot call `changes` after a non-deterministic function.", function.path)
+
+
+def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
+    operations = stream.operations
+    _check_operations(operations)
+    if options.include_offsets:
+        fail(f"Cannot include offsets for {'empty' if _is_empty(stream) else 'range'} subs.")
+    source: StoredTable = stream.source
+    _prepare(env, source)
+    check_resumption(env, options)
+    feed = _subscribe(env, source, options)
+    # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
+    at = env.data.view() if options.include_initial else None
+    initial = stream if at is not None else None
+    # Index feeds are not shared: the index may be redefined before the next query.
+    projection = env.projection if isinstance(stream, (TableScan, PrimaryKeyLookup)) else None
+    return RangeFeed(env, feed, options, _copies(stream), list(operations), initial, at, projection)
+
+
+def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
+    """Returns a function that counts how often the stream contains a row (encoded key, JSON text).
+
+    None means that it contains every row once.
+    """
+    if isinstance(stream, TableScan):
+        part = stream.part
+        if not part.bounded:
+            return None
+        low, high = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
+        return lambda key, text: low <= key < high
+    if isinstance(stream, PrimaryKeyLookup):
+        wanted = Counter(primary_key_bytes(key) for key in stream.keys)
+        return lambda key, text: wanted[key]
+    if isinstance(stream, IntersectingRows):
+        copies_of, _ = stream.matcher()
+        return lambda key, text: 0 if text is None else copies_of(d.loads(text))
+    function = index_function(stream.source.table, stream.index)
+    decode = function.decoder(function.fields)
+    if isinstance(stream, IndexLookup):
+        ranges = [prefix_range(bound_key(key, primary=False)) for key in stream.keys]
+    else:
+        part = stream.part
+        ranges = [key_range(part.low, part.high, part.low_open, part.high_open)]
+
+    def copies(key: bytes, text: bytes | None) -> int:
+        if text is None:
+            return 0
+        return sum(low <= entry < high for entry in function.keys_of(decode((text,)))[0] for low, high in ranges)
+
+    return copies
+
+
+def check_resumption(env: Env, options: FeedOptions) -> None:
+    """Raises ReqlOpFailedError if the resume position is outside the retained log."""
+    if options.resume_after is not None:
+        check_retained(env, options.resume_after)
+
+
+def _reject_positions(options: FeedOptions) -> None:
+    if options.lineage is not None:
+        fail("Only feeds on single rows and on ranges of stored tables have positions.")
+
+
+def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, options: FeedOptions) -> FeedStream:
+    if isinstance(stream, FailingStream):
+        raise stream.error
+    _check_operations(operations)
+    _reject_positions(options)
+    source: StoredTable = stream.source
+    _prepare(env, source)
+    feed = _subscribe(env, source, options)
+    return LimitFeed(env, feed, options, SliceOrder(stream, operations, count), env.projection)
+
+
+def _prepare(env: Env, source: StoredTable) -> None:
+    """Prepares the read for a feed of a stored table.
+
+    As in RethinkDB, feeds run on the leader even in "outdated" mode, because other servers see a change only after the
+    write is acknowledged.
+    """
+    if env.read_mode == "outdated":
+        env.read_mode, env.read_prepared = "single", False
+    source.prepare_read(env)
+
+
+def _subscribe(env: Env, source: StoredTable, options: FeedOptions, key: bytes | None = None) -> Subscription:
+    """Subscribes to a stored table or one of its rows. The feed fails if its user loses read permission."""
+    feed: Subscription = env.world.feeds.subscribe(source.table.table_id, options.queue_size, key)
+    permissions = env.permissions
+    if permissions is not None:
+        feed.guard = lambda: permissions.require("read", source.table.database, source.uuid)
+    return feed
+
+
+def _row_of(env: Env, source: Any, key: Any) -> list[Any]:
+    text = source.get(env, key)
+    return [] if text is None else [d.loads(text)]
+
+
+def _polled_feed(
+    env: Env, source: Any, options: FeedOptions, note: int, rows_of: Callable[[Any], list[Any]], operations: list[Any]
+) -> FeedStream:
+    """Builds a feed of a system table, whose rows `rows_of` recomputes."""
+    primary_key = source.primary_key
+    _reject_positions(options)
+    if options.include_offsets:
+        fail("Cannot include offsets for range subs.")
+
+    def read(env: Env) -> dict[Any, Any]:
+        found = {}
+        for row in rows_of(env):
+            for shown in apply_to_row(env, operations, row):
+                found[order.hashable_key(row[primary_key])] = shown
+        return found
+
+    feed = env.world.feeds.subscribe_polled(options.queue_size, source)
+    return PolledFeed(env, feed, options, read, note, source.is_append_only)

@@ -1,0 +1,455 @@
+"""Control flow terms: functions, variables, branches, defaults and errors, and the datum constructors."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import (
+    Path,
+    ReqlCompileError,
+    ReqlEmptyUserError,
+    ReqlError,
+    ReqlNonExistenceError,
+    ReqlQueryLogicError,
+    ReqlUserError,
+)
+from rewinddb.reql.compiler import Compiler, make_func
+from rewinddb.reql.env import NO_ENV, Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.literals import is_func
+from rewinddb.reql.nodes import MISSING, Node, constant_node, convert_at_path, convert_value
+from rewinddb.reql.registry import TERMS, special, term
+from rewinddb.reql.row_sources import grouped_value, over_groups
+from rewinddb.reql.traits import (
+    ALL,
+    CHEAP,
+    INLINABLE,
+    NONE,
+    RETURNS_NON_DATUM,
+    RETURNS_OBJECT,
+    RETURNS_ROWS,
+    RUNS_ONCE,
+    SIZE_OF_ALL,
+    TAKES_GROUPED_DATA,
+)
+from rewinddb.reql.values import (
+    DATUM_TYPES,
+    Func,
+    SingleSelection,
+    Value,
+    as_array,
+    as_bool,
+    as_datum,
+    as_func_or_constant,
+    as_integer,
+    as_string,
+    check_array_size,
+)
+
+
+@special(Term.DATUM, "datum", "0..*", traits=INLINABLE)
+def datum_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    if len(raw) != 2:
+        raise ReqlCompileError(f"Expected 3 items in array, but found {len(raw) + 1}.", path)
+    return constant_node(convert_at_path(lambda _, value: d.canonical(value), NO_ENV, raw[1], path), path, raw[1])
+
+
+@special(Term.MAKE_OBJ, "make_obj", "0..*", traits=RETURNS_OBJECT | CHEAP | INLINABLE)
+def make_obj(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, optargs = compiler.split(raw, path)
+    if arguments:
+        raise ReqlCompileError("MAKE_OBJ term must not have any args.", path)
+    return compiler._compile_literal(optargs, path)
+
+
+@special(Term.MAKE_ARRAY, "make_array", "0..*", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
+def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, optargs = compiler.split(raw, path)
+    for name in optargs:
+        raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
+    nodes = [compiler.child(argument, (*path, at), Term.MAKE_ARRAY, at == 0) for at, argument in enumerate(arguments)]
+    determinism = 0
+    for node in nodes:
+        determinism |= node.determinism
+    has_limit = "array_limit" in compiler.global_optargs
+    if all(node.constant is not MISSING for node in nodes) and len(nodes) <= 100_000:
+        constant = [node.constant for node in nodes]
+        # With a custom array limit, each nested array has to be checked at run time.
+        within = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
+
+        def give(env: Env) -> Any:
+            for node in within:
+                node.run(env)
+            convert_at_path(check_array_size, env, len(constant), path)
+            return constant
+
+        return Node(give, Term.MAKE_ARRAY, path, raw, determinism, constant=constant, arguments=nodes)
+    has_args = any(node.term == Term.ARGS for node in nodes)
+
+    def run(env: Env) -> Any:
+        elements = spread_args(env, nodes, path, Term.MAKE_ARRAY) if has_args else nodes
+        if not elements:
+            return []
+        first = elements[0].run(env)
+        grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
+        if grouped is not None:
+            return over_groups(env, grouped, lambda held: gather(env, elements, held))
+        return gather(env, elements, first)
+
+    def gather(env: Env, elements: list[Node], value: Any) -> list[Any]:
+        out: list[Any] = []
+        for at, node in enumerate(elements):
+            if at:
+                value = node.run(env)
+            out.append(value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path))
+        convert_at_path(check_array_size, env, len(out), path)
+        return out
+
+    return Node(run, Term.MAKE_ARRAY, path, raw, determinism, arguments=nodes)
+
+
+@special(Term.ARGS, "args", "1", traits=RETURNS_NON_DATUM)
+def args(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Evaluates to an array, which the enclosing term splices into its arguments (terms/arr.cc)."""
+    nodes = _lazy_nodes(compiler, raw, path, Term.ARGS)
+
+    def run(env: Env) -> Any:
+        (node,) = spread_args(env, nodes, path, Term.ARGS)
+        value = node.run(env)
+        if value.__class__ is list:
+            return value
+        grouped = None if value.__class__ in DATUM_TYPES else grouped_value(env, value)
+        if grouped is not None:
+            return over_groups(env, grouped, lambda held: convert_at_path(as_array, env, held, path))
+        return convert_at_path(as_array, env, convert_value(as_datum, env, value, node, path), path)
+
+    return Node(run, Term.ARGS, path, raw, _determinism(nodes), arguments=nodes)
+
+
+@special(Term.FUNC, "func", "2", traits=RETURNS_ROWS | RETURNS_NON_DATUM)
+def func(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, optargs = compiler.split(raw, path)
+    if optargs:
+        raise ReqlCompileError("FUNC takes no optional arguments.", path)
+    if len(arguments) != 2:
+        raise ReqlCompileError(f"FUNC takes exactly two arguments (got {len(arguments)})", path)
+    names = _variable_names(arguments[0], path)
+    literal_ok = compiler.literal_ok
+    slots, body, captures = compiler.with_variables(
+        names, lambda: compiler.child(arguments[1], (*path, 1), Term.FUNC, False, literal_ok)
+    )
+
+    def run(env: Env) -> Func:
+        return make_func(env, slots, body, raw, captures)
+
+    node = Node(run, Term.FUNC, path, raw, body.determinism, arguments=[body])
+    node.slots = slots
+    return node
+
+
+def _variable_names(raw: Any, path: Path) -> list[int]:
+    if raw.__class__ is list and raw[:1] == [Term.MAKE_ARRAY]:
+        names = raw[1] if len(raw) > 1 else []
+        if names.__class__ is not list or any(name.__class__ in (list, dict) for name in names):
+            raise ReqlCompileError("CLIENT ERROR: FUNC variables must be a *literal* array of numbers.", path)
+    elif raw.__class__ is list and raw[:1] == [Term.DATUM]:
+        names = raw[1] if len(raw) > 1 else None
+        if names.__class__ is not list:
+            raise ReqlCompileError("CLIENT ERROR: FUNC variables must be a literal *array* of numbers.", path)
+    elif raw.__class__ is list or raw.__class__ is dict:
+        raise ReqlCompileError("CLIENT ERROR: FUNC variables must be a *literal array of numbers*.", path)
+    else:
+        raise ReqlCompileError("CLIENT ERROR: FUNC variables must be a literal *array* of numbers.", path)
+    if any(name.__class__ not in (int, float) for name in names):
+        raise ReqlCompileError("CLIENT ERROR: FUNC variables must be a literal array of *numbers*.", path)
+    return [int(name) for name in names]
+
+
+@special(Term.VAR, "var", "1", traits=INLINABLE)
+def var(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, _ = compiler.split(raw, path)
+    if len(arguments) != 1:
+        raise ReqlCompileError("A variable term has the wrong number of arguments.", path)
+    name = arguments[0]
+    if name.__class__ is list and name[:1] == [Term.DATUM] and len(name) == 2:
+        name = name[1]
+    if name.__class__ is list or name.__class__ is dict:
+        raise ReqlCompileError("A variable term has a non-datum argument.", path)
+    if name.__class__ is not int and name.__class__ is not float:
+        raise ReqlCompileError("A variable term has a non-numeric name datum.", path)
+    slot = compiler.slot_of(int(name))
+    if slot is None:
+        raise ReqlCompileError("Variable name not found.", path)
+    node = Node(lambda env: env.slots[slot], Term.VAR, path, raw)
+    node.slot = slot
+    return node
+
+
+@special(Term.IMPLICIT_VAR, "implicit_var", "0", traits=INLINABLE)
+def implicit_var(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, optargs = compiler.split(raw, path)
+    if arguments or optargs:
+        raise ReqlCompileError("Expected no arguments or optional arguments on implicit variable term.", path)
+    scope = compiler.scope
+    if scope.implicit_depth != 1:
+        raise ReqlCompileError(
+            "r.row is not defined in this context."
+            if scope.implicit_depth == 0
+            else "Cannot use r.row in nested queries.  Use functions instead.",
+            path,
+        )
+    slot = compiler.slot_of_row()
+    node = Node(lambda env: env.slots[slot], Term.IMPLICIT_VAR, path, raw)
+    node.slot = slot
+    return node
+
+
+_SHORTCUTS = {"_SHORTCUT_": as_integer, "_EVAL_FLAGS_": as_integer}
+
+
+@special(Term.FUNCALL, "funcall", "1..*", optargs=_SHORTCUTS, traits=INLINABLE, lifts=ALL)
+def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Calls a function or returns a constant. Maps over the groups of its second argument (terms/control.cc)."""
+    arguments, raw_optargs = compiler.split(raw, path)
+    spec = TERMS[Term.FUNCALL]
+    compiler.compile_optargs(spec, raw_optargs, path)  # validated only; they are internal to RethinkDB
+    if not arguments:
+        raise ReqlCompileError(f"Expected {spec.arity()} but found 0.", path)
+    nodes = [
+        compiler.child(argument, (*path, at), Term.FUNCALL, at == 0, False if is_func(argument) else None)
+        for at, argument in enumerate(arguments)
+    ]
+    determinism = 0
+    for node in nodes:
+        determinism |= node.determinism
+    target = nodes[0]
+    spreads_target = target.term == Term.ARGS
+    plan = [(node.run, node.term == Term.ARGS, node) for node in nodes[1:]]
+
+    def run(env: Env) -> Any:
+        first = target.run(env)
+        values: list[Any] = []
+        if spreads_target:
+            first, *values = _at_least_one(convert_value(as_array, env, first, target, path), path)
+        function = convert_value(as_func_or_constant, env, first, target, path)
+        for position, (evaluate, spread, node) in enumerate(plan):
+            value = evaluate(env)
+            if spread:
+                values += convert_value(as_array, env, value, node, path)
+            elif position == 0 and value.__class__ not in DATUM_TYPES:
+                grouped = grouped_value(env, value)
+                values.append(grouped if grouped is not None else convert_value(as_datum, env, value, node, path))
+            else:
+                values.append(
+                    value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path)
+                )
+        if values and isinstance(values[0], Value):
+            return over_groups(env, values[0], lambda held: function.call(held, *values[1:]))  # type: ignore[arg-type]
+        return function.call(*values)
+
+    made = Node(run, Term.FUNCALL, path, raw, determinism, arguments=nodes)
+    made.producer = lambda env: _called(env, target)
+    return made
+
+
+def _called(env: Env, target: Node) -> Node:
+    """Returns the node that produces a call's value: the function's body, or the constant."""
+    while target.term != Term.FUNC and target.producer is not None:
+        maker = target.producer(env)
+        if maker is None:
+            break
+        target = maker
+    return target.arguments[0] if target.term == Term.FUNC else target
+
+
+def _at_least_one(values: list[Any], path: Path) -> list[Any]:
+    if not values:
+        raise ReqlQueryLogicError(f"Expected {TERMS[Term.FUNCALL].arity()} but found 0.", path)
+    return values
+
+
+def _lazy_nodes(compiler: Compiler, raw: list[Any], path: Path, id: Term) -> list[Node]:
+    arguments, optargs = compiler.split(raw, path)
+    spec = TERMS[id]
+    for name in optargs:
+        raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
+    nodes = [compiler.child(argument, (*path, at), id, at == 0) for at, argument in enumerate(arguments)]
+    if not any(node.term == Term.ARGS for node in nodes) and not spec.takes_count(len(nodes)):
+        raise ReqlCompileError(f"Expected {spec.arity()} but found {len(nodes)}.", path)
+    return nodes
+
+
+def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]:
+    """Replaces each `r.args` node with constants for its elements, which inherit its determinism."""
+    if not any(node.term == Term.ARGS for node in nodes):
+        return nodes
+    out = []
+    for node in nodes:
+        if node.term == Term.ARGS:
+            values = convert_value(as_array, env, node.run(env), node, path)
+            out += [constant_node(value, path, value, node.determinism) for value in values]
+        else:
+            out.append(node)
+    spec = TERMS[id]
+    if not spec.takes_count(len(out)):
+        raise ReqlQueryLogicError(f"Expected {spec.arity()} but found {len(out)}.", path)
+    return out
+
+
+def _determinism(nodes: list[Node]) -> int:
+    determinism = 0
+    for node in nodes:
+        determinism |= node.determinism
+    return determinism
+
+
+@special(Term.BRANCH, "branch", "3..*", traits=INLINABLE | SIZE_OF_ALL, lifts=ALL)
+def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    nodes = _lazy_nodes(compiler, raw, path, Term.BRANCH)
+    taken_slot = compiler.new_slot()
+
+    def run(env: Env) -> Any:
+        choices = spread_args(env, nodes, path, Term.BRANCH)
+        if len(choices) % 2 == 0:
+            raise ReqlQueryLogicError("Cannot call `branch` term with an even number of arguments.", path)
+        first = choices[0].run(env)
+        grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
+        if grouped is not None:
+            out = over_groups(env, grouped, lambda held: choose(env, choices, held))
+            env.slots[taken_slot] = None
+            return out
+        return choose(env, choices, first)
+
+    def choose(env: Env, choices: list[Node], first: Any) -> Any:
+        test = first
+        for at in range(0, len(choices) - 1, 2):
+            if at:
+                test = choices[at].run(env)
+            if test is True or (test is not False and convert_value(as_bool, env, test, choices[at], path)):
+                return go(env, choices[at + 1])
+        return go(env, choices[-1])
+
+    def go(env: Env, choice: Node) -> Any:
+        value = choice.run(env)
+        env.slots[taken_slot] = choice
+        return value
+
+    made = Node(run, Term.BRANCH, path, raw, _determinism(nodes), arguments=nodes)
+    made.producer = lambda env: env.slots[taken_slot]
+    return made
+
+
+def _logic(id: Term, name: str, stops_at: bool) -> None:
+    @special(id, name, "0..*", traits=INLINABLE | SIZE_OF_ALL)
+    def compile(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+        nodes = _lazy_nodes(compiler, raw, path, id)
+        taken_slot = compiler.new_slot()
+
+        def run(env: Env) -> Any:
+            choices = spread_args(env, nodes, path, id)
+            if not choices:
+                return not stops_at
+            first = choices[0].run(env)
+            grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
+            if grouped is not None:
+                out = over_groups(env, grouped, lambda held: decide(env, choices, held))
+                env.slots[taken_slot] = None
+                return out
+            return decide(env, choices, first)
+
+        def decide(env: Env, choices: list[Node], value: Any) -> Any:
+            last = len(choices) - 1
+            for at, node in enumerate(choices):
+                if at:
+                    value = node.run(env)
+                truth = value if value.__class__ is bool else convert_value(as_bool, env, value, node, path)
+                if truth is stops_at or at == last:
+                    env.slots[taken_slot] = node
+                    return value
+            return value
+
+        made = Node(run, id, path, raw, _determinism(nodes), arguments=nodes)
+        made.producer = lambda env: env.slots[taken_slot]
+        return made
+
+
+_logic(Term.AND, "and", stops_at=False)
+_logic(Term.OR, "or", stops_at=True)
+
+
+@special(Term.DEFAULT, "default", "2", traits=TAKES_GROUPED_DATA | INLINABLE | SIZE_OF_ALL, lifts=ALL)
+def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Returns the first argument unless it is null or missing (terms/error.cc). A function receives the message."""
+    nodes = _lazy_nodes(compiler, raw, path, Term.DEFAULT)
+    taken_slot = compiler.new_slot()
+
+    def run(env: Env) -> Any:
+        first, second = spread_args(env, nodes, path, Term.DEFAULT)
+        env.slots[taken_slot] = first
+        absent: ReqlError | None = None
+        value: Any = None
+        try:
+            value = first.run(env)
+            if value.__class__ is SingleSelection:
+                if value.datum() is not None:
+                    return value
+                value = None
+            if value is not None:
+                return value
+            argument: Any = None
+        except ReqlNonExistenceError as error:
+            absent, argument = error, error.message
+        try:
+            fallback = second.run(env)
+            env.slots[taken_slot] = second
+            if isinstance(fallback, Func):
+                env.slots[taken_slot] = _called(env, second)
+                return fallback.call(argument)
+            return fallback
+        except ReqlEmptyUserError:
+            if absent is not None:
+                raise absent from None
+            return value
+
+    made = Node(run, Term.DEFAULT, path, raw, _determinism(nodes), arguments=nodes)
+    made.producer = lambda env: env.slots[taken_slot]
+    return made
+
+
+@term(Term.ERROR, "error", "0..1", takes=(as_string,))
+def error_term(env: Env, message: str | None = None) -> Any:
+    if message is None:
+        raise ReqlEmptyUserError("Empty ERROR term outside a default block.")
+    raise ReqlUserError(message)
+
+
+@special(Term.LITERAL, "literal", "0..1", traits=RUNS_ONCE | TAKES_GROUPED_DATA)
+def literal_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Marks a value that replaces instead of merging; legal only inside what merge and update take."""
+    legal = compiler.literal_ok
+    nodes = _lazy_nodes(compiler, raw, path, Term.LITERAL)
+
+    def run(env: Env) -> Any:
+        if not legal:
+            raise ReqlQueryLogicError(
+                "Stray literal keyword found: literal is only legal inside of the object passed to merge or update "
+                "and cannot nest inside other literals.",
+                path,
+            )
+        out: dict[str, Any] = {"$reql_type$": "LITERAL"}
+        for node in spread_args(env, nodes, path, Term.LITERAL):
+            out["value"] = convert_value(as_datum, env, node.run(env), node, path)
+        return out
+
+    return Node(run, Term.LITERAL, path, raw, _determinism(nodes), arguments=nodes)
+
+
+@term(Term.ASC, "asc", "1", grouped="never", traits=RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
+def asc(env: Env, value: Any) -> Any:
+    return value
+
+
+@term(Term.DESC, "desc", "1", grouped="never", traits=RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
+def desc(env: Env, value: Any) -> Any:
+    return value

@@ -1,0 +1,111 @@
+"""Code emitters for geospatial terms in row functions (see `codewriter`).
+
+Distances are computed for the whole chunk before the loop; those that the batch leaves out are computed in it.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import ReqlError
+from rewinddb.reql.code_generator import (
+    EMITTERS,
+    FAILED,
+    RUNTIME_GLOBALS,
+    CannotGenerate,
+    CodeGenerator,
+    Expression,
+    emitter,
+)
+from rewinddb.reql.env import Env
+from rewinddb.reql.geo import geometry as geo
+from rewinddb.reql.geo import shapes
+from rewinddb.reql.geo.batch_distance import DistanceFromPoint
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.row_code import RowCode
+from rewinddb.reql.terms.emit_core import prepared
+from rewinddb.reql.terms.geo_constructors import parse_ellipsoid, parse_unit
+
+
+@emitter(Term.INTERSECTS, Term.INCLUDES)
+def _relation(writer: CodeGenerator, node: Node) -> Expression:
+    """Emits a predicate. A loop-invariant geometry is parsed once per chunk."""
+    if len(node.arguments) != 2:
+        raise CannotGenerate
+    if writer.is_loop_invariant(node.arguments[0]):
+        relation = writer.bind(partial(_relation_of, _RELATIONS[node.term]))
+        function = writer.hoist(f"{relation}(env, {writer.write(node.arguments[0]).code})")
+        value = writer.write(node.arguments[1]).code
+        writer.needs_yields = True
+        return Expression(f"{function}({value})", "bool")
+    value = writer.assign(writer.write(node.arguments[0])).code
+    function = prepared(writer, node)
+    writer.needs_yields = True
+    writer.emit(f"if {value}.__class__ is not dict or {value}.get(PTYPE) != GEOMETRY: raise Unlikely")
+    return Expression(f"{function}({value})", "bool")
+
+
+RUNTIME_GLOBALS["GEOMETRY"] = d.GEOMETRY
+_RELATIONS: Final[dict[int, tuple[Any, Any]]] = {
+    int(Term.INTERSECTS): (shapes.shape_of, shapes.intersects),
+    int(Term.INCLUDES): (shapes.polygon_of, shapes.includes),
+}
+
+
+def _relation_of(terms: tuple[Any, Any], env: Env, geometry: Any) -> Any:
+    """Returns a function that tests the relation of a fixed geometry to others."""
+    if geometry is FAILED:
+        return None
+    make, relate = terms
+    shape = make(geo.as_geometry_at(geometry, 0))
+    return lambda other: relate(shape, shapes.shape_of(geo.as_geometry_at(other, 1)))
+
+
+def _distance_from(env: Env, place: Any, optargs: dict[str, Any]) -> DistanceFromPoint | None:
+    if place is FAILED or FAILED in optargs.values():
+        return None
+    try:
+        return DistanceFromPoint(geo.as_geometry(env, place), parse_ellipsoid(env, optargs), parse_unit(optargs))
+    except ReqlError:
+        return None  # the rows that need it get the error
+
+
+def _distances(
+    code: RowCode, is_unconditional: bool, env: Env, rows: list[Any], ruler: DistanceFromPoint | None
+) -> list[Any]:
+    if ruler is None:
+        return [None] * len(rows)
+    places = code.each(rows, env, lambda row: None, None)[0]
+    try:
+        return ruler.to_each(env, places, is_unconditional)
+    except ReqlError:
+        return [None] * len(rows)  # as above
+
+
+@emitter(Term.DISTANCE)
+def _distance(writer: CodeGenerator, node: Node) -> Expression:
+    """Emits the common case: the distance from a fixed point to a field of each row."""
+    fixed = [argument for argument in node.arguments if writer.is_loop_invariant(argument)]
+    others = [argument for argument in node.arguments if argument not in fixed]
+    if len(fixed) != 1 or len(others) != 1 or not all(map(writer.is_loop_invariant, node.optargs.values())):
+        raise CannotGenerate
+    if not writer.depends_only_on_row(others[0]):
+        raise CannotGenerate
+    code = RowCode(others[0], writer.row_slot)
+    if code.needs_yields:
+        raise CannotGenerate
+    optargs = ", ".join(f"{name!r}: {writer.hoist_term(given).code}" for name, given in node.optargs.items())
+    ruler = writer.hoist(f"{writer.bind(_distance_from)}(env, {writer.hoist_term(fixed[0]).code}, {{{optargs}}})")
+    found = Expression(writer.name(), "number", True)
+    writer.columns[found.code] = (
+        f"{writer.bind(partial(_distances, code, writer.is_unconditional))}(env, rows, {ruler})"
+    )
+    needs_yields = writer.needs_yields
+    with writer.block(f"if {found.code} is None:"):
+        writer.emit("env.fibers.maybe_yield()")
+        writer.emit(f"{found.code} = {EMITTERS[0](writer, node).code}")
+    writer.needs_yields = needs_yields
+    return found

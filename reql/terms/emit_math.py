@@ -1,0 +1,142 @@
+"""Code emitters for comparisons, arithmetic and rounding in row functions (see `codewriter`).
+
+Ordinary numbers are computed inline. Everything else calls the functions in `terms/math`.
+"""
+
+from __future__ import annotations
+
+from math import ceil, floor
+from typing import Any
+
+from rewinddb.reql.code_generator import RUNTIME_GLOBALS, CannotGenerate, CodeGenerator, Expression, emitter
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.terms import math
+
+# ---- comparisons -----------------------------------------------------------------------------------------------
+
+
+def _comparison(term: Term, sign: str, rest: str) -> None:
+    """Registers a comparison. Two numbers or two strings are compared inline; `rest` handles all other datums."""
+
+    @emitter(term)
+    def write(writer: CodeGenerator, node: Node) -> Expression:
+        if len(node.arguments) < 2:
+            raise CannotGenerate
+        values = [writer.write(argument) for argument in node.arguments]
+        if len(values) == 2:
+            return pair(writer, *values)
+        values = list(map(writer.assign, values))
+        pairs = [pair(writer, *values[at : at + 2]).code for at in range(len(values) - 1)]
+        return Expression(f"({(' or ' if term == Term.NE else ' and ').join(pairs)})", "bool")
+
+    def pair(writer: CodeGenerator, left: Expression, right: Expression) -> Expression:
+        if left.kind == right.kind and left.kind in ("number", "string"):
+            return Expression(f"({left.code} {sign} {right.code})", "bool")
+        a, b = writer.assign(left).code, writer.assign(right).code
+        others = rest.format(a=a, b=b)
+        for known, other in ((left, b), (right, a)):
+            if known.kind in ("number", "string"):
+                classes = "in NUMBERS" if known.kind == "number" else "is str"
+                return Expression(f"({a} {sign} {b} if {other}.__class__ {classes} else {others})", "bool")
+        fits = f"{a}.__class__ is {b}.__class__ and {a}.__class__ in COMPARABLE"
+        return Expression(f"({a} {sign} {b} if {fits} else {others})", "bool")
+
+
+_comparison(Term.EQ, "==", "equal({a}, {b})")
+_comparison(Term.NE, "!=", "(not equal({a}, {b}))")
+_comparison(Term.LT, "<", "(compare({a}, {b}) < 0)")
+_comparison(Term.LE, "<=", "(compare({a}, {b}) <= 0)")
+_comparison(Term.GT, ">", "(compare({a}, {b}) > 0)")
+_comparison(Term.GE, ">=", "(compare({a}, {b}) >= 0)")
+
+
+# ---- arithmetic ------------------------------------------------------------------------------------------------
+
+
+RUNTIME_GLOBALS["LONG_TEXT"] = 1 << 20  # longer concatenations take the general path, which checks their size
+
+
+def _arithmetic(term: Term, sign: str, rest: Any) -> None:
+    """Registers an operator. Exact integer and fractional results are computed inline; `rest` handles all others."""
+
+    @emitter(term)
+    def write(writer: CodeGenerator, node: Node) -> Expression:
+        if not node.arguments:
+            raise CannotGenerate
+        total = writer.write(node.arguments[0])
+        for argument in node.arguments[1:]:
+            total = two(writer, writer.assign(total), writer.assign(writer.write(argument)))
+        return total
+
+    def two(writer: CodeGenerator, left: Expression, right: Expression) -> Expression:
+        a, b, result, general = left.code, right.code, writer.name(), writer.bind(rest)
+        call = f"{general}(env, {a}, {b})"
+        if term == Term.ADD and "string" in (left.kind, right.kind):
+            tests = [f"{value.code}.__class__ is str" for value in (left, right) if value.kind != "string"]
+            tests.append(f"len({a}) + len({b}) < LONG_TEXT")
+            return Expression(f"({a} + {b} if {' and '.join(tests)} else {call})", "" if len(tests) > 1 else "string")
+        if not {left.kind, right.kind} <= {"", "number"}:
+            return Expression(call)
+        tests = [f"{value.code}.__class__ in NUMBERS" for value in (left, right) if value.kind != "number"]
+        are_numbers = not tests
+        if sign == "/":
+            tests.append(b)
+        writer.emit(
+            f"{result} = {a} {sign} {b} if {' and '.join(tests)} else {call}" if tests else f"{result} = {a} {sign} {b}"
+        )
+        exact = f"{result} and " if sign == "*" else ""  # 0 * -1 is -0.0
+        writer.emit(
+            f"if {result}.is_integer() or {result} - {result} != 0 if {result}.__class__ is float else "
+            f"{result}.__class__ is int and not ({exact}-MAX_INT <= {result} <= MAX_INT): {result} = {call}"
+        )
+        return Expression(result, "number" if are_numbers else "", True)
+
+
+_arithmetic(Term.ADD, "+", math.add)
+_arithmetic(Term.SUB, "-", math.subtract)
+_arithmetic(Term.MUL, "*", math.multiply)
+_arithmetic(Term.DIV, "/", math.divide)
+
+
+@emitter(Term.MOD)
+def _mod(writer: CodeGenerator, node: Node) -> Expression:
+    if len(node.arguments) != 2:
+        raise CannotGenerate
+    whole = []
+    for argument in node.arguments:
+        whole.append(writer.assign(writer.write(argument)).code)
+        writer.emit(f"if {whole[-1]}.__class__ is not int: raise Unlikely")
+    a, b = whole
+    return Expression(f"({a} % {b} if {a} >= 0 < {b} else {writer.bind(math.mod)}(env, {a}, {b}))", "number")
+
+
+# ---- rounding --------------------------------------------------------------------------------------------------
+
+
+def _rounding(term: Term, rounded: str, rest: Any) -> None:
+    """Registers a rounding term. Zero, which has a sign, and inexact results are left to `rest`."""
+
+    @emitter(term)
+    def write(writer: CodeGenerator, node: Node) -> Expression:
+        if len(node.arguments) != 1:
+            raise CannotGenerate
+        number = writer.assign(writer.guard(writer.write(node.arguments[0]), "number")).code
+        result = writer.name()
+        writer.emit(f"{result} = {rounded.format(number)}")
+        writer.emit(
+            f"if not {result} or not -MAX_INT <= {result} <= MAX_INT: {result} = {writer.bind(rest)}(env, {number})"
+        )
+        return Expression(result, "number", True)
+
+
+def _nearest(value: float) -> int:
+    below = floor(value)
+    rest = value - below
+    return below + 1 if rest > 0.5 or (rest == 0.5 and value > 0) else below
+
+
+RUNTIME_GLOBALS.update(floor=floor, ceil=ceil, nearest=_nearest)
+_rounding(Term.FLOOR, "floor({0})", math.floor)
+_rounding(Term.CEIL, "ceil({0})", math.ceil)
+_rounding(Term.ROUND, "nearest({0})", math.round_)

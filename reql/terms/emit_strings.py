@@ -1,0 +1,90 @@
+"""Code emitters for `match` and `coerce_to` in row functions (see `codewriter`).
+
+Row-independent work, such as compiling a regular expression, is done once per chunk.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.reql.code_generator import (
+    CONDITION_EMITTERS,
+    FAILED,
+    RUNTIME_GLOBALS,
+    Bailout,
+    CannotGenerate,
+    CodeGenerator,
+    Expression,
+    emitter,
+    returns_stream,
+)
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.terms.regex import does_match, searcher
+from rewinddb.reql.terms.types import coerce_to, number_from, object_from
+
+
+def _matches(writer: CodeGenerator, node: Node) -> str:
+    """Emits `match` as a condition, where the match object is not needed."""
+    if len(node.arguments) != 2:
+        raise CannotGenerate
+    text = writer.guard(writer.write(node.arguments[0]), "string").code
+    writer.needs_yields = True
+    if writer.is_loop_invariant(node.arguments[1]):
+        search = writer.hoist(f"searcher(env, {writer.write(node.arguments[1]).code})")
+        return f"{search}({text})"
+    return f"does_match(env, {text}, {writer.guard(writer.write(node.arguments[1]), 'string').code})"
+
+
+def _searcher(env: Env, pattern: Any) -> Any:
+    return None if pattern is FAILED else searcher(env, pattern)
+
+
+CONDITION_EMITTERS[int(Term.MATCH)] = _matches
+RUNTIME_GLOBALS.update(does_match=does_match, searcher=_searcher)
+
+
+# ---- coerce_to -------------------------------------------------------------------------------------------------
+
+
+def _pairs_of(env: Env, value: Any) -> Any:
+    """The fields of an object as an array."""
+    if value.__class__ is not dict or d.PTYPE_KEY in value or len(value) > env.array_limit:
+        raise Bailout
+    return [[key, value[key]] for key in sorted(value)]
+
+
+def _object_of(env: Env, value: Any) -> Any:
+    if value.__class__ is not list:
+        raise Bailout
+    return object_from(value)
+
+
+RUNTIME_GLOBALS.update(pairs_of=_pairs_of, object_of=_object_of, number_from=number_from, coerce_to=coerce_to)
+
+_CONVERTED: Final = {
+    "STRING": ("string", "({0} if {0}.__class__ is str else str({0}) if {0}.__class__ is int else {1})"),
+    "NUMBER": ("number", "({0} if {0}.__class__ in NUMBERS else number_from({0}) if {0}.__class__ is str else {1})"),
+    "ARRAY": ("array", "({0} if {0}.__class__ is list else pairs_of(env, {0}))"),
+    "OBJECT": ("", "({0} if {0}.__class__ is dict and PTYPE not in {0} else object_of(env, {0}))"),
+}
+
+
+@emitter(Term.COERCE_TO)
+def _coerced(writer: CodeGenerator, node: Node) -> Expression:
+    """Emits the common conversions inline; others call the term's body."""
+    target = node.arguments[1].constant if len(node.arguments) == 2 else None
+    if target.__class__ is not str or target.upper() not in _CONVERTED or not target.isascii():
+        raise CannotGenerate
+    kind, code = _CONVERTED[target.upper()]
+    writer.needs_yields = True
+    if returns_stream(node.arguments[0]):
+        if kind != "array":
+            raise CannotGenerate
+        items = writer.sequence(node.arguments[0])
+        writer.emit(f"if len({items.code}) > limit: raise Unlikely")
+        return items
+    name = writer.assign(writer.write(node.arguments[0])).code
+    return Expression(code.format(name, f"coerce_to(env, {name}, {target!r})"), kind)

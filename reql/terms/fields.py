@@ -1,0 +1,151 @@
+"""Field names used as functions, as in `sum('a')`, `group('a')` and `order_by('a')` (GET_FIELD_SHORTCUT).
+
+The result is that of the `get_field` term, without the cost of a call per row.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import Path, ReqlNonExistenceError
+from rewinddb.model.index_function import Fields
+from rewinddb.reql.env import Env
+from rewinddb.reql.missing_field import MissingFieldError
+from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.registry import fail
+from rewinddb.reql.values import (
+    DATUM_TYPES,
+    Func,
+    NativeFunc,
+    SingleSelection,
+    Value,
+    as_datum,
+    wrong_kind,
+    yielding_rows,
+)
+
+ABSENT: Final = object()
+"""Stands for the value of a function that failed with a non-existence error."""
+
+
+class FieldFunc(NativeFunc):
+    """The function that gets one field of a row."""
+
+    __slots__ = ("key",)
+
+    def __init__(self, env: Env, key: Any, path: Path) -> None:
+        super().__init__(env, self._get, 1, path)
+        self.key = key
+
+    def each(self, rows: list[Any]) -> list[Any]:
+        try:
+            found = [row[self.key] for row in rows if row.__class__ is dict and d.PTYPE_KEY not in row]
+        except KeyError:
+            found = []
+        return found if len(found) == len(rows) else [self.call(row) for row in rows]
+
+    def each_or(self, rows: list[Any], instead: Any) -> list[Any]:
+        """`each`, with `instead` for rows without the field."""
+        key = self.key
+        if key.__class__ is str:
+            found = [row.get(key, instead) for row in rows if row.__class__ is dict and d.PTYPE_KEY not in row]
+            if len(found) == len(rows):
+                return found
+        return _each_or(self, rows, instead)
+
+    def _get(self, row: Any) -> Any:
+        if row.__class__ is list:
+            return [self._of_object(item) for item in row if self._is_in(item)]
+        _check_object(row)
+        return self._of_object(row)
+
+    def _of_object(self, row: dict[str, Any]) -> Any:
+        key = self.key
+        if key.__class__ is not str:
+            d.expect(key, "STRING")
+        try:
+            return row[key]
+        except KeyError:
+            raise MissingFieldError(key, row) from None
+
+    def _is_in(self, item: Any) -> bool:
+        """Whether an element has the field. Null has no fields."""
+        if item.__class__ is list:
+            fail("Cannot perform get_field on a sequence of sequences.")
+        if item is None:
+            return False
+        _check_object(item)
+        return self.key.__class__ is not str or self.key in item
+
+
+def _check_object(row: Any) -> None:
+    if not d.is_object(row):
+        d.fail_typed(row, f"Cannot perform get_field on a non-object non-sequence `{d.trunc_print(row)}`.")
+    if d.PTYPE_KEY in row:
+        fail(f"Cannot call `get_field` on objects of type `{d.type_name(row)}`.")
+
+
+def func_or_field(env: Env, value: Any, path: Path, at: int) -> Func:
+    """Returns a function unchanged, and converts a datum to a field getter. `at` is its position in `path`."""
+    if isinstance(value, Func):
+        return value
+    if value.__class__ not in DATUM_TYPES and isinstance(value, Value) and value.__class__ is not SingleSelection:
+        error = wrong_kind("FUNCTION", value)
+        error.at = at
+        raise error
+    return FieldFunc(env, as_datum(env, value), (*path, at))
+
+
+def fields_of(funcs: list[Func]) -> Fields | None:
+    """Returns the row fields that any of the functions reads; None for all or unknown."""
+    found: Fields = frozenset()
+    for func in funcs:
+        if isinstance(func, FieldFunc):
+            read = frozenset({func.key}) if func.key.__class__ is str else None
+        else:
+            read = fields_read(func)
+        if read is None:
+            return None
+        found |= read
+    return found
+
+
+def each_or(func: Func, rows: list[Any], instead: Any) -> list[Any]:
+    """The function's value for every row, `instead` where it fails with a non-existence error."""
+    if isinstance(func, FieldFunc):
+        return func.each_or(rows, instead)
+    return _each_or(func, rows, instead)
+
+
+def _each_or(func: Func, rows: list[Any], instead: Any) -> list[Any]:
+    out: list[Any] = []
+    add = out.append
+    datum = func.datum
+    if len(func.slots) == 1:
+        code = func.row_code(len(rows))
+        if code is not None:
+            return func.run_code(code, code.each, rows, lambda row: _one_or(func, row, instead), instead)
+        slot, run, env = func.slots[0], func.run, func.env
+        values = env.slots
+        for row in yielding_rows(env, rows):
+            values[slot] = row
+            try:
+                value = run(env)
+                add(value if value.__class__ in DATUM_TYPES else func.as_datum(value))
+            except ReqlNonExistenceError:
+                add(instead)
+        return out
+    for row in yielding_rows(func.env, rows):
+        try:
+            add(datum(row))
+        except ReqlNonExistenceError:
+            add(instead)
+    return out
+
+
+def _one_or(func: Func, row: Any, instead: Any) -> Any:
+    try:
+        return func.datum(row)
+    except ReqlNonExistenceError:
+        return instead

@@ -1,0 +1,79 @@
+"""The `for_each` term: runs a write per row and merges the results (terms/writes.cc, datum_t's stats_merge)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.registry import NEVER, term
+from rewinddb.reql.row_sources import as_stream
+from rewinddb.reql.traits import NEEDS_LEADER, RUNS_ONCE
+from rewinddb.reql.values import Func, SingleSelection, as_datum, as_func_or_constant
+from rewinddb.reql.write_isolation import WriteIsolation
+
+FOR_EACH_FAILED = "FOR_EACH expects one or more basic write queries."
+
+
+@term(
+    Term.FOR_EACH, "foreach", "2", takes=(None, as_func_or_constant), determinism=NEVER, traits=RUNS_ONCE | NEEDS_LEADER
+)
+def for_each(env: Env, rows: Any, function: Func) -> dict[str, Any]:
+    """Runs a write for each row and adds up the results."""
+    total: dict[str, Any] = {}
+    warnings: list[str] = []
+    with WriteIsolation(env) as before:
+        for some in before.chunks_for_queries(as_stream(env, rows)):
+            for row in some:
+                total = _with_results(env, total, function, row, warnings)
+    if warnings:
+        total["warnings"] = [*total.get("warnings", []), *dict.fromkeys(warnings)]
+    return total
+
+
+def _with_results(env: Env, total: dict[str, Any], function: Func, row: Any, warnings: list[str]) -> dict[str, Any]:
+    """Does the writes for one row, and adds their results."""
+    value = function.call(row)
+    try:
+        result = as_datum(env, value)
+    except ReqlError as error:  # RethinkDB gives no details for a non-datum
+        said = f"{FOR_EACH_FAILED}  {error.message}" if value.__class__ is SingleSelection else FOR_EACH_FAILED
+        raise _for_each_error(error, said, function) from error
+    try:
+        if not d.is_object(result):
+            d.expect(result, "ARRAY")
+        for part in [result] if result.__class__ is dict else result:
+            total = merge_stats(total, part, env.array_limit, warnings)
+    except ReqlError as error:
+        raise _for_each_error(error, f"{FOR_EACH_FAILED}  {error.message}", function) from error
+    return total
+
+
+def _for_each_error(error: ReqlError, message: str, function: Func) -> ReqlError:
+    return error.reworded(message, function.place() or None, None if function.path else 1)
+
+
+def merge_stats(left: dict[str, Any], right: Any, limit: int, warnings: list[str]) -> dict[str, Any]:
+    """Adds two results of writes (datum_t's stats_merge)."""
+    d.expect(right, "OBJECT")
+    out = dict(left)
+    for name, value in right.items():
+        if name not in out:
+            out[name] = value
+            continue
+        mine = out[name]
+        if d.is_number(mine) and d.is_number(value):
+            out[name] = d.number(mine + value)
+        elif mine.__class__ is list and value.__class__ is list:
+            joined = mine + value
+            if len(joined) > limit:
+                warnings.append(f"Too many changes, array truncated to {limit}.")
+            out[name] = joined[:limit]
+        elif not (mine.__class__ is str and value.__class__ is str):
+            raise ReqlQueryLogicError(
+                f"Cannot merge statistics `{d.trunc_print(mine)}` (type {d.type_name(mine)}) and "
+                f"`{d.trunc_print(value)}` (type {d.type_name(value)})."
+            )
+    return out

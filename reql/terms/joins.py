@@ -1,0 +1,373 @@
+"""Join terms: inner_join, outer_join, eq_join and zip (terms/rewrites.cc, datum_stream/eq_join)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import Any, Final
+
+from rewinddb.model import order
+from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
+from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError
+from rewinddb.model.index_function import Decode
+from rewinddb.reql.chunk_size import ChunkSize
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.partial_decoding import decode_all, decoder
+from rewinddb.reql.registry import TERMS, fail, special, term
+from rewinddb.reql.row_sources import (
+    IteratorStream,
+    Operation,
+    RowOperation,
+    Rows,
+    Stream,
+    as_rows,
+    as_stream,
+    chunked,
+    materialize_if_array,
+    over_groups,
+    to_list,
+    ungrouped_stream,
+)
+from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.terms.fields import ABSENT, FieldFunc, each_or, fields_of, func_or_field
+from rewinddb.reql.terms.sequences import ConcatMap
+from rewinddb.reql.text_merge import JoinMerger, field_values, split_fields
+from rewinddb.reql.traits import FORBIDS_WRITES, MAY_BE_SLOW, PROPAGATES_ROWS
+from rewinddb.reql.values import (
+    Func,
+    Grouped,
+    NativeFunc,
+    as_bool,
+    as_func_or_constant,
+    as_string,
+    as_table,
+    yielding_rows,
+)
+
+# ---- inner_join and outer_join ---------------------------------------------------------------------------------
+
+Pairs = Callable[[Any], Any]  # a row of the left side -> its rows in the join
+Condition = Callable[[], Func]
+
+
+class RightSide:
+    """The right side of a nested loop join, reevaluated for each left row.
+
+    If it only reads tables, its rows are cached as long as they fit within the array limit.
+    """
+
+    __slots__ = ("_env", "_kept", "_may_keep", "_node", "_path")
+
+    def __init__(self, env: Env, node: Node, path: Path) -> None:
+        self._env = env
+        self._node = node
+        self._path = path
+        self._kept: Rows | None = None
+        self._may_keep = _only_reads(node)
+
+    def chunks(self) -> Iterator[Rows]:
+        env = self._env
+        if self._kept is not None:
+            yield from chunked(self._kept)
+            return
+        try:
+            stream = ungrouped_stream(env, self._node.run(env))
+        except ReqlError as error:
+            if error.path is None:
+                error.path = self._node.path if error.at == 0 else self._path
+            raise
+        seen: Rows | None = [] if self._may_keep else None
+        for rows in stream.chunks(env):
+            if seen is not None:
+                seen += rows
+                if len(seen) > env.array_limit:
+                    seen, self._may_keep = None, False
+            yield rows
+        self._kept = seen
+
+
+def _only_reads(node: Node) -> bool:
+    """Whether the term returns the same rows each time within a query, apart from concurrent writes."""
+    spec = TERMS.get(node.term)
+    own = 0 if spec is None or node.term in (Term.TABLE, Term.DB, Term.GET, Term.GET_ALL) else spec.determinism
+    return not own and all(map(_only_reads, [*node.arguments, *node.optargs.values()]))
+
+
+def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], Pairs]) -> None:
+    @special(id, name, "3", traits=FORBIDS_WRITES | PROPAGATES_ROWS | MAY_BE_SLOW)
+    def join(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+        arguments, raw_optargs = compiler.split(raw, path)
+        spec = TERMS[id]
+        if len(arguments) != 3:
+            raise ReqlCompileError(f"Expected {spec.arity()} but found {len(arguments)}.", path)
+        nodes = [compiler.child(argument, (*path, at), id, at == 0) for at, argument in enumerate(arguments)]
+        compiler.compile_optargs(spec, raw_optargs, path)
+
+        def run(env: Env) -> Any:
+            value = nodes[0].run(env)
+            if value.__class__ is Grouped:
+                return convert_at_path(
+                    lambda env, grouped: over_groups(env, grouped, lambda held: apply(env, held)), env, value, path
+                )
+            return apply(env, value)
+
+        def apply(env: Env, value: Any) -> Any:
+            try:
+                stream = as_stream(env, value)
+            except ReqlError as error:
+                if error.path is None:
+                    error.path = nodes[0].path if error.at == 0 else path
+                raise
+            pairs = _PairBuilder(env, nodes[2], RightSide(env, nodes[1], path), pairs_of)
+            return convert_at_path(
+                lambda env, joined: materialize_if_array(env, joined), env, stream.add(pairs.operation(path)), path
+            )
+
+        determinism = nodes[0].determinism | nodes[1].determinism | nodes[2].determinism
+        return Node(run, id, path, raw, determinism, arguments=nodes)
+
+
+class _PairBuilder:
+    """The function that a join maps over its left side. The condition is evaluated when the first pair needs it."""
+
+    __slots__ = ("_env", "_func", "_node", "_pairs")
+
+    def __init__(
+        self, env: Env, node: Node, right: RightSide, pairs_of: Callable[[Any, Condition, RightSide], Pairs]
+    ) -> None:
+        self._env = env
+        self._node = node
+        self._func: Func | None = None
+        self._pairs = pairs_of(env, self._condition, right)
+
+    def operation(self, path: Path) -> ConcatMap:
+        return ConcatMap(NativeFunc(self._env, self._pairs, 1, path), path)
+
+    def _condition(self) -> Func:
+        if self._func is None:
+            self._func = convert_at_path(as_func_or_constant, self._env, self._node.run(self._env), self._node.path)
+        return self._func
+
+
+def _matching(env: Env, condition: Condition, right: RightSide, left_row: Any) -> Iterator[Rows]:
+    for rows in right.chunks():
+        yield [{"left": left_row, "right": row} for row in _matching_rows(env, condition(), left_row, rows)]
+
+
+def _matching_rows(env: Env, func: Func, left_row: Any, rows: Rows) -> Rows:
+    """Returns the matching right rows. With the left row bound, the condition is a one-argument row function."""
+    if len(func.slots) != 2 or func.compiled_body is None:
+        return [row for row in yielding_rows(env, rows) if as_bool(env, func.datum(left_row, row))]
+    left, right = func.slots
+    env.slots[left] = left_row
+    of_right = Func(env, (right,), func.run, func.path, func.determinism)
+    of_right.compiled_body = of_right.body = func.compiled_body
+    code = of_right.row_code(len(rows))
+    if code is None:
+        return [row for row in yielding_rows(env, rows) if as_bool(env, of_right.datum(row))]
+    return of_right.run_code(code, code.keep, rows, lambda row: as_bool(env, of_right.datum(row)))
+
+
+def _inner(env: Env, condition: Condition, right: RightSide) -> Pairs:
+    return lambda row: IteratorStream(_matching(env, condition, right, row))
+
+
+def _outer(env: Env, condition: Condition, right: RightSide) -> Pairs:
+    def pairs(row: Any) -> Rows:
+        found = to_list(env, IteratorStream(_matching(env, condition, right, row)))
+        return found or [{"left": row}]
+
+    return pairs
+
+
+_join(Term.INNER_JOIN, "inner_join", _inner)
+_join(Term.OUTER_JOIN, "outer_join", _outer)
+
+
+# ---- eq_join ---------------------------------------------------------------------------------------------------
+
+
+LITERAL_PREFIX: Final = b'{"$reql_type$":"LITERAL"'
+JOIN_CHUNK_ROWS: Final = 48  # rows joined at once, so that they and their output stay in the CPU cache
+
+
+class EqJoin(Stream):
+    """Pairs each left row with the table rows that its key finds, in left order.
+
+    If nothing else is done to stored rows, the pairs are built directly from their JSON texts.
+
+    Attributes:
+        is_plain: No right row so far contains an `r.literal`, which `zip` would have to handle.
+        zip: The operation that merges the pairs, if it is the first operation.
+    """
+
+    __slots__ = ("_func", "_index", "_left_fields", "_merger", "_table", "_waiting", "inner", "is_plain", "zip")
+
+    def __init__(self, inner: Stream, func: Func, table: Any, index: str, path: Path) -> None:
+        super().__init__(inner.is_array, inner.is_infinite, path)
+        self.inner = inner
+        self.is_plain = isinstance(table.source, StoredTable)
+        self.zip: Operation | None = None
+        self.ordered = True
+        self._func = func
+        self._table = table
+        self._index = index
+        self._left_fields: Decode | None = None
+        self._merger = JoinMerger(table.source.primary_key)
+        self._waiting: list[Any] = []
+
+    @property
+    def scan(self) -> Any:
+        return self.inner.scan
+
+    def set_chunk_size(self, portion: ChunkSize) -> None:
+        super().set_chunk_size(portion)
+        self.inner.set_chunk_size(portion)
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        rows = self._piece(self.inner.chunk, env)
+        if rows is None:
+            return None
+        names, matches = self._matches(env, each_or(self._func, rows, ABSENT))
+        found = {name: list(map(loads, texts)) for name, texts in matches.items()}
+        return [{"left": row, "right": right} for row, name in zip(rows, names, strict=True) for right in found[name]]
+
+    def texts(self, env: Env) -> list[bytes] | None:
+        operations = self.operations
+        if not self.inner.keeps_texts() or (operations and operations != [self.zip]):
+            return super().texts(env)
+        lefts = self._piece(self.inner.texts, env)
+        if lefts is None:
+            return None
+        if operations:
+            return self._zipped_texts(env, lefts)
+        names, matches = self._matches(env, self._keys_in(lefts))
+        return [
+            b'{"left":%b,"right":%b}' % (left, right)
+            for left, name in zip(lefts, names, strict=True)
+            for right in matches[name]
+        ]
+
+    def _zipped_texts(self, env: Env, lefts: list[bytes]) -> list[bytes]:
+        func = self._func
+        rows = split_fields(lefts)
+        field: Any = func.key if isinstance(func, FieldFunc) and func.key.__class__ is str else None
+        keys = self._keys_in(lefts) if rows is None or field is None else field_values(rows, field, ABSENT)
+        names, matches = self._matches(env, keys)
+        merged = self._merger.texts(rows, names, matches) if self.is_plain and rows is not None else None
+        if merged is None:
+            pairs = [
+                {"left": loads(left), "right": loads(right)}
+                for left, name in zip(lefts, names, strict=True)
+                for right in matches[name]
+            ]
+            merged = [dumps(row) for row in self._operate(env, pairs, 0)]
+        return merged
+
+    def _piece(self, more: Callable[[Any], Any], env: Env) -> Any:
+        """The next few rows of the left side."""
+        rows = self._waiting or more(env)
+        if rows is None:
+            return None
+        self._waiting = rows[JOIN_CHUNK_ROWS:]
+        return rows[:JOIN_CHUNK_ROWS]
+
+    def _keys_in(self, lefts: list[bytes]) -> list[Any]:
+        """Returns the join key of each row, decoding only the fields that it needs."""
+        decode = self._left_fields
+        if decode is None:
+            fields = fields_of([self._func])
+            decode = self._left_fields = decode_all if fields is None else decoder(fields)
+        try:
+            return each_or(self._func, decode(lefts), ABSENT)
+        except ReqlError:  # its message may need the whole row
+            return each_or(self._func, decode_all(lefts), ABSENT)
+
+    def _matches(self, env: Env, keys: list[Any]) -> tuple[list[Any], dict[Any, list[bytes]]]:
+        """Returns a hashable form of each key, and a map from those to the texts of the matching rows."""
+        hashable = order.hashable_key
+        names = [
+            key if key.__class__ is str else ABSENT if key is None or key is ABSENT else hashable(key) for key in keys
+        ]
+        wanted = {name: key for name, key in zip(names, keys, strict=True) if name is not ABSENT}
+        found = self._find(env, list(wanted.values())) if wanted else []
+        matches: dict[Any, list[bytes]] = dict(zip(wanted, found, strict=True))
+        matches[ABSENT] = []
+        return names, matches
+
+    def _find(self, env: Env, keys: list[Any]) -> list[list[bytes]]:
+        """The texts of the table's rows under each key."""
+        table = self._table
+        source = table.source
+        if self._index == source.primary_key:
+            found = [[] if text is None else [text] for text in source.get_many(env, keys)]
+        else:
+            found = [_all_texts(env, source.get_all(env, table, [key], self._index)) for key in keys]
+        if self.is_plain:  # one search of the joined texts is four times as fast as one per text
+            self.is_plain = LITERAL_PREFIX not in b"".join(chain.from_iterable(found))
+        return found
+
+    def zipped(self, env: Env, rows: Rows) -> Rows:
+        """Applies `zip` to the most recent rows."""
+        if not self.is_plain:
+            return _zipped(env, rows)
+        return [merge_plain(row["left"], row["right"]) for row in rows]
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+def _all_texts(env: Env, stream: Stream) -> list[bytes]:
+    out: list[bytes] = []
+    while (texts := stream.texts(env)) is not None:
+        out += texts
+        env.fibers.maybe_yield()
+    return out
+
+
+@term(
+    Term.EQ_JOIN,
+    "eqjoin",
+    "3",
+    takes=(as_rows, None),
+    optargs={"index": None, "ordered": as_bool},
+    grouped="stream",
+    needs_path=True,
+    traits=FORBIDS_WRITES | PROPAGATES_ROWS,
+)
+def eq_join(env: Env, value: Any, by: Any, table: Any, *, path: Path, ordered: bool = False, **optargs: Any) -> Any:
+    """Joins each row with the rows of a table whose primary key or index has the value of a field or function."""
+    stream = ungrouped_stream(env, value)
+    table = convert_argument(as_table, env, table, 2)
+    func = func_or_field(env, by, path, 1)
+    index = table.source.primary_key
+    if "index" in optargs:
+        index = convert_argument(as_string, env, optargs["index"], THE_TERM)
+    return materialize_if_array(env, EqJoin(stream, func, table, index, path))
+
+
+# ---- zip -------------------------------------------------------------------------------------------------------
+
+
+def _zipped(env: Env, rows: Rows) -> Rows:
+    return [_zip_row(row) for row in rows]
+
+
+def _zip_row(row: Any) -> Any:
+    expect(row, "OBJECT")
+    if "left" not in row:
+        fail("ZIP can only be called on the result of a join.")
+    return merge(row["left"], row["right"]) if "right" in row else row["left"]
+
+
+@term(Term.ZIP, "zip", "1", needs_path=True, traits=PROPAGATES_ROWS)
+def zip_(env: Env, value: Any, *, path: Path) -> Any:
+    """Merges both sides of a join."""
+    stream = as_stream(env, value)
+    if isinstance(stream, EqJoin) and not stream.operations:
+        stream.zip = RowOperation("zip", path, stream.zipped)
+        return materialize_if_array(env, stream.add(stream.zip))
+    return materialize_if_array(env, stream.add(RowOperation("zip", path, _zipped)))

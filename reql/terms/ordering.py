@@ -1,0 +1,273 @@
+"""The `order_by` term (terms/sort.cc; datum_stream/indexed_sort).
+
+Without an index, all rows are sorted in memory, within the array limit. With one, rows come in index order, and further
+fields only break ties.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
+from rewinddb.model.index_function import Fields
+from rewinddb.model.keys import key_end, key_from_bytes
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, convert_at_path
+from rewinddb.reql.parallel_scan import NotParallelizable, read_all
+from rewinddb.reql.partial_decoding import decoder
+from rewinddb.reql.read_limits import check_batch_options
+from rewinddb.reql.registry import TERMS, fail, fail_limit, special
+from rewinddb.reql.row_sources import (
+    ArrayStream,
+    Rows,
+    Stream,
+    TextArrayStream,
+    grouped_value,
+    over_groups,
+    slice_stream,
+    ungrouped_stream,
+)
+from rewinddb.reql.stored_tables import IndexScan
+from rewinddb.reql.terms.fields import fields_of
+from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
+from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
+from rewinddb.reql.values import Selection, Table, TableSlice, as_string, check_array_size
+
+NOT_A_TABLE = (
+    "Indexed order_by can only be performed on a TABLE or TABLE_SLICE. Make sure order_by comes before any "
+    "transformations (such as map) or filters."
+)
+
+MAX_PARALLEL_TOP_N: Final = (
+    1000  # largest top-N of stored rows to parallelize; transferring more is slower than reading
+)
+
+
+class OrderBy(Node):
+    """A compiled order_by. A directly following `limit` calls `run_leading`."""
+
+    __slots__ = ("_index",)
+
+    def __init__(self, nodes: list[Node], index: Node | None, path: Path, raw: Any) -> None:
+        determinism = index.determinism if index is not None else 0
+        for node in nodes:
+            determinism |= node.determinism
+        optargs = {} if index is None else {"index": index}
+        super().__init__(self._run, Term.ORDER_BY, path, raw, determinism, arguments=nodes, optargs=optargs)
+        self._index = index
+
+    def _run(self, env: Env) -> Any:
+        return self.run_leading(env, None)
+
+    def run_leading(self, env: Env, count: int | None) -> Any:
+        """Evaluates the term, given that at most the first `count` rows are needed."""
+        first = self.arguments[0]
+        if first.term == Term.ARGS:
+            convert_at_path(lambda env, node: reject_args(node), env, first, self.path)
+        value = first.run(env)
+        try:
+            grouped = grouped_value(env, value)
+            if grouped is not None:
+                return over_groups(env, grouped, lambda held: self._order(env, held, count))
+            return self._order(env, value, count)
+        except ReqlError as error:
+            if error.path is None:
+                error.path = first.path if error.at == 0 else self.path
+            raise
+
+    def _order(self, env: Env, value: Any, count: int | None) -> Any:
+        sort_keys = evaluate_sort_keys(env, self.arguments[1:])
+        part: TableSlice | None = None
+        stream: Stream | None = None
+        if isinstance(value, (Table, TableSlice)):
+            part = value if isinstance(value, TableSlice) else TableSlice(value)
+        elif value.__class__ is Selection:
+            part, stream = TableSlice(value.table), value.stream
+        else:
+            stream = ungrouped_stream(env, value)
+        if stream is not None and stream.is_exhausted():
+            if self._index is None:
+                _require_sort_key(sort_keys)
+        elif self._index is not None:
+            if part is None or stream is not None:
+                fail(NOT_A_TABLE)
+            part = self._sorted_part(env, part)
+            if not sort_keys:
+                return part
+            stream = IndexedSort(slice_stream(env, part), sort_keys, part.index or "")
+        else:
+            if stream is None:
+                assert part is not None
+                stream = slice_stream(env, part)
+            _require_sort_key(sort_keys)
+            stream = _sorted(env, stream, sort_keys, count)
+        if part is not None:
+            return Selection(part.table, stream)
+        return [*stream.rows(env)] if stream.is_array or not stream.is_exhausted() else stream
+
+    def _sorted_part(self, env: Env, part: TableSlice) -> TableSlice:
+        """The slice in the order of the index."""
+        assert self._index is not None
+        descending = self._index.term == Term.DESC
+        index = convert_at_path(as_string, env, self._index.run(env), value_node(self._index).path)
+        if part.sorting:
+            raise ReqlQueryLogicError("Cannot perform multiple indexed ORDER_BYs on the same table.", part.table.path)
+        if part.index is not None and part.index != index:
+            raise ReqlQueryLogicError(
+                f"Cannot order by index `{index}` after calling BETWEEN on index `{part.index}`.", part.table.path
+            )
+        sorting = -1 if descending else 1
+        return TableSlice(part.table, index, part.low, part.high, part.low_open, part.high_open, sorting)
+
+
+def _require_sort_key(sort_keys: list[SortKey]) -> None:
+    if not sort_keys:
+        fail("Must specify something to order by.")
+
+
+def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None) -> Stream:
+    """All rows in order, or the first `count` of them."""
+    check_batch_options(env)
+    reads = fields_of([sort_key.func for sort_key in sort_keys]) if stream.keeps_texts() else None
+    sorting = SortState(sort_keys, count) if reads is None else TextSortState(sort_keys, count, reads)
+    read_all(env, stream, sorting)
+    return sorting.rows()
+
+
+class SortState:
+    """The state of an in-memory sort; a `parts.Reading`. `count` limits it to the first rows."""
+
+    is_full = False
+
+    def __init__(self, sort_keys: list[SortKey], count: int | None) -> None:
+        self._sort_keys = sort_keys
+        self._count = count
+        self._sorter = Sorter(sort_keys, count)
+        self._passed = 0
+        self.streams_rows = count is None
+
+    def read(self, env: Env, stream: Stream) -> None:
+        for rows in stream.chunks(env):
+            self._pass(env, len(rows))
+            self._sorter.add_rows(rows, rows)
+
+    def rows(self) -> Stream:
+        """All rows in order."""
+        return ArrayStream(self._sorter.rows())
+
+    def _pass(self, env: Env, count: int) -> None:
+        self._passed += count
+        check_array_size(env, self._passed)
+
+    def part(self, env: Env) -> SortState | None:
+        return SortState(self._sort_keys, self._count)
+
+    def kept(self, env: Env) -> tuple[int, list[Any]]:
+        if not self._sorter.is_plain:
+            raise NotParallelizable("which rows are compared decides about errors")
+        return self._passed, self._sorter.rows()
+
+    def add(self, env: Env, kept: tuple[int, list[Any]]) -> None:
+        passed, rows = kept
+        self._pass(env, passed)
+        self._sorter.add_rows(self._compared(rows), rows)
+
+    def _compared(self, rows: list[Any]) -> Rows:
+        """Returns the values to compare for rows received from a part."""
+        return rows
+
+
+class TextSortState(SortState):
+    """`SortState` for stored rows, which stay JSON text; only the sort fields are decoded."""
+
+    def __init__(self, sort_keys: list[SortKey], count: int | None, reads: Fields) -> None:
+        super().__init__(sort_keys, count)
+        self._sorter = Sorter(sort_keys, count, d.loads)
+        self._reads = reads
+
+    def read(self, env: Env, stream: Stream) -> None:
+        while (kept := self._next(env, stream)) is not None:
+            self._pass(env, len(kept[0]))
+            self._sorter.add_rows(*kept)
+            env.fibers.maybe_yield()
+
+    def _next(self, env: Env, stream: Stream) -> tuple[Rows, list[bytes]] | None:
+        """Returns the next partially decoded rows and their texts."""
+        if stream.operations:
+            return stream.kept(env, self._reads)
+        texts = stream.source_texts(env)
+        return None if texts is None else (decoder(self._reads)(texts), texts)
+
+    def rows(self) -> Stream:
+        return TextArrayStream(self._sorter.rows())
+
+    def part(self, env: Env) -> SortState | None:
+        if self._count is None or self._count > MAX_PARALLEL_TOP_N:
+            return None
+        return TextSortState(self._sort_keys, self._count, self._reads)
+
+    def _compared(self, rows: list[bytes]) -> Rows:
+        return decoder(self._reads)(rows)
+
+
+class IndexedSort(Stream):
+    """Rows in index order, with ties sorted by the comparisons."""
+
+    __slots__ = ("_name", "_next_key", "_sort_keys", "_waiting", "inner")
+
+    def __init__(self, inner: Stream, sort_keys: list[SortKey], name: str) -> None:
+        super().__init__()
+        self.inner = inner
+        self.ordered = True
+        self._sort_keys = sort_keys
+        self._name = name
+        self._waiting: Rows = []
+        self._next_key = b""
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        if not isinstance(self.inner, IndexScan):
+            return self.inner.chunk(env)  # type: ignore[no-any-return]
+        entries = self.inner.entries(env)
+        if entries is None:
+            rows, self._waiting = self._waiting, []
+            return sort_rows(rows, self._sort_keys) if rows else None
+        texts = env.data.get_many(self.inner.source.table.table_id, entries[1])
+        out: Rows = []
+        waiting, current = self._waiting, self._next_key
+        for entry, text in zip(entries[0], texts, strict=True):
+            if text is None:
+                continue
+            key = entry[: key_end(entry)]
+            if key != current:
+                out += sort_rows(waiting, self._sort_keys)
+                waiting, current = [], key
+            waiting.append(d.loads(text))
+            if len(waiting) > env.array_limit:
+                fail_limit(
+                    f"Too many rows (> {env.array_limit}) with the same value for index `{self._name}`:\n"
+                    f"{d.trunc_print(key_from_bytes(key))}"
+                )
+        self._waiting, self._next_key = waiting, current
+        return out
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@special(
+    Term.ORDER_BY,
+    "orderby",
+    "1..*",
+    optargs={"index": None},
+    traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST,
+)
+def order_by(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    arguments, raw_optargs = compiler.split(raw, path)
+    spec = TERMS[Term.ORDER_BY]
+    nodes = [compiler.child(argument, (*path, at), Term.ORDER_BY, at == 0) for at, argument in enumerate(arguments)]
+    if not nodes:
+        raise ReqlCompileError(f"Expected {spec.arity()} but found 0.", path)
+    return OrderBy(nodes, compiler.compile_optargs(spec, raw_optargs, path).get("index"), path, raw)

@@ -1,0 +1,165 @@
+"""Regular expressions: the `match` term, and fast boolean matching (terms/string.cc).
+
+Offsets are in UTF-8 bytes, as RE2 reports them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, Final
+
+import re2
+
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.registry import fail, fail_limit, term
+from rewinddb.reql.traits import ALL, RETURNS_OBJECT, SIZE_UNKNOWN
+from rewinddb.reql.values import as_string, check_array_size
+
+MAX_PATTERN_BYTES: Final = 128 << 10
+MAX_GROUPS_BYTES: Final = 64 << 20  # a search records each group's offsets for each program step
+MAX_WORK: Final = 500_000_000  # program steps times text bytes; 10 s for a worst-case pattern
+MIN_THREADED_WORK: Final = 1_000_000
+
+
+class _Pattern:
+    """A compiled regular expression, with the properties that each search needs cached."""
+
+    __slots__ = ("groups", "search", "steps")
+
+    def __init__(self, compiled: Any) -> None:
+        self.search = compiled.search
+        self.groups: int = compiled.groups
+        self.steps: int = compiled.programsize
+
+
+def _check_work(pattern: _Pattern, size: int) -> int:
+    """Estimates the cost of searching `size` bytes. Raises a resource limit error if it is too high."""
+    steps, groups = pattern.steps, pattern.groups
+    if 16 * steps * groups > MAX_GROUPS_BYTES:
+        fail_limit(f"The regular expression has too many groups ({groups}) for its size ({steps} steps).")
+    work: int = steps * size * (50 + groups) // 50
+    if work > MAX_WORK:
+        fail_limit(f"The regular expression is too large ({steps} steps) to search {size} bytes with it.")
+    return work
+
+
+@lru_cache(maxsize=1000)
+def _pattern(text: str) -> _Pattern:
+    if len(text) > MAX_PATTERN_BYTES:
+        fail_limit(f"The regular expression is over size limit `{MAX_PATTERN_BYTES}` bytes.")
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        return _Pattern(re2.compile(text.encode(), options))
+    except re2.error as error:
+        reason = error.args[0]
+        reason = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
+        portion = reason.partition(": ")[2]
+        fail(f"Error in regexp `{text}` (portion `{portion}`): {reason}")
+
+
+def _search(env: Env, pattern: _Pattern, raw: bytes) -> Any:
+    if _check_work(pattern, len(raw)) < MIN_THREADED_WORK or env.world.threads is None:
+        return pattern.search(raw)
+    return env.world.threads.run(env, lambda: pattern.search(raw))
+
+
+def _group(found: Any, number: int, raw: bytes) -> dict[str, Any] | None:
+    start, end = found.span(number)
+    if start < 0:
+        return None
+    return {"end": end, "start": start, "str": raw[start:end].decode(errors="replace")}
+
+
+@term(Term.MATCH, "match", "2", takes=(as_string, as_string), traits=RETURNS_OBJECT | SIZE_UNKNOWN, lifts=ALL)
+def match(env: Env, text: str, pattern: str) -> dict[str, Any] | None:
+    """Returns the first match with its groups, or null."""
+    compiled = _pattern(pattern)
+    raw = text.encode()
+    found = _search(env, compiled, raw)
+    if found is None:
+        return None
+    groups = [_group(found, number, raw) for number in range(1, compiled.groups + 1)]
+    check_array_size(env, len(groups))
+    whole = _group(found, 0, raw)
+    assert whole is not None
+    return {**whole, "groups": groups}
+
+
+def does_match(env: Env, text: str, pattern: str) -> bool:
+    """Whether the pattern matches anywhere in the text."""
+    compiled = _pattern(pattern)
+    check_array_size(env, compiled.groups)
+    return _search(env, compiled, text.encode()) is not None
+
+
+# ---- literal patterns ------------------------------------------------------------------------------------------
+
+SHORT_TEXT_LENGTH: Final = 1 << 12  # below this length, most searches are fast
+_LITERAL_PATTERN: Final = re.compile(r"(\(\?i\))?([^\\.+*?()\[\]{}]{0,200})\Z")
+
+
+def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
+    """Returns `does_match` for one pattern. Literal words, also joined by `|`, bypass the regex engine."""
+    general = _general_searcher(env, as_string(env, pattern))
+    words = _literal_tests(pattern)
+    if words is None:
+        return general
+    has_cases, tests = words
+    if has_cases and len(tests) == 1 and tests[0][0] is str.__contains__:
+        word = tests[0][1]
+        return lambda text: word in text if len(text) < SHORT_TEXT_LENGTH else general(text)
+
+    def search(text: str) -> bool:
+        if len(text) >= SHORT_TEXT_LENGTH:
+            return general(text)
+        if not has_cases:
+            if not text.isascii():
+                return general(text)  # a non-ASCII letter may case-fold to an ASCII one
+            text = text.lower()
+        return any(test(text, word) for test, word in tests)
+
+    return search
+
+
+def _general_searcher(env: Env, pattern: str) -> Callable[[str], bool]:
+    compiled = _pattern(pattern)
+    check_array_size(env, compiled.groups)
+    has_little_work = _check_work(compiled, SHORT_TEXT_LENGTH) < MIN_THREADED_WORK
+    search = compiled.search
+
+    def does_match(text: str) -> bool:
+        raw = text.encode()
+        if has_little_work and len(raw) < SHORT_TEXT_LENGTH:
+            return search(raw) is not None
+        return _search(env, compiled, raw) is not None
+
+    return does_match
+
+
+StringTest = tuple[Callable[[str, str], bool], str]
+
+
+@lru_cache(maxsize=1000)
+def _literal_tests(pattern: str) -> tuple[bool, list[StringTest]] | None:
+    """Returns (is case-sensitive, string tests) if the pattern has only literal words and anchors, else None."""
+    found = _LITERAL_PATTERN.match(pattern)
+    if found is None:
+        return None
+    has_cases = found[1] is None
+    if not has_cases and not pattern.isascii():
+        return None
+    tests: list[StringTest] = []
+    for part in found[2].split("|"):
+        word = part.removeprefix("^").removesuffix("$")
+        if "^" in word or "$" in word:
+            return None
+        begins, ends = part.startswith("^"), part.endswith("$")
+        test = (
+            str.__eq__ if begins and ends else str.startswith if begins else str.endswith if ends else str.__contains__
+        )
+        tests.append((test, word if has_cases else word.lower()))
+    return has_cases, tests

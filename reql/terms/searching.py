@@ -1,0 +1,147 @@
+"""Terms that search a sequence: is_empty, contains and offsets_of (terms/arr.cc)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from rewinddb.model import order
+from rewinddb.model.errors import Path, ReqlError
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.cursor import wait_for_changes
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import convert_argument
+from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.read_limits import check_batch_options
+from rewinddb.reql.registry import term
+from rewinddb.reql.row_code import ROWS_PER_YIELD
+from rewinddb.reql.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.terms.predicates import Predicate
+from rewinddb.reql.traits import ALL, INLINABLE, PROPAGATES_ROWS, SIZE_SCALAR
+from rewinddb.reql.values import Func, as_bool, as_datum, yielding_rows
+
+
+@term(Term.IS_EMPTY, "is_empty", "1", traits=INLINABLE | SIZE_SCALAR)
+def is_empty(env: Env, value: Any) -> bool:
+    check_batch_options(env)
+    stream = ungrouped_stream(env, value)
+    if not stream.operations:
+        stream.expect(1)
+    read = stream.texts if stream.keeps_texts() else stream.chunk
+    try:
+        while (rows := read(env)) is not None:
+            if rows:
+                return False
+            if stream.notes():
+                wait_for_changes(env)
+            env.fibers.maybe_yield()
+        return True
+    finally:
+        stream.close()
+
+
+# ---- contains --------------------------------------------------------------------------------------------------
+
+
+@term(Term.CONTAINS, "contains", "1..*", takes=(as_rows, None), traits=INLINABLE | SIZE_SCALAR, lifts=ALL)
+def contains(env: Env, value: Any, *wanted: Any) -> bool:
+    """Whether there is a row for each of the values and functions; a row counts for one value and one function."""
+    stream = ungrouped_stream(env, value)
+    funcs = [want for want in wanted if isinstance(want, Func)]
+    data = [
+        convert_argument(as_datum, env, want, at) for at, want in enumerate(wanted, 1) if not isinstance(want, Func)
+    ]
+    try:
+        if len(data) == 1 and not funcs:
+            return _contains_one(env, stream, data[0])
+        if len(funcs) == 1 and not data:
+            return _contains_match(env, stream, funcs[0])
+        for rows in stream.chunks(env):
+            for row in yielding_rows(env, rows):
+                _drop_first(data, [order.equal(want, row) for want in data])
+                _drop_first(funcs, (as_bool(env, func.datum(row)) for func in funcs))
+                if not data and not funcs:
+                    return True
+        return False
+    finally:
+        stream.close()
+
+
+def _contains_one(env: Env, stream: Stream, wanted: Any) -> bool:
+    equal = order.equal
+    if wanted.__class__ is str:
+        return any(wanted in rows for rows in stream.chunks(env))
+    return any(equal(wanted, row) for rows in stream.chunks(env) for row in rows)
+
+
+def _contains_match(env: Env, stream: Stream, func: Func) -> bool:
+    stream.terminal_reads = fields_read(func)
+    try:
+        return any(
+            _holds_for_any(env, func, rows[at : at + ROWS_PER_YIELD])
+            for rows in stream.chunks(env)
+            for at in range(0, len(rows), ROWS_PER_YIELD)
+        )
+    except ReqlError as error:
+        stream.restore_full_row(error)
+        raise
+
+
+def _holds_for_any(env: Env, func: Func, rows: Rows) -> bool:
+    code = func.row_code(len(rows))
+    if code is not None:
+        try:
+            return bool(func.run_code(code, code.keep, rows, lambda row: as_bool(env, func.datum(row))))
+        except ReqlError:
+            pass  # retry in order: an error after the first match does not count
+    return any(as_bool(env, func.datum(row)) for row in yielding_rows(env, rows))
+
+
+def _drop_first(wanted: list[Any], holds: Iterable[bool]) -> None:
+    """Removes the first satisfied entry by moving the last into its slot, as RethinkDB does."""
+    for at, held in enumerate(holds):
+        if held:
+            wanted[at] = wanted[-1]
+            wanted.pop()
+            return
+
+
+# ---- offsets_of ------------------------------------------------------------------------------------------------
+
+
+class OffsetStream(Stream):
+    """The positions of the rows for which a condition holds."""
+
+    __slots__ = ("_holds", "_passed", "inner")
+
+    def __init__(self, inner: Stream, holds: Any, path: Path) -> None:
+        super().__init__(inner.is_array, inner.is_infinite, inner.path if inner.path is not None else path)
+        self.inner = inner
+        self._holds = holds
+        self._passed = 0
+        self.ordered = True
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        rows = self.inner.chunk(env)
+        if rows is None:
+            return None
+        passed = self._passed
+        self._passed += len(rows)
+        holds = self._holds
+        return [at for at, row in enumerate(rows, passed) if holds(row)]
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@term(Term.OFFSETS_OF, "offsets_of", "2", needs_path=True, traits=PROPAGATES_ROWS, lifts=ALL)
+def offsets_of(env: Env, value: Any, wanted: Any, *, path: Path) -> Any:
+    if isinstance(wanted, Func):
+        holds: Any = Predicate(wanted).holds
+    else:
+        datum = convert_argument(as_datum, env, wanted, 1)
+
+        def holds(row: Any) -> bool:
+            return order.equal(row, datum)
+
+    return materialize_if_array(env, OffsetStream(ungrouped_stream(env, value), holds, path))

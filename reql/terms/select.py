@@ -1,0 +1,282 @@
+"""Terms that select stored data: db, table, get, get_all and between (terms/db_table.cc, seq.cc)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.call_runners import call_runner
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.layouts import check_name
+from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.reql.registry import (
+    NEVER,
+    TERMS,
+    Converter,
+    TermSpec,
+    fail,
+    fail_non_existence,
+    special,
+    term,
+    unevaluated,
+)
+from rewinddb.reql.stored_tables import StoredTable, has_constant_name
+from rewinddb.reql.traits import (
+    ALL,
+    BY_INDEX,
+    ENDS_WITH_NAME,
+    FINDS_ROWS,
+    INLINABLE,
+    NONE,
+    PASSES_CHANGES,
+    RETURNS_OBJECT,
+    RETURNS_ROWS,
+)
+from rewinddb.reql.values import (
+    Db,
+    Selection,
+    SingleSelection,
+    Table,
+    TableSlice,
+    as_datum,
+    as_db,
+    as_slice,
+    as_string,
+    as_table,
+    describe_short,
+)
+
+
+@term(Term.DB, "db", "1", takes=(as_string,), determinism=NEVER, traits=RETURNS_ROWS | ENDS_WITH_NAME, lifts=NONE)
+def db(env: Env, name: str) -> Db:
+    check_name(name, "Database", 0)
+    return find_db(env, name)
+
+
+def find_db(env: Env, name: str) -> Db:
+    """The database of that name; raises `Database ... does not exist.`"""
+    if name == SYSTEM_DB:
+        return Db(name, SYSTEM_DB_UUID)
+    database = env.data.catalog.databases.get(name)
+    if database is None:
+        raise ReqlOpFailedError(f"Database `{name}` does not exist.")
+    return Db(name, database.uuid)
+
+
+def default_db(env: Env, optargs: dict[str, Any]) -> Db:
+    """Returns the query's default database. If it is missing, only terms that use it fail."""
+    return convert_at_path(as_db, env, optargs["db"](), ()) if "db" in optargs else find_db(env, "test")
+
+
+READ_MODES: Final = ("majority", "single", "outdated")
+
+
+def table(env: Env, *arguments: Any, path: Path = (), **optargs: Any) -> Table:
+    """`r.table(name)` in the query's default database, or `db.table(name)`."""
+    if "use_outdated" in optargs:
+        fail("The `use_outdated` optarg is no longer supported.  Use the `read_mode` optarg instead.")
+    read_mode = optargs.get("read_mode", "single")
+    if read_mode not in READ_MODES and read_mode != "_debug_direct":
+        fail(f'Read mode `{read_mode}` unrecognized (options are "majority", "single", and "outdated").')
+    identifier_format = optargs.get("identifier_format", "name")
+    if identifier_format not in ("name", "uuid"):
+        fail(f'Identifier format `{identifier_format}` unrecognized (options are "name" and "uuid").')
+    if len(arguments) == 1:
+        database = default_db(env, optargs)
+        name = check_name(convert_argument(as_string, env, arguments[0], 0), "Table", 0)
+    else:
+        database = convert_argument(as_db, env, arguments[0], 0)
+        name = check_name(convert_argument(as_string, env, arguments[1], 1), "Table", 1)
+    if read_mode == "majority" or env.read_mode == "single":
+        env.read_mode = read_mode
+    found = find_table(env, database, name, identifier_format)
+    found.path = path
+    return found
+
+
+_TABLE: Final = TermSpec(
+    Term.TABLE,
+    "table",
+    1,
+    2,
+    optargs={"db": unevaluated, "read_mode": as_string, "use_outdated": None, "identifier_format": as_string},
+    determinism=NEVER,
+    needs_path=True,
+    body=table,
+)
+
+
+@special(
+    Term.TABLE,
+    "table",
+    "1..2",
+    optargs=_TABLE.optargs,
+    determinism=NEVER,
+    traits=RETURNS_ROWS | ENDS_WITH_NAME,
+    lifts=NONE,
+)
+def compile_table(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Compiles `table`. A constant name is resolved once per catalog revision."""
+    node = compiler.compile_call(_TABLE, raw, path)
+    if has_constant_name(node):
+        node.run = _cached_per_revision(node.run)
+    return node
+
+
+def _cached_per_revision(run: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    kept: tuple[Any, int, Any] = (None, 0, None)
+
+    def find(env: Env) -> Any:
+        nonlocal kept
+        catalog = env.data.catalog
+        if kept[0] is not catalog or kept[1] != catalog.revision:
+            kept = (catalog, catalog.revision, run(env))
+        return kept[2]
+
+    return find
+
+
+def find_table(env: Env, database: Db, name: str, identifier_format: str = "name") -> Table:
+    """The table of that name; raises `Table ... does not exist.`"""
+    if database.name == SYSTEM_DB and database.uuid == SYSTEM_DB_UUID:
+        source = env.world.system.source(env, name, identifier_format)
+        if source is not None:
+            return Table(database, name, source)
+    else:
+        stored = env.data.catalog.databases_by_uuid.get(database.uuid)
+        found = None if stored is None else stored.tables.get(name)
+        if found is not None:
+            return Table(database, name, StoredTable(found, database.name, env.world.traffic(found.table_id)))
+    raise ReqlOpFailedError(f"Table `{database.name}.{name}` does not exist.")
+
+
+_FROM_GET: Final = ("get",)
+
+
+@term(Term.GET, "get", "2", takes=(as_table, as_datum), traits=RETURNS_OBJECT | INLINABLE | FINDS_ROWS, lifts=range(2))
+def get(env: Env, table: Table, key: Any) -> SingleSelection:
+    try:
+        return SingleSelection(table, key, table.source.get(env, key), _FROM_GET)
+    except ReqlError as error:
+        return _failing_selection(table, key, error)
+
+
+def make_get_lazy(node: Node) -> None:
+    """Makes a compiled `get` lazy, for use as a write target: the write reads the row itself."""
+    has_args = any(argument.term == Term.ARGS for argument in node.arguments)
+    node.run = call_runner(_LAZY_GET, node.arguments, node.optargs, node.path, has_args)
+
+
+def _lazy_get(env: Env, table: Table, key: Any) -> SingleSelection:
+    source = table.source
+    if source.__class__ is not StoredTable:
+        return get(env, table, key)  # type: ignore[no-any-return]
+    try:
+        stored_key = primary_key_bytes(key)
+    except ReqlError as error:
+        return _failing_selection(table, key, error)
+    source.traffic.read += 1
+    selection = SingleSelection(table, key, None, _FROM_GET, lambda: source.get(env, key))
+    selection.stored_key = stored_key
+    return selection
+
+
+_LAZY_GET: Final = replace(TERMS[Term.GET], body=_lazy_get)
+
+
+def _failing_selection(table: Table, key: Any, error: ReqlError) -> SingleSelection:
+    """Returns a selection that raises the error only when it is read. A write reports its own error."""
+
+    def refuse() -> bytes:
+        raise error
+
+    return SingleSelection(table, key, None, _FROM_GET, refuse)
+
+
+@term(
+    Term.GET_ALL,
+    "get_all",
+    "1..*",
+    takes=(as_table, as_datum),
+    optargs={"index": as_string},
+    traits=RETURNS_ROWS | PASSES_CHANGES | INLINABLE | FINDS_ROWS | BY_INDEX,
+    lifts=ALL,
+)
+def get_all(env: Env, table: Table, *keys: Any, index: str | None = None) -> Selection:
+    for at, key in enumerate(keys, 1):
+        if d.is_ptype(key, "GEOMETRY"):
+            fail("Cannot use a geospatial index with `get_all`. Use `get_intersecting` instead.", at)
+        if key is None:
+            fail_non_existence("Keys cannot be NULL.", at)
+    return Selection(table, table.source.get_all(env, table, list(keys), index))
+
+
+def open_bound(optargs: dict[str, Any], name: str, default: bool) -> bool:
+    """Whether a bound is open, from the optarg's value, which `BOUNDS` has checked (bounded_op_term_t)."""
+    return bool(optargs.get(name, "open" if default else "closed") == "open")
+
+
+def _bound_kind(name: str) -> Converter:
+    def as_bound(env: Env, value: Any) -> str:
+        text = as_string(env, value)
+        if text not in ("open", "closed"):
+            fail(f"Expected `open` or `closed` for optarg `{name}` (got `{describe_short(text)}`).", THE_TERM)
+        return text
+
+    return as_bound
+
+
+BOUNDS: Final = {name: _bound_kind(name) for name in ("left_bound", "right_bound")}
+
+
+def _between(env: Env, part: TableSlice, low: Any, high: Any, optargs: dict[str, Any]) -> TableSlice:
+    left_open = open_bound(optargs, "left_bound", False)
+    right_open = open_bound(optargs, "right_bound", True)
+    index = optargs.get("index")
+    if index is None:
+        index = part.index if part.index is not None else part.table.source.primary_key
+    if part.bounded:
+        raise ReqlQueryLogicError("Cannot perform multiple BETWEENs on the same table.", part.table.path)
+    if part.index is not None and part.index != index:
+        raise ReqlQueryLogicError(
+            f"Cannot call BETWEEN on index `{index}` after ordering on index `{part.index}`.", part.table.path
+        )
+    return TableSlice(part.table, index, low, high, left_open, right_open, part.sorting)
+
+
+@term(
+    Term.BETWEEN,
+    "between",
+    "3",
+    takes=(as_slice, as_datum, as_datum),
+    optargs={"index": as_string, **BOUNDS},
+    traits=RETURNS_ROWS | PASSES_CHANGES | INLINABLE | FINDS_ROWS | BY_INDEX,
+    lifts=range(3),
+)
+def between(env: Env, part: TableSlice, low: Any, high: Any, **optargs: Any) -> TableSlice:
+    for at, bound in ((1, low), (2, high)):
+        if bound is None:
+            fail(
+                "Cannot use `null` in BETWEEN, use `r.minval` or `r.maxval` to denote unboundedness.",
+                at,
+            )
+    return _between(env, part, low, high, optargs)
+
+
+@term(
+    Term.BETWEEN_DEPRECATED,
+    "between",
+    "3",
+    takes=(as_slice, as_datum, as_datum),
+    optargs={"index": as_string, **BOUNDS},
+)
+def between_deprecated(env: Env, part: TableSlice, low: Any, high: Any, **optargs: Any) -> TableSlice:
+    """As `between`, with null for no bound."""
+    return _between(env, part, d.MINVAL if low is None else low, d.MAXVAL if high is None else high, optargs)

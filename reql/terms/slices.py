@@ -1,0 +1,194 @@
+"""Positional terms: nth, slice, limit and skip (terms/arr.cc, rewrites.cc; datum_stream/slice).
+
+Skipped rows of a stored table are never decoded.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import Path
+from rewinddb.reql.chunk_size import ChunkSize
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, convert_at_path
+from rewinddb.reql.positional_access import as_small_integer, nth, slice_datum
+from rewinddb.reql.registry import TermSpec, fail, special, term
+from rewinddb.reql.row_sources import (
+    Rows,
+    Stream,
+    as_rows,
+    is_sequence,
+    over_groups,
+    preserve_selection,
+    ungrouped_stream,
+)
+from rewinddb.reql.terms.ordering import OrderBy
+from rewinddb.reql.terms.select import BOUNDS, open_bound
+from rewinddb.reql.traits import ALL, INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
+from rewinddb.reql.values import Grouped, SingleSelection, Value, as_integer
+
+
+class SliceStream(Stream):
+    """The rows [left, right) of another stream; to its end if `right` is None."""
+
+    __slots__ = ("_passed", "_texts_of", "inner", "left", "right")
+
+    def __init__(self, inner: Stream, left: int, right: int | None) -> None:
+        super().__init__(inner.is_array, inner.is_infinite and right is None, inner.path)
+        self.inner = inner
+        self.left = left
+        self.right = right
+        self.ordered = inner.ordered
+        self._passed = 0
+        self._texts_of = inner  # the stream that determines `has_texts`
+        if isinstance(inner, SliceStream) and not inner.operations:
+            self._texts_of = inner._texts_of
+        if right is not None and not inner.operations:
+            inner.expect(right)
+
+    def expect(self, rows: int) -> None:
+        last = self.left + rows
+        if not self.inner.operations and (self.right is None or last < self.right):  # otherwise already hinted
+            self.inner.expect(last)
+
+    def set_chunk_size(self, portion: ChunkSize) -> None:
+        super().set_chunk_size(portion)
+        self.inner.set_chunk_size(portion)
+
+    @property
+    def has_texts(self) -> bool:  # type: ignore[override]
+        """Whether rows are available as stored text."""
+        return self._texts_of.keeps_texts()
+
+    def source_chunk(self, env: Env) -> Rows | None:
+        if self.has_texts:
+            texts = self.source_texts(env)
+            return None if texts is None else list(map(d.loads, texts))
+        return None if self._is_done() else self._within(self.inner.chunk(env))
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        return None if self._is_done() else self._within(self.inner.texts(env))
+
+    def _is_done(self) -> bool:
+        right = self.right
+        return right is not None and (self.left >= right or self._passed >= right)
+
+    def is_over(self) -> bool:
+        return (self._is_done() or self.inner.is_over()) and not self._expanding
+
+    def is_exhausted(self) -> bool:
+        return self.right is not None and self.left >= self.right
+
+    def _within(self, rows: list[Any] | None) -> list[Any] | None:
+        """Those of the next rows that are in the slice."""
+        if rows is None:
+            return None
+        begin = self.left - self._passed
+        end = len(rows) if self.right is None else self.right - self._passed
+        self._passed += len(rows)
+        if begin <= 0 and end >= len(rows):
+            return rows
+        return rows[max(begin, 0) : max(end, 0)]
+
+    def notes(self) -> list[int]:
+        return self.inner.notes()
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@term(Term.NTH, "nth", "2", grouped="stream", traits=INLINABLE | SIZE_OF_FIRST, lifts=ALL)
+def nth_(env: Env, value: Any, index: Any) -> Any:
+    return nth(env, value, index)
+
+
+def _slice_stream(env: Env, value: Any, left: int, right: int | None) -> Any:
+    stream = ungrouped_stream(env, value)
+    return preserve_selection(value, SliceStream(stream, left, right), env)
+
+
+@term(
+    Term.SLICE,
+    "slice",
+    "2..3",
+    takes=(None, as_integer),
+    optargs=BOUNDS,
+    traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST,
+    lifts=ALL,
+)
+def slice_(env: Env, value: Any, left: int, right: int | None = None, **optargs: Any) -> Any:
+    """Part of an array, string, binary or stream. Negative bounds count from the end."""
+    left_open = open_bound(optargs, "left_bound", False)
+    if right is None:
+        right, right_open = -1, False
+    else:
+        right_open = open_bound(optargs, "right_bound", True)
+    return _slice(env, value, left, left_open, right, right_open)
+
+
+def _slice(env: Env, value: Any, left: int, left_open: bool, right: int, right_open: bool) -> Any:
+    if value.__class__ is SingleSelection:
+        value = value.datum()
+    if not isinstance(value, Value):
+        return slice_datum(value, left, left_open, right, right_open)
+    if not is_sequence(value):
+        fail("Cannot slice non-sequences.", 0)
+    if left < 0:
+        fail("Cannot use a negative left index on a stream.")
+    if right < -1:
+        fail("Cannot use a right index < -1 on a stream.")
+    if right == -1:
+        if right_open:
+            fail("Cannot slice to an open right index of -1 on a stream.")
+        return _slice_stream(env, value, left + left_open, None)
+    return _slice_stream(env, value, left + left_open, right + (not right_open))
+
+
+@term(
+    Term.SKIP,
+    "skip",
+    "2",
+    takes=(None, as_integer),
+    optargs={"left_bound": None},
+    traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST,
+    lifts=range(2),
+)
+def skip(env: Env, value: Any, count: int, **optargs: Any) -> Any:
+    """All but the first `count`."""
+    return _slice(env, value, count, open_bound(optargs, "left_bound", False), -1, False)
+
+
+def limit(env: Env, value: Any, count: int) -> Any:
+    """The first `count`."""
+    stream = ungrouped_stream(env, value)
+    if count < 0:
+        fail(f"LIMIT takes a non-negative argument (got {count})")
+    return preserve_selection(value, SliceStream(stream, 0, count), env)
+
+
+_LIMIT: Final = TermSpec(Term.LIMIT, "limit", 2, 2, takes=(as_rows, as_small_integer), body=limit)
+
+
+@special(Term.LIMIT, "limit", "2", traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST, lifts=range(2))
+def compile_limit(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Compiles `limit`. Directly after an order_by, it makes that a top-N sort."""
+    node = compiler.compile_call(_LIMIT, raw, path)
+    if isinstance(node.arguments[0], OrderBy) and node.arguments[1].term == Term.DATUM:
+        node.run = _top_n_runner(node.arguments[0], node.arguments[1], path, node.run)
+    return node
+
+
+def _top_n_runner(order_by: OrderBy, number: Node, path: Path, run_plainly: Any) -> Any:
+    def run(env: Env) -> Any:
+        count = number.run(env)
+        if count.__class__ is not int or not 0 <= count < 2**31:
+            return run_plainly(env)  # raises the error
+        value = order_by.run_leading(env, count)
+        if value.__class__ is Grouped:
+            return over_groups(env, value, lambda held: limit(env, held, count))
+        return convert_at_path(lambda env, value: limit(env, value, count), env, value, path)
+
+    return run

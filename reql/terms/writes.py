@@ -1,0 +1,446 @@
+"""Write terms: insert, update, replace, delete and sync (terms/writes.cc, rewrites.cc, val.cc)."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import (
+    THE_TERM,
+    Path,
+    ReqlCompileError,
+    ReqlError,
+    ReqlOpFailedError,
+    ReqlQueryLogicError,
+    ReqlRuntimeError,
+)
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node, convert_at_path, convert_value, producer_path
+from rewinddb.reql.permissions import require_config, require_table
+from rewinddb.reql.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, special, term
+from rewinddb.reql.row_sources import (
+    MAX_CHUNK,
+    DrainingArrayStream,
+    as_selection,
+    grouped_value,
+    over_groups,
+    ungrouped_stream,
+)
+from rewinddb.reql.row_writer import NO_CHANGES, RowWriter, WriteStats, check_new_row
+from rewinddb.reql.single_row_write import change_runner, insert_runner
+from rewinddb.reql.terms.control import spread_args
+from rewinddb.reql.terms.select import make_get_lazy
+from rewinddb.reql.terms.write_options import INSERT_OPTARGS, WRITE_OPTARGS
+from rewinddb.reql.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
+from rewinddb.reql.values import (
+    DATUM_TYPES,
+    Func,
+    Grouped,
+    NativeFunc,
+    SingleSelection,
+    Table,
+    as_bool,
+    as_func_or_constant,
+    as_table,
+)
+from rewinddb.reql.write_isolation import WriteIsolation, cannot_see_own_writes
+
+
+def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
+    """Inserts a document or a sequence of documents, generating missing primary keys."""
+    _check_hook_use(env, table, optargs)
+    stats = WriteStats(optargs.get("return_changes", NO_CHANGES), env.array_limit)
+    conflict = optargs.get("conflict", "error")
+    ignore_hook = optargs.get("ignore_write_hook", False)
+    insertion = _Insertion(env, table, conflict, optargs.get("durability"), stats, ignore_hook)
+    document = what.datum() if what.__class__ is SingleSelection else what
+    if document.__class__ is dict and not d.is_ptype(document, d.BINARY):
+        insertion.add(document)
+    else:
+        stream = DrainingArrayStream(what) if _is_disposable(env, what) else ungrouped_stream(env, what, 1)
+        with WriteIsolation(env) as before:
+            for rows in before.chunks(stream):
+                insertion.add_all(rows)
+                insertion.flush()
+    return insertion.finish()
+
+
+def _is_disposable(env: Env, what: Any) -> bool:
+    """Whether `what` is a large array literal that the query does not use after this insert.
+
+    Each document can then be freed once it is written. Otherwise 60,000 documents of 1 KB would be in memory three
+    times: as query text, parsed and serialized. The evaluator caches the literals of short queries only.
+    """
+    is_large = what.__class__ is list and len(what) > MAX_CHUNK
+    return is_large and env.may_defer_response and any(literal is what for literal in env.params)
+
+
+_INSERT: Final = TermSpec(
+    Term.INSERT,
+    "insert",
+    2,
+    2,
+    takes=(as_table, None),
+    optargs=INSERT_OPTARGS,
+    optargs_after=1,
+    determinism=NEVER,
+    body=insert,
+)
+
+
+@special(Term.INSERT, "insert", "2", optargs=_INSERT.optargs, determinism=NEVER, traits=WRITES_ROWS, lifts=range(2))
+def compile_insert(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """Compiles `insert`, with the fast path for a single document."""
+    node = compiler.compile_call(_INSERT, raw, path)
+    node.run = insert_runner(node)
+    return node
+
+
+def _check_hook_use(env: Env, table: Table, optargs: dict[str, Any]) -> None:
+    """Bypassing a table's write hook requires config permission."""
+    if optargs.get("ignore_write_hook", False):
+        require_config(env, table.db.uuid, table.source.uuid)
+
+
+MIN_PREFETCH_ROWS: Final = 4  # fewer rows are looked up individually
+
+
+class _Insertion:
+    """The state of one insert: generates keys, resolves conflicts and keeps statistics."""
+
+    def __init__(
+        self, env: Env, table: Table, conflict: Any, durability: str | None, stats: WriteStats, ignore_hook: bool
+    ) -> None:
+        self._env = env
+        self._primary_key = table.source.primary_key
+        self._conflict = conflict
+        self._stats = stats
+        self._writer = writer = writer_for(env, table, durability, stats, not ignore_hook)
+        self._may_insert_new = writer.__class__ is RowWriter and writer.may_insert_new
+        self._generated: list[str] = []
+        self._keys_skipped = 0
+
+    def add_all(self, rows: list[Any]) -> None:
+        """Like `add` for each row, but prefetches their keys in one read."""
+        writer = self._writer
+        if len(rows) < MIN_PREFETCH_ROWS or not self._may_insert_new:
+            for row in rows:
+                self.add(row)
+            return
+        keys = list(map(self._plain_key, rows))
+        writer.read_ahead([key for key in keys if key is not None])
+        for key, row in zip(keys, rows, strict=True):
+            if key is None or not writer.insert_new(key, row):
+                self.add(row)
+            elif writer.is_full:
+                writer.flush()
+
+    def _plain_key(self, row: Any) -> bytes | None:
+        """Returns the encoded key of a plain row with a valid key, else None."""
+        if row.__class__ is not dict or d.PTYPE_KEY in row or self._primary_key not in row:
+            return None
+        try:
+            return primary_key_bytes(row[self._primary_key])
+        except ReqlRuntimeError:
+            return None
+
+    def add(self, row: Any) -> None:
+        primary_key = self._primary_key
+        is_key_generated = row.__class__ is dict and "$reql_type$" not in row and primary_key not in row
+        if is_key_generated:
+            row = {**row, primary_key: self._make_key()}
+        if self._may_insert_new:
+            key = self._plain_key(row)
+            if key is not None and self._writer.insert_new(key, row):
+                if self._writer.is_full:
+                    self._writer.flush()
+                return
+        try:
+            d.expect(row, "OBJECT")
+            if primary_key not in row:
+                raise ReqlQueryLogicError(
+                    f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(row)}"
+                )
+            key = primary_key_bytes(row[primary_key])
+        except ReqlRuntimeError as error:
+            self._stats.was_used = True
+            self._stats.add_validation_error(error.message)
+            if self._stats.return_changes:
+                self._stats.add_change({"old_val": None, "new_val": None, "error": error.message})
+            return
+        self._writer.write(key, lambda old: self._resolve(old, row), row, is_key_generated)
+        if self._writer.is_full:
+            self._writer.flush()
+
+    def flush(self) -> None:
+        """Commits the rows added so far. Must be called before the fiber yields."""
+        self._writer.flush()
+
+    def _make_key(self) -> str:
+        key: str = self._env.world.new_uuid()
+        if len(self._generated) < self._env.array_limit:
+            self._generated.append(key)
+        else:
+            self._keys_skipped += 1
+        return key
+
+    def _resolve(self, old: Any, row: Any) -> Any:
+        if old is None or self._conflict == "replace":
+            return row
+        if self._conflict == "update":
+            return d.merge(old, row)
+        if isinstance(self._conflict, Func):
+            return self._conflict.datum(self._primary_key, old, row)
+        raise ReqlOpFailedError(
+            f"Duplicate primary key `{self._primary_key}`:\n{d.print_datum(old)}\n{d.print_datum(row)}"
+        )
+
+    def finish(self) -> dict[str, Any]:
+        self._writer.flush(is_last=True)
+        if self._keys_skipped:
+            self._stats.warnings.append(
+                f"Too many generated keys ({self._keys_skipped + len(self._generated)}), "
+                f"array truncated to {len(self._generated)}."
+            )
+        out = self._stats.result()
+        if self._generated:
+            out["generated_keys"] = self._generated
+        return out
+
+
+def writer_for(env: Env, table: Table, durability: str | None, stats: WriteStats, use_hook: bool = True) -> Any:
+    """Returns the writer for a table. System tables provide their own."""
+    make = getattr(table.source, "writer", None)
+    if make is not None:
+        return make(env, stats)
+    return RowWriter(env, table, durability, stats, use_hook)
+
+
+_CHANGE_OPTARGS = {"non_atomic": as_bool, **WRITE_OPTARGS}
+_NO_OPTARGS: Final[dict[str, Any]] = {}
+
+
+def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0) -> None:
+    """Declares update, replace or delete, which differ only in the rule that maps an old row to a new one."""
+    has_function = args == "2"
+
+    lifts = range(2 if has_function else 1)
+
+    @special(id, name, args, optargs=_CHANGE_OPTARGS, determinism=NEVER, traits=WRITES_ROWS | traits, lifts=lifts)
+    def compile(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+        spec = TERMS[id]
+        arguments, raw_optargs = compiler.split(raw, path)
+        given_nodes = [
+            compiler.child(argument, (*path, at), id, at == 0, literal_ok=id is Term.UPDATE if at else None)
+            for at, argument in enumerate(arguments)
+        ]
+        has_args = any(node.term == Term.ARGS for node in given_nodes)
+        if not (has_args and id is Term.REPLACE) and not spec.takes_count(len(given_nodes)):
+            raise ReqlCompileError(f"Expected {spec.arity()} but found {len(given_nodes)}.", path)
+        optargs = compiler.compile_optargs(spec, raw_optargs, path)
+        if given_nodes[0].term == Term.GET:
+            make_get_lazy(given_nodes[0])
+
+        def run(env: Env) -> Any:
+            nodes = spread_args(env, given_nodes, path, id) if has_args else given_nodes
+            target = nodes[0].run(env)
+            given = _evaluate_optargs(env, spec, optargs, path) if optargs else _NO_OPTARGS
+            rule: Any = None
+            determinism = 0
+            if has_function:
+                if not given.get("non_atomic", False) and nodes[1].determinism & ~CONSTANT_NOW:
+                    raise ReqlQueryLogicError(
+                        "Could not prove argument deterministic.  Maybe you want to use the non_atomic flag?", path
+                    )
+                rule = _rule_of(env, nodes[1], make_rule, id)
+                if id is Term.UPDATE or nodes[1].term == Term.FUNC:  # otherwise it was evaluated once for all rows
+                    determinism = nodes[1].determinism
+            else:
+                rule = make_rule(None)
+            try:
+                if target.__class__ is not SingleSelection and target.__class__ not in DATUM_TYPES:
+                    grouped = grouped_value(env, target)
+                    if grouped is not None:
+                        return _change_groups(env, grouped, rule, determinism, given)
+                return _change(env, target, rule, determinism, given)
+            except ReqlError as error:
+                if error.path is None:
+                    error.path = _error_path(env, error, nodes, optargs, path)
+                raise
+
+        node = Node(run, id, path, raw, NEVER, arguments=given_nodes, optargs=optargs)
+        if has_args:
+            return node
+        if has_function:
+            node.run = change_runner(node, lambda env: _rule_of(env, given_nodes[1], make_rule, id))
+        else:
+            node.run = change_runner(node, make_rule)
+        return node
+
+
+def _change_groups(env: Env, grouped: Grouped, rule: Any, determinism: int, given: dict[str, Any]) -> Grouped:
+    try:
+        return over_groups(env, grouped, lambda held: _change(env, held, rule, determinism, given))
+    except ReqlError as error:
+        if error.at == 0:
+            error.at = THE_TERM  # the term that received the groups
+        raise
+
+
+def _error_path(env: Env, error: ReqlError, nodes: list[Node], optargs: dict[str, Node], path: Path) -> Path:
+    if isinstance(error.at, int) and error.at != THE_TERM:
+        node = nodes[error.at]
+        # For an array coerced from a sequence, blame the sequence.
+        return node.arguments[0].path if node.term == Term.COERCE_TO else producer_path(env, node)
+    return optargs[error.at].path if error.at in optargs else path
+
+
+def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
+    """Returns the old-to-new row function for the argument of update or replace."""
+    if node.term == Term.DATUM:
+        value = node.run(env)
+        if value.__class__ is dict:  # the common case needs no function wrapper
+            return partial(_updated, value) if id is Term.UPDATE else lambda old: value
+    return make_rule(_change_function(env, node, lazily=id is Term.UPDATE))
+
+
+def _updated(change: Any, old: Any) -> Any:
+    if old is None:
+        return None
+    d.check_mergeable(change)
+    return d.merge(old, change)
+
+
+def _change_function(env: Env, node: Node, lazily: bool) -> Func:
+    """Converts the argument of update or replace to a function. An update's expression is evaluated per row."""
+    if lazily and node.term not in (Term.FUNC, Term.DATUM):
+        return NativeFunc(env, lambda old: _evaluated(env, node, old), 1, determinism=node.determinism)
+    return convert_at_path(as_func_or_constant, env, node.run(env), node.path)  # type: ignore[no-any-return]
+
+
+def _evaluated(env: Env, node: Node, old: Any) -> Any:
+    return convert_at_path(as_func_or_constant, env, node.run(env), node.path).datum(old)
+
+
+def _evaluate_optargs(env: Env, spec: TermSpec, optargs: dict[str, Node], path: Path) -> dict[str, Any]:
+    """Evaluates the optargs in declaration order."""
+    out = {}
+    for name, kind in spec.optargs.items():
+        node = optargs.get(name)
+        if node is not None:
+            value = node.run(env)
+            out[name] = value if kind is None else convert_value(kind, env, value, node, path)
+    return out
+
+
+def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[str, Any]) -> dict[str, Any]:
+    return_changes, durability, use_hook = NO_CHANGES, None, True
+    if optargs:
+        return_changes = optargs.get("return_changes", NO_CHANGES)
+        durability = optargs.get("durability")
+        use_hook = not optargs.get("ignore_write_hook", False)
+    stats = WriteStats(return_changes, env.array_limit)
+    if target.__class__ is SingleSelection:
+        if optargs:
+            _check_hook_use(env, target.table, optargs)
+        writer = writer_for(env, target.table, durability, stats, use_hook)
+        writer.require_permission()
+        primary_key = target.table.source.primary_key
+        key = target.stored_key or primary_key_bytes(target.key)
+        if determinism & ~CONSTANT_NOW:
+            _change_rows(writer, primary_key, [(key, target.datum())], rule, determinism, stats, is_last=True)
+        else:
+            writer.write(key, rule)
+            writer.flush(is_last=True)
+        return stats.result()
+    try:
+        selection = as_selection(env, target)
+    except ReqlError as error:
+        if error.at != THE_TERM:
+            error.at = 0
+        raise
+    _check_hook_use(env, selection.table, optargs)
+    writer = writer_for(env, selection.table, durability, stats, use_hook)
+    primary_key = selection.table.source.primary_key
+    stays = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
+    with WriteIsolation(env) as before:
+        for rows in before.chunks(selection.stream, stays):
+            keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
+            _change_rows(writer, primary_key, keyed, rule, determinism, stats)
+    return stats.result()
+
+
+def _change_rows(
+    writer: Any,
+    primary_key: str,
+    rows: list[tuple[bytes, Any]],
+    rule: Any,
+    determinism: int,
+    stats: WriteStats,
+    is_last: bool = False,
+) -> None:
+    """Applies the rule to the rows and commits (table_t::batched_replace).
+
+    A nondeterministic rule is evaluated in advance on the rows as read, and its results are inserted; it cannot delete.
+    """
+    if determinism & ~CONSTANT_NOW:
+        decided = []
+        for key, row in rows:
+            try:
+                new = rule(row)
+                check_new_row(primary_key, key, row, new)
+                decided.append((key, new))
+            except ReqlRuntimeError as error:
+                stats.was_used = True
+                stats.add_error(error.message)
+        for key, new in decided:
+            writer.write(key, lambda old, new=new: new, new)
+            if writer.is_full:
+                writer.flush()
+    else:
+        for key, _ in rows:
+            writer.write(key, rule)
+            if writer.is_full:
+                writer.flush()
+    writer.flush(is_last)
+
+
+def _replace_rule(function: Func) -> Any:
+    return function.datum
+
+
+def _update_rule(function: Func) -> Any:
+    def update(old: Any) -> Any:
+        if old is None:
+            return None
+        change = function.datum(old)
+        if change is None:
+            return old
+        d.check_mergeable(change)
+        return d.merge(old, change)
+
+    return update
+
+
+def _delete_rule(function: None) -> Any:
+    return lambda old: None
+
+
+_change_term(Term.REPLACE, "replace", "2", _replace_rule)
+_change_term(Term.UPDATE, "update", "2", _update_rule, PICKS_FIELDS)
+_change_term(Term.DELETE, "delete", "1", _delete_rule)
+
+
+@term(Term.SYNC, "sync", "1", takes=(as_table,), determinism=NEVER, traits=ADMINISTERS)
+def sync(env: Env, table: Table) -> dict[str, int]:
+    """Returns when all acknowledged writes to the table are on disk."""
+    require_table(env, "write", table)
+    stored = getattr(table.source, "table", None)
+    if stored is None:
+        raise ReqlOpFailedError("Artificial tables don't support `sync()`.")
+    env.data.sync(stored.table_id)
+    return {"synced": 1}

@@ -1,0 +1,508 @@
+"""This server's role in the cluster: tracks members, exchanges status and reconciles the Raft configuration.
+
+The leader makes all decisions, from the replicated documents and the members' reports. Followers only report their own
+status. A single server runs the same code as a cluster of one.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+import orjson
+from twisted.internet.defer import Deferred
+from twisted.internet.task import LoopingCall
+
+from rewinddb.consensus.messages import ConfChange, ConfState
+from rewinddb.consensus.node import Node
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import NotLeader, RewindError
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
+from rewinddb.reql.responses import ATOM, QueryContext, Response
+from rewinddb.server.cluster.health import member_health, member_metrics
+from rewinddb.server.cluster.leadership_transfer import LeadershipTransfer
+from rewinddb.server.cluster.member_queries import update_member
+from rewinddb.server.cluster.member_status import (
+    CONTROL_PREFIX,
+    KIND_BYTES,
+    REMOVAL_NOTICE,
+    STATUS,
+    MemberStatus,
+    MemberStatuses,
+    encode_status,
+)
+from rewinddb.server.cluster.members import (
+    FEATURES,
+    LEARNER,
+    MEMBERS,
+    FollowerProgress,
+    LocalMember,
+    Member,
+    choose_successor,
+    delete_foreign_members,
+    must_step_down,
+    next_conf_changes,
+    read_members,
+    role_of,
+    split_address,
+)
+from rewinddb.server.cluster.ports import Links
+from rewinddb.server.data.replica import Replica
+from rewinddb.server.host.loop_lag import LoopLag
+from rewinddb.server.host.loop_timers import LoopTimers
+from rewinddb.server.host.periodic_tasks import PeriodicTasks
+
+log = logging.getLogger("rewinddb.server")
+
+TICK_INTERVAL_S: Final = 1.0
+SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
+POLL_INTERVAL_S: Final = 0.02
+OLD_LEADER_TIMEOUT_S: Final = (
+    2.0  # after a leader change, queries forwarded to a silent old leader fail after this time
+)
+STEP_DOWN_INTERVAL_S: Final = 5.0
+REMOVED_LINK_GRACE_S: Final = 1.0  # keeps the link to a removed member open so that it learns of its removal
+
+REMOVED_ERROR: Final = RewindError(
+    "This server was removed from its cluster.",
+    "It can come back only as a new member: with an empty data folder and an invitation.",
+)
+
+
+class Cluster:
+    """This server as a member. `about()` returns its details for system tables, `free_bytes()` the WAL disk's space."""
+
+    def __init__(
+        self,
+        me: LocalMember,
+        node: Node,
+        replica: Replica,
+        catalog: Catalog,
+        links: Links,
+        forwarder: Forwarder,
+        fibers: FiberPool,
+        reactor: Any,
+        timers: LoopTimers,
+        about: Callable[[], dict[str, Any]],
+        free_bytes: Callable[[], int],
+        low_bytes: int,
+        indexes_waiting: Callable[[], int],
+        propose: Callable[[list[Effect]], Deferred[None]],
+        on_removed: Callable[[RewindError], None],
+        longest_sync_ms: Callable[[], float] = lambda: 0.0,
+    ) -> None:
+        self.me = me
+        self.cluster_id = me.cluster_id
+        self.member_id = me.member_id
+        self.stalls = LoopLag(timers)
+        self._longest_sync_ms = longest_sync_ms
+        self._node = node
+        self._catalog = catalog
+        self._links = links
+        self._forwarder = forwarder
+        self.fibers = fibers
+        self._reactor = reactor
+        self._about = about
+        self._free_bytes = free_bytes
+        self._low_bytes = low_bytes
+        self._indexes_waiting = indexes_waiting
+        self._propose = propose
+        self._on_removed = on_removed
+        self._leadership_transfer = LeadershipTransfer(node, replica, reactor)
+        self._member_statuses = MemberStatuses(reactor.seconds, self.now_ms)
+        self._handlers: dict[bytes, Callable[[int, bytes], None]] = {}
+        self.every_second: Final = PeriodicTasks(
+            self._send_status, self._update_own_document, self._check_leadership, self._check_disk, self.reconcile
+        )
+        self._every_second_call = LoopingCall(self.every_second)
+        self._every_second_call.clock = reactor
+        self._members: dict[int, Member] = {}
+        self._members_revision = -1  # catalog revision of the cached members
+        self._addresses: dict[int, str] = {}  # the addresses that members reported
+        self._previous_leader: int | None = None
+        self._pending_change = 0  # the log index of the last change proposed here
+        self._stepped_down_s = float("-inf")
+        self._is_updating_document = self._reported_disk = self._reported_leaderless = False
+
+    # -- state
+
+    @property
+    def members(self) -> dict[int, Member]:
+        """All member documents, as applied on this server."""
+        if self._members_revision != self._catalog.revision:
+            self._members = read_members(self._catalog, self.cluster_id)
+            self._members_revision = self._catalog.revision
+        return self._members
+
+    @property
+    def name(self) -> str:
+        """This server's name in the cluster."""
+        return self.members[self.member_id].name if self.member_id in self.members else self.me.name
+
+    @property
+    def conf(self) -> ConfState:
+        """The Raft configuration, as applied on this server."""
+        return self._node.core.tracker.membership.conf_state()
+
+    @property
+    def leader_id(self) -> int | None:
+        return self._node.leader_id
+
+    @property
+    def is_sole_voter(self) -> bool:
+        """Whether this server is the only voter."""
+        conf = self.conf
+        return conf.voters == (self.member_id,) and not conf.voters_outgoing
+
+    def now_ms(self) -> int:
+        """Returns the wall clock time."""
+        return time.time_ns() // 1_000_000
+
+    def active(self) -> list[int]:
+        """Returns the responsive members, this one first. Meaningful only on the leader."""
+        return [self.member_id, *(member for member, reach in self._follower_progress().items() if reach.is_active)]
+
+    def _follower_progress(self) -> dict[int, FollowerProgress]:
+        core = self._node.core
+        if not core.is_leader:
+            return {}
+        progress = core.tracker.progress
+        return {member: FollowerProgress(progress[member].match, self._is_active(member)) for member in core.others}
+
+    def _is_active(self, member: int) -> bool:
+        """Whether a member responds. Raft's own flag is also set for a member that was just added."""
+        progress = self._node.core.tracker.progress[member]
+        return progress.match > 0 and self.status_of(member) is not None
+
+    def admit(self, member_id: int, server_id: str) -> str:
+        """Returns the reason for refusing a server's link, or "" (the `Admit` port of consensus/link_protocol)."""
+        member = self.members.get(member_id)
+        if member is None:
+            return ""  # it may have joined after the applied index; it must know the secret anyway
+        if self._has_left(member):
+            return (
+                f"Member {member_id} was removed from the cluster. It can come back only as a new member: with an "
+                "empty data folder and an invitation."
+            )
+        if member.server_id != server_id:
+            return (
+                f"Member {member_id} is another server. A server that lost its disk can come back only as a new "
+                "member: with an empty data folder and an invitation."
+            )
+        return ""
+
+    def _has_left(self, member: Member) -> bool:
+        """Whether a member was removed and is no longer in the Raft configuration."""
+        return member.is_removed and not role_of(member.member_id, self.conf)
+
+    def status(self) -> MemberStatus:
+        """Returns this member's status."""
+        core, free = self._node.core, self._free_bytes()
+        return MemberStatus(
+            self._node.applied_index,
+            core.log.committed,
+            core.last_index,
+            round(self.stalls.longest_ms(), 1),
+            free,
+            free < self._low_bytes,
+            self._indexes_waiting(),
+            self._linked(),
+            self._node.silent_ms,
+            self.me.address,
+            self.now_ms(),
+            round(self._longest_sync_ms(), 1),
+        )
+
+    def status_of(self, member_id: int) -> MemberStatus | None:
+        """Returns a member's latest status, or None if it has not reported recently."""
+        if member_id == self.member_id:
+            return self.status()
+        return self._member_statuses.of(member_id) if self._links.is_linked(member_id) else None
+
+    def _linked(self) -> list[int]:
+        return [member for member in self._node.core.others if self._links.is_linked(member)]
+
+    def linked_members(self, member_id: int) -> list[int] | None:
+        """Returns the members that a member is linked to, or None if unknown. A cheap alternative to `status`."""
+        if member_id == self.member_id:
+            return self._linked()
+        status = self.status_of(member_id)
+        return None if status is None else status.connected
+
+    def member_status_fields(self, member: Member) -> dict[str, Any]:
+        """Returns the status fields of a member's row in `rethinkdb.members`."""
+        member_id, core = member.member_id, self._node.core
+        status = self.status_of(member_id)
+        is_told_by_leader = core.is_leader and member_id != self.member_id
+        progress = core.tracker.progress.get(member_id) if is_told_by_leader else None
+        health = member_health(member, self.conf, status, progress, self._links.is_linked(member_id))
+        shipped = self._links.snapshot_progress(member_id)
+        clock = {"clock_ahead_ms": self._member_statuses.ahead_ms(member_id)} if status is not None else {}
+        return {"health": health, **member_metrics(status, progress, core.log.committed, shipped), **clock}
+
+    def log_malformed(self, member: int, error: Exception) -> None:
+        """Logs that a member sent something malformed."""
+        log.warning("member %d sent something that cannot be read: %s", member, error)
+
+    # -- lifecycle
+
+    def set_address(self, address: str) -> None:
+        """Sets this server's advertised address once its port is known."""
+        self.me = replace(self.me, address=address)
+
+    def start(self) -> None:
+        """Starts the periodic work."""
+        self.connect()
+        self.stalls.start()
+        self._every_second_call.start(TICK_INTERVAL_S, now=False)
+
+    def stop(self) -> None:
+        self.stalls.stop()
+        if self._every_second_call.running:
+            self._every_second_call.stop()
+
+    def connect(self) -> None:
+        """Connects the links to all known members."""
+        addresses = {member: address for member, address in self.me.peers.items() if member not in self.members}
+        for member in self.members.values():
+            if not self._has_left(member):
+                addresses[member.member_id] = self._addresses.get(member.member_id, member.address)
+        addresses.pop(self.member_id, None)
+        split = {member: split_address(address) for member, address in addresses.items()}
+        self._links.set_members({member: address for member, address in split.items() if address is not None})
+
+    def catalog_changed(self, effect: Effect) -> None:
+        """Called for each catalog change."""
+        if effect[1] == MEMBERS:
+            self.connect()
+            self._check_own_removal()
+
+    def replaced(self) -> None:
+        """Called after a snapshot has replaced the applied state."""
+        self._members_revision = -1
+        self.connect()
+        self._check_own_removal()
+
+    def _check_own_removal(self) -> None:
+        mine = self.members.get(self.member_id)
+        if mine is not None and self._has_left(mine):
+            self._on_removed(REMOVED_ERROR)
+
+    def conf_changed(self) -> None:
+        """Called after the Raft configuration has changed."""
+        for member in self.members.values():
+            if self._has_left(member):
+                self._links.send_query(member.member_id, REMOVAL_NOTICE)
+        self._reactor.callLater(REMOVED_LINK_GRACE_S, self.connect)
+        self._check_own_removal()
+        self._reactor.callLater(0, self.reconcile)
+
+    def leadership_changed(self) -> None:
+        """Called when the known leader changes."""
+        before, now = self._previous_leader, self._node.leader_id
+        if now is not None and (now != before or self._reported_leaderless):
+            self._reported_leaderless = False
+            log.info("member %d leads the cluster", now)
+        if now is not None and now != before:
+            self._previous_leader = now
+            self._send_status()  # so that the leader lists a newly started member as ready
+            if before is not None and before != self.member_id:
+                self._reactor.callLater(
+                    OLD_LEADER_TIMEOUT_S, self._abandon_forwarded, before, self._forwarder.forwarded_count
+                )
+        if before == self.member_id and now != self.member_id:
+            self._reactor.callLater(OLD_LEADER_TIMEOUT_S, self._node.fail_waiters, self._node.core.raft_term)
+
+    def _abandon_forwarded(self, leader: int, forwarded_count: int) -> None:
+        is_silent = (
+            self._member_statuses.of(leader, OLD_LEADER_TIMEOUT_S) is None
+        )  # a live one still serves its streams
+        if is_silent and self._node.leader_id != leader:
+            self._forwarder.abandon(leader, forwarded_count)
+
+    # -- messages from other members
+
+    def on_message(self, member: int, payload: bytes) -> None:
+        """Handles a message that does not belong to Raft. Raises msgspec.DecodeError if it is malformed."""
+        if payload.startswith(STATUS):
+            self._update_address(member, self._member_statuses.on_status(member, payload).address)
+        elif payload.startswith(REMOVAL_NOTICE):
+            self._on_removed(REMOVED_ERROR)
+        elif not payload.startswith(CONTROL_PREFIX):
+            self._forwarder.on_message(member, payload)
+        elif payload[:KIND_BYTES] in self._handlers:  # else from a newer version
+            self._handlers[payload[:KIND_BYTES]](member, payload)
+
+    def add_handler(self, kind: bytes, handler: Callable[[int, bytes], None]) -> None:
+        """Registers `handler(member, message)` for messages of that kind. It may raise msgspec.DecodeError."""
+        self._handlers[kind] = handler
+
+    def send(self, member: int, message: bytes) -> bool:
+        """Sends a message that starts with MARK, on a best-effort basis. Returns False if there is no link."""
+        return self._links.send_query(member, message)
+
+    def _update_address(self, member: int, address: str) -> None:
+        """Reconnects to the address that a member reported, without waiting for its document to change."""
+        if address and self._addresses.get(member) != address and split_address(address) is not None:
+            self._addresses[member] = address
+            self.connect()
+
+    # -- every second
+
+    def _send_status(self) -> None:
+        message = encode_status(self.status())
+        for member in self._node.core.others:
+            self._links.send_query(member, message)
+
+    def reconcile(self) -> None:
+        """On the leader, proposes the next change that brings the Raft configuration in line with the documents."""
+        node, core = self._node, self._node.core
+        if not node.can_serve or node.applied_index < self._pending_change:
+            return
+        members, conf = self.members, self.conf
+        if must_step_down(members, conf, self.member_id):
+            self.step_down("it is to vote no more")
+        changes = next_conf_changes(members, conf, self._follower_progress(), core.last_index, self.member_id)
+        if not changes:
+            return
+        try:
+            self._pending_change, _ = node.propose_conf_change(ConfChange(tuple(changes)))
+        except RewindError as error:
+            log.info("the members cannot be changed now: %s", error)
+            return
+        for change in changes:
+            log.info("member %d: %s", change.member_id, change.kind.name.lower().replace("_", " "))
+
+    def _check_leadership(self) -> None:
+        if (
+            self._node.leader_id is None
+            and self._node.silent_ms > LEADERLESS_AFTER_MS
+            and not self._reported_leaderless
+        ):
+            self._reported_leaderless = True
+            log.warning("nobody leads the cluster: this member cannot reach a majority, or is not heard by it")
+
+    def _check_disk(self) -> None:
+        free = self._free_bytes()
+        is_low = free < self._low_bytes
+        if is_low and not self._reported_disk:
+            log.warning("the disk of this server is nearly full: %d bytes are free", free)
+        self._reported_disk = is_low
+        if is_low and self._node.is_leader and not self.is_sole_voter:
+            self.step_down("its disk is nearly full")
+
+    def step_down(self, why: str) -> None:
+        """Transfers leadership to another member, if a suitable one exists."""
+        now = self._reactor.seconds()
+        if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
+            return
+        self._stepped_down_s = now
+        successor = self._successor()
+        if successor is None:
+            log.warning("this member should not lead (%s), but no other one can", why)
+        else:
+            log.info("member %d is to lead instead of this one: %s", successor, why)
+            self.transfer_to(successor)
+
+    def _successor(self) -> int | None:
+        reach = self._follower_progress()
+        poor, unready = [], []
+        for member in reach:
+            status = self.status_of(member)
+            wanted = self.members[member].wanted if member in self.members else LEARNER
+            if status is None or status.is_disk_low or wanted != "voter":
+                poor.append(member)
+            elif status.indexes_waiting:
+                unready.append(member)
+        best = choose_successor(self.conf, reach, [*poor, *unready], self.member_id)
+        return best if best is not None else choose_successor(self.conf, reach, poor, self.member_id)
+
+    def transfer_to(self, member_id: int) -> None:
+        """Transfers leadership to a member as soon as that interrupts no query."""
+        self._leadership_transfer.transfer_to(member_id)
+
+    def hand_over(self, timeout_s: float = SHUTDOWN_TRANSFER_TIMEOUT_S) -> Deferred[None]:
+        """Transfers leadership before shutdown. Fires when another member leads, or after the timeout."""
+        done: Deferred[None] = Deferred()
+        until = self._reactor.seconds() + timeout_s
+        successor = self._successor() if self._node.is_leader and not self.is_sole_voter else None
+        if successor is None:
+            done.callback(None)
+            return done
+        self.transfer_to(successor)
+
+        def look() -> None:
+            is_over = not self._node.is_leader and self._node.leader_id is not None
+            if is_over or self._reactor.seconds() >= until:
+                done.callback(None)
+            else:
+                self._reactor.callLater(POLL_INTERVAL_S, look)
+
+        look()
+        return done
+
+    # -- this member's own document
+
+    def _update_own_document(self) -> None:
+        """Keeps this member's document up to date, and creates it on the founding server."""
+        if self._is_updating_document or self._node.leader_id is None:
+            return
+        mine = self.members.get(self.member_id)
+        about = self._about()
+        told: dict[str, Any] = {
+            "address": self.me.address,
+            "version": self.me.version,
+            "features": list(FEATURES),
+            "about": about,
+        }
+        if mine is None:
+            if not (self._node.can_serve and self.is_sole_voter):
+                return
+            first = Member(
+                self.member_id,
+                self.cluster_id,
+                self.me.server_id,
+                self.me.name,
+                self.me.address,
+                version=self.me.version,
+                features=FEATURES,
+                joined_ms=int(about.get("started", 0) * 1000),
+                about=about,
+            )
+            self._run(lambda: self._propose([*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]))
+        elif mine.is_removed or told == {
+            "address": mine.address,
+            "version": mine.version,
+            "features": list(mine.features),
+            "about": mine.about,
+        }:
+            return
+        else:
+            self._run(lambda: self.fibers.run_task(lambda: self.run_query(update_member(self.member_id, told))))
+
+    def _run(self, begin: Callable[[], Deferred[Any]]) -> None:
+        self._is_updating_document = True
+
+        def ended(result: Any) -> None:
+            self._is_updating_document = False
+            if isinstance(getattr(result, "value", None), Exception):
+                log.info("this member's own document could not be changed yet: %s", result.value)
+
+        try:
+            begin().addBoth(ended)
+        except NotLeader:
+            self._is_updating_document = False
+
+    def run_query(self, body: bytes) -> Any:
+        """Runs an internal query on the leader. Must be called in a fiber. Raises ReqlError."""
+        answer = self._forwarder.start(body, QueryContext("admin", ("127.0.0.1", 0), 0, self.fibers))
+        assert isinstance(answer, Response) and answer.kind == ATOM, answer
+        result = orjson.loads(answer.items[0])
+        if isinstance(result, dict) and result.get("errors"):
+            raise RewindError(str(result.get("first_error")))
+        return result

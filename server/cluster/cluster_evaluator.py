@@ -1,0 +1,42 @@
+"""Wraps the query evaluator and rejects queries that this member may not run.
+
+Names and rows are resolved locally only on the leader or for outdated reads, because a follower may not know a table
+yet. A query that has already written is never retried.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.consensus.node import Node
+from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
+from rewinddb.proxy.read_mode import accepts_outdated
+from rewinddb.reql.responses import DeferredResponse, Evaluator, QueryContext, Response
+from rewinddb.server.data.replica import Replica
+
+
+class ClusterEvaluator:
+    """Implements the Evaluator port. Raises NotLeader only if the query has had no effect."""
+
+    def __init__(self, evaluator: Evaluator, leads: Node, replica: Replica, fibers: Any) -> None:
+        self._start = evaluator.start
+        self.try_inline = evaluator.try_inline  # returns nothing if rows may not be read here
+        self._leads = leads
+        self._writers = replica.writers
+        self._fibers = fibers
+
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
+        if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
+            raise NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")
+        fiber = self._fibers.current
+        self._writers.discard(fiber)  # internal tasks leave the fiber in the set
+        try:
+            return self._start(body, context)
+        except NotLeader:
+            if fiber in self._writers:
+                raise ReqlOpIndeterminateError(
+                    "Leadership was lost after a part of this query was done.  The rest was not done."
+                ) from None
+            raise
+        finally:
+            self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed

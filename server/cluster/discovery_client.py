@@ -1,0 +1,51 @@
+"""The client side of peer discovery: sends requests to cluster ports, authenticated by `cluster.secret_file`."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from rewinddb.conf.settings import Tls
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.server.cluster.discovery_protocol import (
+    PeerRequest,
+    PeerResponse,
+    decode_peer_response,
+    encode_peer_message,
+)
+from rewinddb.server.cluster.join import client_tls_context
+from rewinddb.server.cluster.join_protocol import HEAD, MAX_BYTES
+from rewinddb.server.cluster.members import split_address
+from rewinddb.server.cluster.sealed_exchange import GREETING_BYTES, ExchangeClient, PeerAuthFailed
+
+RESPONSE_TIMEOUT_S: Final = 3.0
+REQUEST_ERRORS: Final = (OSError, EOFError, RewindError, *UNDECODABLE)
+"""The errors that `ask` raises when it gets no valid response."""
+
+
+class DiscoveryClient:
+    """Opens one connection per request."""
+
+    def __init__(self, key: bytes, tls: Tls) -> None:
+        """`key` is derived from the shared secret."""
+        self._key = key
+        self._tls = client_tls_context(tls) if tls.is_on else None
+
+    async def ask(self, name: str, question: PeerRequest, answer_s: float = RESPONSE_TIMEOUT_S) -> PeerResponse:
+        """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""
+        place = split_address(name)
+        if place is None:
+            raise BadSetting(f"cluster.peers: {name} is no address")
+        async with asyncio.timeout(answer_s):
+            reader, writer = await asyncio.open_connection(*place, ssl=self._tls)
+            try:
+                caller = ExchangeClient(self._key)
+                writer.write(caller.greeting)
+                writer.write(caller.question(await reader.readexactly(GREETING_BYTES), encode_peer_message(question)))
+                size = HEAD.unpack(await reader.readexactly(HEAD.size))[0]
+                if size > MAX_BYTES:
+                    raise PeerAuthFailed
+                return decode_peer_response(caller.answer(await reader.readexactly(size)))
+            finally:
+                writer.close()

@@ -1,0 +1,112 @@
+"""A member's responses to servers that search `cluster.peers` for a cluster.
+
+An empty server at a member's address replaces that member under a new ID. This is an ordinary membership change, so it
+needs a quorum.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Callable
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.python.failure import Failure
+
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.discovery_protocol import (
+    AdmissionRefused,
+    AdmissionRequest,
+    Admitted,
+    PeerResponse,
+    PeerState,
+    ReplicaState,
+    decode_peer_request,
+    encode_peer_message,
+)
+from rewinddb.server.cluster.join_protocol import JoinRefused
+from rewinddb.server.cluster.listener import add_member
+from rewinddb.server.cluster.member_queries import delete_invitation, delete_member, insert_invitation
+from rewinddb.server.cluster.members import LEARNER
+
+log = logging.getLogger("rewinddb.server")
+
+INVITATION_HOURS: Final = 1  # lifetime of an invitation that a crash left behind
+KEY_BYTES: Final = 32
+
+
+class DiscoveryHandler:
+    """Answers peer discovery requests.
+
+    Args:
+        secret: the cluster's secret.
+        names: this member's `cluster.peers`.
+        last_entry: returns (raft_term, index) of the last log entry.
+        predecessor: see `PeerState`.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        secret: bytes,
+        names: tuple[str, ...],
+        last_entry: Callable[[], tuple[int, int]],
+        predecessor: str,
+    ) -> None:
+        self._last_entry = last_entry
+        self._predecessor = predecessor
+        self._cluster = cluster
+        self._secret = secret
+        self._names = names
+
+    def answer(self, question: bytes) -> Deferred[bytes]:
+        """Returns the encoded response to a request. Never fails."""
+        try:
+            asked = decode_peer_request(question)
+        except UNDECODABLE:
+            return succeed(encode_peer_message(AdmissionRefused("the versions of the servers do not fit")))
+        if not isinstance(asked, AdmissionRequest):
+            me = self._cluster.me
+            replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
+            about = me.server_id, me.name, self._names, me.cluster_id
+            return succeed(encode_peer_message(PeerState(*about, replica=replica, predecessor=self._predecessor)))
+        entering: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._admit(asked))
+        return entering.addErrback(self._refused, asked).addCallback(encode_peer_message)
+
+    def _refused(self, failure: Failure, asked: AdmissionRequest) -> PeerResponse:
+        error = failure.value
+        if not isinstance(error, ReqlError | RewindError):
+            log.error("a server that wanted to enter met an error", exc_info=error)
+            return AdmissionRefused("an error, see the log there")
+        log.debug("server %s at %s may not enter yet: %s", asked.server_id[:64], asked.address[:300], error.message)
+        return AdmissionRefused(error.message)
+
+    def _admit(self, ask: AdmissionRequest) -> Admitted:
+        """Runs in a fiber. Raises JoinRefused or the leader's error."""
+        cluster = self._cluster
+        if cluster.member_id not in cluster.members:
+            raise JoinRefused("This member has just started.")
+        if cluster.leader_id is None:
+            raise JoinRefused(
+                "It has no majority at the moment. If most of its members are lost for good, restart all servers with "
+                "--as-new-cluster (docs/disaster-recovery.md)."
+            )
+        is_learner = False
+        for member in list(cluster.members.values()):
+            if member.address == ask.address and member.server_id != ask.server_id and not member.is_removed:
+                if cluster.status_of(member.member_id) is not None:
+                    raise JoinRefused(f"Member {member.member_id} is there, and has the address {ask.address}.")
+                log.warning("member %d lost its disk: the server at its address is empty", member.member_id)
+                cluster.run_query(delete_member(member.member_id))
+                is_learner = member.wanted == LEARNER
+        invitation = secrets.token_hex(16)
+        key = secrets.token_hex(KEY_BYTES)
+        cluster.run_query(
+            insert_invitation({"id": invitation, "key": key, "hours": INVITATION_HOURS, "learner": is_learner})
+        )
+        joined = add_member(cluster, self._secret, ask, invitation)
+        cluster.run_query(delete_invitation(invitation))
+        return Admitted(cluster.cluster_id, joined.member_id, joined.name, self._secret, joined.addresses)

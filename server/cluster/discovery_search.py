@@ -1,0 +1,168 @@
+"""Peer discovery: searches `cluster.peers` for a cluster to join or found, and answers other servers that do the same.
+
+Invariant: promises and accepted proposals are durable before they are reported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Protocol
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, gatherResults
+
+from rewinddb.server.cluster.discovery_protocol import (
+    AcceptorState,
+    AcceptRequest,
+    AdmissionRefused,
+    AdmissionRequest,
+    Admitted,
+    Ballot,
+    PeerRequest,
+    PeerResponse,
+    PeerState,
+    PeerStates,
+    PrepareRequest,
+    Propose,
+    RequestAdmission,
+    StartAsFounder,
+    StateRequest,
+    choose_proposal,
+    default_name,
+    next_step,
+)
+
+RestoreAttempt = Callable[[], Awaitable[bool | None]]
+"""One attempt to restore a vault: True if data were restored, False if it is empty, None if the attempt failed."""
+
+
+class DiscoveryIO(Protocol):
+    """The I/O that a search needs."""
+
+    def ask(self, name: str, question: PeerRequest) -> Deferred[PeerResponse | None]:
+        """Sends a request to the server at `name`. Gives None if it does not respond. Never fails."""
+
+    def keep(self, vote: AcceptorState) -> None:
+        """Writes the vote to disk."""
+
+    def rest(self) -> Deferred[None]:
+        """Waits before the next poll."""
+
+    def say(self, text: str) -> None:
+        """Shows a status message to the operator."""
+
+    def new_cluster(self) -> tuple[str, bytes]:
+        """Returns a new cluster ID and secret."""
+
+
+class PeerSearch:
+    """One server's search. `standing` is its own state, `host` the entry of `cluster.peers` that matches its host name.
+
+    Right after a restart, stale DNS records may lead another server's name to this one. So if `host` is known, no other
+    name is accepted as this server's address.
+    """
+
+    def __init__(
+        self, standing: PeerState, surroundings: DiscoveryIO, program: str, features: Iterable[str], host: str = ""
+    ) -> None:
+        self.standing = standing
+        self._io = surroundings
+        self._program = program
+        self._features = tuple(features)
+        self._host = host
+        self._last_message = ""
+        self.address = ""
+        """The entry of `cluster.peers` that leads to this server, once known."""
+
+    def answer(self, question: PeerRequest) -> PeerResponse:
+        """Handles a request from another server or from this one. Propagates errors from storing the vote."""
+        vote = self.standing.vote
+        if isinstance(question, PrepareRequest):
+            vote = vote.promise(question.ballot)
+        elif isinstance(question, AcceptRequest):
+            vote = vote.accept(question.ballot, question.cluster)
+        elif isinstance(question, AdmissionRequest):
+            return AdmissionRefused("It is starting." if self.standing.cluster_id else "It belongs to no cluster yet.")
+        if vote is not self.standing.vote:
+            self._io.keep(vote)
+            self.standing = replace(self.standing, vote=vote)
+        return self.standing
+
+    async def run(self, bootstrap: RestoreAttempt | None = None) -> Admitted | None:
+        """Returns this server's membership, or None if it must found a cluster with restored data.
+
+        The proposer calls `bootstrap` before it proposes an empty cluster. A restore can take long, so all servers are
+        polled again afterwards.
+        """
+        is_restored: bool | None = None if bootstrap is not None else False
+        while True:
+            standings = await self._broadcast(StateRequest())
+            self.address = self._own_address(standings)
+            step = next_step(self.standing.server_id, self.standing.names, standings)
+            if isinstance(step, StartAsFounder):
+                return step.cluster.admission_of(self.standing.server_id)
+            if isinstance(step, Propose):
+                if bootstrap is not None and is_restored is None:
+                    is_restored = await bootstrap()
+                    continue
+                if is_restored:
+                    return None
+                if await self._propose(step.ballot):
+                    continue
+            elif isinstance(step, RequestAdmission) and not self.address:
+                self.report_once(f"Waits until {self._host} leads to this server")
+            elif isinstance(step, RequestAdmission):
+                if (entered := await self._request_admission(step.names)) is not None:
+                    return entered
+            else:
+                self.report_once(step.why)
+            await self._io.rest()
+
+    async def look(self) -> PeerStates:
+        """Polls all peers."""
+        return await self._broadcast(StateRequest())
+
+    async def find_address(self, looks: int) -> str:
+        """Returns the name that leads to this server, or "" if `looks` polls find none."""
+        for _ in range(looks):
+            if address := self._own_address(await self._broadcast(StateRequest())):
+                return address
+            await self._io.rest()
+        return ""
+
+    def _own_address(self, standings: PeerStates) -> str:
+        mine = self.standing.server_id
+        here = [name for name, one in standings.items() if one is not None and one.server_id == mine]
+        return next((name for name in here if self._host in ("", name)), "")
+
+    async def _propose(self, ballot: Ballot) -> bool:
+        """Runs one ballot. Returns whether all servers promised."""
+        cluster = choose_proposal(ballot, await self._broadcast(PrepareRequest(ballot)), *self._io.new_cluster())
+        if cluster is not None:
+            await self._broadcast(AcceptRequest(ballot, cluster))
+        return cluster is not None
+
+    async def _request_admission(self, names: Iterable[str]) -> Admitted | None:
+        """Requests admission from each member in turn."""
+        own = self.standing
+        question = AdmissionRequest(
+            own.server_id, default_name(own.name, self.address), self.address, self._program, self._features
+        )
+        for name in names:
+            answer = await self._io.ask(name, question)
+            if isinstance(answer, Admitted):
+                return answer
+            if isinstance(answer, AdmissionRefused):
+                self.report_once(f"Waits until {name} lets this server into its cluster: {answer.reason}")
+        return None
+
+    async def _broadcast(self, question: PeerRequest) -> PeerStates:
+        names = self.standing.names
+        answers = await gatherResults([self._io.ask(name, question) for name in names])
+        return {name: one if isinstance(one, PeerState) else None for name, one in zip(names, answers, strict=True)}
+
+    def report_once(self, text: str) -> None:
+        """Shows a status message unless it repeats the last one."""
+        if text != self._last_message:
+            self._last_message = text
+            self._io.say(text)

@@ -1,0 +1,56 @@
+"""The initial log entries and member documents of a cluster that several servers found together.
+
+Invariant: all founders write identical entries, so these count as committed before any leader is elected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import (
+    ChangeKind,
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    MemberChange,
+    encode_conf_change,
+)
+from rewinddb.model.effect import Effect
+from rewinddb.server.cluster.discovery import founding_proposal
+from rewinddb.server.cluster.members import Member
+from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
+
+
+def write_initial_entries(folder: DataDirectory) -> None:
+    """Starts a founder's log with the entries that add the other founders as voters.
+
+    Servers that join later replay the log from its start, and initially know only the first member.
+    """
+    first = founding_proposal(folder)
+    if first is None:
+        return
+    store = LogStore(folder.log)
+    ids = range(FIRST_MEMBER + 1, len(first.members) + 1)
+    try:
+        if not store.initial_state()[1].voters:
+            store.bootstrap(ConfState(voters=(FIRST_MEMBER, *ids)))
+        if store.initial_state()[0].commit < len(ids):  # written last, so the entries may exist already
+            changes = [encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, member),))) for member in ids]
+            entries = [Entry(index, 1, EntryKind.CONF_CHANGE_V2, data) for index, data in enumerate(changes, 1)]
+            store.append(entries[store.last_index() :], HardState(1, 0, len(ids)), None)
+    finally:
+        store.close()
+    if store.failed is not None:
+        raise store.failed
+
+
+def founding_member_effects(folder: DataDirectory, now_ms: int) -> Iterator[Effect]:
+    """Yields the founders' member documents, or nothing if a single server founded the cluster."""
+    first = founding_proposal(folder)
+    if first is None:
+        return
+    for number, one in enumerate(first.members, FIRST_MEMBER):
+        yield Member(number, first.cluster_id, one.server_id, one.name, one.address, joined_ms=now_ms).effect()

@@ -1,0 +1,188 @@
+"""`rewinddb serve --join TOKEN`: registers an empty data directory as a new member before the server starts.
+
+A directory that has ever stored data is never modified; only an empty server can join.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+import click
+
+from rewinddb.conf.settings import Settings, Tls
+from rewinddb.model.errors import RewindError
+from rewinddb.server import VERSION
+from rewinddb.server.cluster.join_protocol import (
+    HEAD,
+    MAX_BYTES,
+    Invitation,
+    JoinRefused,
+    JoinRequest,
+    Membership,
+    decode_token,
+)
+from rewinddb.server.cluster.members import FEATURES, split_address
+from rewinddb.server.host.data_directory import DataDirectory
+
+log = logging.getLogger("rewinddb.server")
+
+JOIN_TIMEOUT_S: Final = 60.0  # time limit for reaching a member
+RETRY_DELAY_S: Final = 0.5
+RESPONSE_TIMEOUT_S: Final = 20.0
+_NO_TLS_REASONS: Final = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"})
+_TLS_HINT: Final = "Set it on all servers of a cluster, or on none."
+
+
+def advertised_address(settings: Settings, port: int) -> str:
+    """Returns the host:port that this server advertises to the other members."""
+    told = settings.cluster.advertise
+    if split_address(told) is not None:
+        return told
+    address = told or settings.cluster.address
+    if address in ("0.0.0.0", "::", "all"):
+        address = socket.gethostname()
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
+def server_name(settings: Settings) -> str:
+    """Returns the configured server name or the host name, restricted to the characters that RethinkDB allows."""
+    wished = settings.server.name or socket.gethostname()
+    return "".join(c if c.isascii() and (c.isalnum() or c == "-") else "_" for c in wished) or "server"
+
+
+def join(settings: Settings, folder: DataDirectory, say: Callable[[str], None] = click.echo) -> Settings:
+    """Joins the cluster of `cluster.join` unless already a member, and returns the updated settings.
+
+    Raises BadSetting for an invalid token, JoinRefused or RewindError.
+    """
+    invitation = decode_token(settings.cluster.join)
+    identity = folder.identity
+    if identity.cluster_id == invitation.cluster_id:
+        log.info("this server is member %d of the cluster already", identity.member_id)
+        return settings
+    if identity.is_begun:
+        raise RewindError(
+            f"The data folder {folder.path} belongs to another cluster.",
+            "Give an empty one with --data-dir, or start without --join.",
+        )
+    if not settings.cluster.port:
+        settings = replace(settings, cluster=replace(settings.cluster, port=_free_port(settings.cluster.address)))
+    say(f"Joining the cluster {invitation.cluster_id} ...")
+    try:
+        membership = _request_membership(settings, invitation, identity.server_id)
+    except JoinRefused as error:
+        place = f"The data folder {folder.path} is empty"
+        error.hint = f"{place}: if this server was a member already, look whether its disk is mounted."
+        raise
+    folder.join(invitation.cluster_id, membership.member_id, membership.name, membership.secret, membership.addresses)
+    say(f"Joined the cluster as member {membership.member_id}, {membership.name!r}")
+    return settings
+
+
+def _request_membership(settings: Settings, invitation: Invitation, server_id: str) -> Membership:
+    until = time.monotonic() + JOIN_TIMEOUT_S
+    told: dict[str, str] = {}
+    while True:
+        for address in invitation.addresses:
+            question = JoinRequest.about(
+                invitation,
+                server_id,
+                server_name(settings),
+                advertised_address(settings, settings.cluster.port),
+                VERSION,
+                list(FEATURES),
+            )
+            try:
+                return question.decode_response(_exchange(address, question.to_bytes(), settings.cluster.tls))
+            except JoinRefused:
+                raise
+            except (OSError, ValueError) as error:
+                if told.get(address) != str(error):
+                    told[address] = str(error)
+                    log.warning("no member answers at %s: %s", address, error)
+        if time.monotonic() >= until:
+            raise RewindError(
+                "No member of the cluster can be reached: "
+                + "; ".join(f"{address}: {error}" for address, error in told.items())
+                + ".",
+                "Look whether they run, and whether their cluster.address can be reached from here.",
+            )
+        time.sleep(RETRY_DELAY_S)
+
+
+def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
+    place = split_address(address)
+    if place is None:
+        raise ValueError("not an address as host:port")
+    with socket.create_connection(place, timeout=5) as plain:
+        plain.settimeout(RESPONSE_TIMEOUT_S)
+        if not tls.is_on:
+            try:
+                return _round_trip(plain, question)
+            except OSError:
+                if _speaks_tls(place):
+                    raise JoinRefused(
+                        f"{address} speaks TLS, and this server has no `cluster.tls`. {_TLS_HINT}"
+                    ) from None
+                raise
+        try:
+            with client_tls_context(tls).wrap_socket(plain) as secured:
+                return _round_trip(secured, question)
+        except ssl.SSLError as error:
+            if error.reason in _NO_TLS_REASONS:
+                raise JoinRefused(f"{address} speaks no TLS, and this server has `cluster.tls`. {_TLS_HINT}") from error
+            raise OSError(f"TLS failed: {getattr(error, 'verify_message', '') or error.reason or error}") from error
+
+
+def client_tls_context(tls: Tls) -> ssl.SSLContext:
+    """Returns the TLS client context for a server that is not yet a member."""
+    context = ssl.create_default_context(cafile=tls.ca_file or None)
+    context.check_hostname = False  # the token authenticates the peer, and the cluster's CA its certificate
+    # Python 3.13 requires extensions that older certificates lack; the cluster links do not.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.load_cert_chain(tls.certificate_file, tls.key_file)
+    return context
+
+
+def _speaks_tls(place: tuple[str, int]) -> bool:
+    """Whether a port that closed a plain connection without responding expects TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # no data is sent on this connection
+    try:
+        with socket.create_connection(place, timeout=5) as plain, context.wrap_socket(plain):
+            return True
+    except OSError:
+        return False
+
+
+def _round_trip(connection: socket.socket, question: bytes) -> bytes:
+    connection.sendall(question)
+    length = HEAD.unpack(_read_exactly(connection, HEAD.size))[0]
+    if length > MAX_BYTES:
+        raise JoinRefused("What answered is not a member of the cluster of this token.")
+    return _read_exactly(connection, length)
+
+
+def _read_exactly(connection: socket.socket, size: int) -> bytes:
+    data = b""
+    while len(data) < size:
+        more = connection.recv(size - len(data))
+        if not more:
+            raise OSError("the connection was closed without an answer")
+        data += more
+    return data
+
+
+def _free_port(address: str) -> int:
+    """Picks a free port, because the address must be advertised before the server listens."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        probe.bind((address, 0))
+        return int(probe.getsockname()[1])

@@ -1,0 +1,144 @@
+"""Connects the inter-server links of `consensus.peers` to the cluster port, the Raft node and query forwarding."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any, Final
+
+from twisted.internet.ssl import CertificateOptions
+
+from rewinddb.conf.settings import Tls
+from rewinddb.consensus.link_protocol import Hello, LinkIdentity
+from rewinddb.consensus.messages import Kind, Message
+from rewinddb.consensus.node import Node
+from rewinddb.consensus.peers import PeerLinks, _IncomingFactory, is_catching_up
+from rewinddb.consensus.snapshot_transfer import SnapshotStore
+from rewinddb.model.errors import BadSetting
+from rewinddb.proxy.forward import Forwarder
+from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint, JoinResponder
+from rewinddb.server.host.tls import load_certificate
+from rewinddb.storage.machine import Machine
+
+COMMIT_STALL_S: Final = 0.2
+"""A write that is still uncommitted after this time is waiting for more than a slow disk."""
+BUSY_QUERIES_PER_S: Final = 10.0
+RATE_WINDOW_S: Final = 1.0
+
+
+class ClusterLinks(PeerLinks):
+    """`PeerLinks` whose port also accepts joining servers."""
+
+    def listen_on_cluster_port(
+        self, address: str, port: int, answer: JoinResponder, reactor: Any, peers: DiscoveryEndpoint | None
+    ) -> int:
+        """Accepts connections of members and of servers that join; returns the port. Raises CannotListenError."""
+        join_listener = ClusterPortFactory(_IncomingFactory(self), answer, reactor, self.log_refusal, peers)
+        if self._tls is None:
+            self._port = reactor.listenTCP(port, join_listener, interface=address)
+        else:
+            self._port = reactor.listenSSL(port, join_listener, self._tls, interface=address)
+        return int(self._port.getHost().port)
+
+    def is_linked(self, member: int) -> bool:
+        """Whether the outgoing connection to a member is up."""
+        link = self._links.get(member)
+        return link is not None and link.connection is not None
+
+    def snapshot_progress(self, member: int) -> tuple[int, int] | None:
+        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
+        link = self._links.get(member)
+        return None if link is None else link.snapshot_sender.progress
+
+
+class LinkedNode:
+    """Adapts the Raft node for the links, and notifies the forwarder of lost links.
+
+    `queries` returns the number of queries received so far, from clients and from other servers.
+    """
+
+    def __init__(
+        self, node: Node, machine: Machine, links: ClusterLinks, forwarder: Forwarder, queries: Callable[[], int]
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._queries = queries
+        self._query_count = 0
+        self._is_busy = False
+        self._sampled_s = self._committed_s = links.reactor.seconds()
+        self._committed = 0
+        self._links = links
+        self._forwarder = forwarder
+        self.report_snapshot = node.report_snapshot
+
+    def on_message(self, message: Message) -> None:
+        """Handles a Raft message. While catching up, yields the CPU to other servers on this machine."""
+        if message.kind is Kind.APPEND:
+            self._machine.between_steps = os.sched_yield if is_catching_up(message) else None
+        self._node.on_message(message)
+
+    def can_wait_for(self, member: int) -> bool:
+        """Whether the catch-up of a lagging member may be throttled.
+
+        It may not if there are no clients to serve, if the member is about to lead, or if writes are waiting for a
+        quorum that may need the member.
+        """
+        core, now_s = self._node.core, self._links.reactor.seconds()
+        elapsed_s = now_s - self._sampled_s
+        if elapsed_s >= RATE_WINDOW_S:
+            asked = self._queries()
+            self._is_busy = asked - self._query_count >= BUSY_QUERIES_PER_S * elapsed_s
+            self._query_count, self._sampled_s = asked, now_s
+        committed = core.log.committed
+        if committed != self._committed or committed == core.last_index:
+            self._committed, self._committed_s = committed, now_s
+        is_stuck = now_s - self._committed_s > COMMIT_STALL_S
+        return self._is_busy and not is_stuck and core.transferee != member
+
+    def report_unreachable(self, member: int) -> None:
+        """Reports that recent messages to a member may have been lost."""
+        self._node.report_unreachable(member)
+        if not self._links.is_linked(member):
+            self._forwarder.lost(member)
+
+
+def make_links(
+    cluster_id: str,
+    member_id: int,
+    server_id: str,
+    secret: bytes,
+    member: Callable[[], LinkedNode],
+    *,
+    reactor: Any,
+    contents: SnapshotStore,
+    tls: Tls,
+    admit: Callable[[int, str], str],
+    on_query: Callable[[int, bytes], None],
+    on_incoming_lost: Callable[[int], None],
+    on_other_cluster: Callable[[Hello], None],
+    on_dismissed: Callable[[str], None],
+    soon: Callable[[Callable[[], None]], object],
+) -> ClusterLinks:
+    """Creates a server's links. Raises BadSetting for unusable TLS files."""
+    return ClusterLinks(
+        LinkIdentity(cluster_id, member_id, server_id, secret),
+        member,
+        reactor=reactor,
+        contents=contents,
+        tls=cluster_certificate(tls),
+        admit=admit,
+        on_query=on_query,
+        on_incoming_lost=on_incoming_lost,
+        on_other_cluster=on_other_cluster,
+        on_dismissed=on_dismissed,
+        soon=soon,
+    )
+
+
+def cluster_certificate(tls: Tls) -> CertificateOptions | None:
+    """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
+    if tls.is_on and not tls.ca_file:
+        raise BadSetting(
+            "cluster.tls.ca_file: found nothing; allowed: a file, since servers show each other certificates"
+        )
+    return load_certificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=True)

@@ -1,0 +1,279 @@
+"""Listens on the cluster port and dispatches connections: member links, token joins and peer discovery.
+
+The first four bytes select the protocol. A connection is closed if it does not send them in time or exceeds the request
+size limit.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple, Protocol
+
+from twisted.internet.defer import Deferred
+from twisted.internet.protocol import Factory, connectionDone
+from twisted.internet.protocol import Protocol as TwistedProtocol
+from twisted.python.failure import Failure
+
+from rewinddb.consensus.connections import describe_tls_error
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.open_files import DESCRIPTORS
+from rewinddb.proxy.fibers import Timers
+from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.join_protocol import (
+    HEAD,
+    MAC_BYTES,
+    MAGIC,
+    MAX_BYTES,
+    JoinRefused,
+    Membership,
+    ReceivedJoinRequest,
+    encode_refusal,
+    refusal_reason,
+)
+from rewinddb.server.cluster.member_queries import insert_member
+from rewinddb.server.cluster.members import INVITATIONS
+from rewinddb.server.cluster.sealed_exchange import MAGIC as PEER_MAGIC
+from rewinddb.server.cluster.sealed_exchange import ExchangeServer, PeerAuthFailed
+
+log = logging.getLogger("rewinddb.server")
+
+HANDSHAKE_TIMEOUT_S: Final = 5.0
+MAX_UNIDENTIFIED: Final = 64
+INVITATION_POLL_S: Final = 0.1
+INVITATION_ATTEMPTS: Final = 20  # attempts; a new invitation may not have been applied here yet
+
+JoinResponder = Callable[[ReceivedJoinRequest], "Deferred[bytes]"]
+
+
+class DiscoveryEndpoint(NamedTuple):
+    """Handler for peer discovery. `key` is derived from the shared secret; `answer` must not fail."""
+
+    key: bytes
+    answer: Callable[[bytes], Deferred[bytes]]
+
+
+class ClusterPortFactory(Factory):
+    """The cluster port's factory, in front of the factory for links.
+
+    Args:
+        answer: returns the response to a join request; must not fail.
+        log_refusal: called with the address and the error of each failed connection.
+    """
+
+    noisy = False
+
+    def __init__(
+        self,
+        links: Factory,
+        answer: JoinResponder,
+        reactor: Timers,
+        log_refusal: Callable[[str, str], object] = lambda address, problem: None,
+        peers: DiscoveryEndpoint | None = None,
+    ) -> None:
+        self.links = links
+        self.peers = peers
+        self.log_refusal = log_refusal
+        self.answer = answer
+        self.reactor = reactor
+        self.unidentified = 0
+
+    def buildProtocol(self, addr: Any) -> ClusterPortConnection | None:
+        """Accepts a connection unless a connection limit is reached."""
+        if self.unidentified >= MAX_UNIDENTIFIED or DESCRIPTORS.refusal(is_member=True) is not None:
+            return None
+        return ClusterPortConnection(self, addr)
+
+
+class ClusterPortConnection(TwistedProtocol):
+    """A connection whose protocol is not yet known. Once it is a link, data goes directly to the link."""
+
+    def __init__(self, join_listener: ClusterPortFactory, addr: Any) -> None:
+        self._factory = join_listener
+        self._addr = addr
+        self._data = b""
+        self._is_unidentified = True
+        self._is_request_pending = False
+        self._link: Any = None
+        self._socket: Any = None
+        self._timer: Any = None
+
+    def connectionMade(self) -> None:
+        """Starts the timeout for the first bytes."""
+        self._socket = self.transport
+        self._factory.unidentified += 1
+        self._timer = self._factory.reactor.callLater(HANDSHAKE_TIMEOUT_S, self._abort)
+
+    def dataReceived(self, data: bytes) -> None:
+        self._data += data
+        if len(self._data) >= len(MAGIC):
+            if self._data.startswith(MAGIC):
+                self._read_join_request()
+            elif self._data.startswith(PEER_MAGIC) and self._factory.peers is not None:
+                hear = partial(
+                    self._read_discovery_request, self._factory.peers, ExchangeServer(self._factory.peers.key)
+                )
+                self.dataReceived = hear  # type: ignore[method-assign]
+                hear(self._data)
+            else:
+                self._hand_to_link()
+
+    def _hand_to_link(self) -> None:
+        self._mark_identified()
+        link: Any = self._factory.links.buildProtocol(self._addr)
+        data, self._data = self._data, b""
+        self._link = link
+        link.factory = self._factory.links
+        link.makeConnection(self.transport)
+        self.dataReceived = link.dataReceived  # type: ignore[method-assign]
+        link.dataReceived(data)
+
+    def _read_join_request(self) -> None:
+        start = len(MAGIC) + HEAD.size
+        if self._is_request_pending or len(self._data) < start:
+            return
+        length = HEAD.unpack_from(self._data, len(MAGIC))[0]
+        if length > MAX_BYTES:
+            self._abort()
+            return
+        end = start + length + MAC_BYTES
+        if len(self._data) < end:
+            return
+        self._is_request_pending = True
+        data = self._data
+        try:
+            asked = ReceivedJoinRequest(data[:start], data[start : start + length], data[start + length : end])
+        except JoinRefused as error:
+            self._respond(encode_refusal(error.message))
+            return
+        self._mark_identified()
+        self._factory.answer(asked).addCallback(self._respond)
+
+    def _read_discovery_request(self, peers: DiscoveryEndpoint, peer: ExchangeServer, data: bytes) -> None:
+        """Handles data of a peer discovery exchange."""
+        if self._is_request_pending:
+            return
+        try:
+            self._socket.write(peer.receive(data))
+        except PeerAuthFailed as error:
+            self._factory.log_refusal(getattr(self._addr, "host", "?"), error.message)
+            self._abort()
+            return
+        if peer.question is not None:
+            self._is_request_pending = True
+            self._mark_identified()
+            peers.answer(peer.question).addCallback(lambda answer: self._respond(peer.answer(answer)))
+
+    def _respond(self, answer: bytes) -> None:
+        if self._socket is not None:
+            self._socket.write(answer)
+            self._socket.loseConnection()
+
+    def _mark_identified(self) -> None:
+        if self._is_unidentified:
+            self._is_unidentified = False
+            self._factory.unidentified -= 1
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+
+    def _abort(self) -> None:
+        if self._socket is not None:
+            self._socket.abortConnection()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._mark_identified()
+        self._socket = None
+        if self._link is not None:
+            self._link.connectionLost(reason)
+        elif problem := describe_tls_error(reason.value):
+            self._factory.log_refusal(getattr(self._addr, "host", "?"), problem)
+
+
+class JoinHandler:
+    """Checks join requests against the applied invitations, and has the leader add the member."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        secret: bytes,
+        invitations: Callable[[], dict[str, dict[str, Any]]],
+        now_ms: Callable[[], int],
+    ) -> None:
+        """`now_ms` is the log's clock, by which invitations expire."""
+        self._cluster = cluster
+        self._secret = secret
+        self._invitations = invitations
+        self._now_ms = now_ms
+        self._fibers = cluster.fibers
+
+    def answer(self, asked: ReceivedJoinRequest) -> Deferred[bytes]:
+        """Returns the encoded response."""
+
+        def failed(failure: Failure) -> bytes:
+            error = failure.value
+            known = isinstance(error, ReqlError | RewindError)
+            if not known:
+                log.error("a server that wanted to join met an error", exc_info=error)
+            reason = getattr(error, "message", "an error, see this member's log")
+            log.warning("server %s may not join: %s", asked.ask.server_id[:64], reason)
+            return encode_refusal(reason)
+
+        answered: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(asked))
+        return answered.addErrback(failed)
+
+    def _admit(self, asked: ReceivedJoinRequest) -> bytes:
+        """Runs in a fiber. Raises JoinRefused or the leader's error."""
+        ask, cluster = asked.ask, self._cluster
+        document = self._find(ask.invitation_id)
+        reason = refusal_reason(document, asked, cluster.cluster_id, self._now_ms())
+        if reason or document is None:
+            raise JoinRefused(reason)
+        membership = add_member(cluster, self._secret, ask, ask.invitation_id)
+        try:
+            return asked.welcome(bytes.fromhex(document["key"]), membership)
+        except ValueError:
+            raise JoinRefused("the question holds no public key") from None
+
+    def _find(self, invitation_id: str) -> dict[str, Any] | None:
+        for _ in range(INVITATION_ATTEMPTS):
+            document = self._invitations().get(invitation_id)
+            if document is not None:
+                return document
+            with suppress(WaitTimeout):
+                self._fibers.wait_for(lambda done: None, INVITATION_POLL_S)
+        return None
+
+
+class JoiningServer(Protocol):
+    """The details that a joining server reports."""
+
+    @property
+    def server_id(self) -> str: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def address(self) -> str: ...
+    @property
+    def program(self) -> str: ...
+    @property
+    def features(self) -> Sequence[str]: ...
+
+
+def add_member(cluster: Cluster, secret: bytes, ask: JoiningServer, invitation_id: str) -> Membership:
+    """Adds a member through the leader. Runs in a fiber. Raises the leader's error."""
+    about = {"address": ask.address, "version": ask.program, "features": list(ask.features)}
+    told = {"invitation": invitation_id, "server_id": ask.server_id, "name": ask.name, **about}
+    row = cluster.run_query(insert_member(told))["changes"][0]["new_val"]
+    addresses = {member.member_id: member.address for member in cluster.members.values() if not member.is_removed}
+    addresses.pop(row["id"], None)
+    addresses.setdefault(cluster.member_id, cluster.me.address)
+    log.info("server %s joins as member %d", ask.server_id, row["id"])
+    return Membership(row["id"], row["name"], secret, addresses)
+
+
+def invitations_of(catalog: Any) -> Callable[[], dict[str, dict[str, Any]]]:
+    """Returns a function that gives the applied invitations."""
+    return lambda: catalog.documents(INVITATIONS)

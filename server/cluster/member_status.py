@@ -1,0 +1,74 @@
+"""The status report that each member sends to the others every second, outside Raft.
+
+It serves monitoring and the leader's choice of a successor. Correctness never depends on it, and a report older than
+FRESH_S counts as unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+CONTROL_PREFIX: Final = b"\xc1"  # no MessagePack value starts with it, which distinguishes these messages from queries
+KIND_BYTES: Final = 2  # MARK and one letter for the message kind
+STATUS: Final = CONTROL_PREFIX + b"V"
+REMOVAL_NOTICE: Final = CONTROL_PREFIX + b"R"  # sent to a removed member, which Raft may no longer inform
+STATUS_TTL_S: Final = 5.0
+
+
+class MemberStatus(msgspec.Struct, array_like=True):
+    """One member's state. Fields are only ever added at the end, with a default."""
+
+    applied_index: int = 0
+    commit_index: int = 0
+    last_index: int = 0
+    stall_ms: float = 0.0
+    free_bytes: int = 0
+    is_disk_low: bool = False
+    indexes_waiting: int = 0
+    connected: list[int] = []
+    silent_ms: int = 0
+    """Time since the last message from the leader; 0 on the leader."""
+    address: str = ""
+    """The member's current address. Its document can be updated only after a majority has reconnected."""
+    clock_ms: int = 0
+    """Its wall clock."""
+    sync_ms: float = 0.0
+    """The longest WAL fsync in the last minute."""
+
+
+_encoder: Final = msgspec.msgpack.Encoder()
+_decoder: Final = msgspec.msgpack.Decoder(MemberStatus)
+
+
+def encode_status(status: MemberStatus) -> bytes:
+    return STATUS + _encoder.encode(status)
+
+
+class MemberStatuses:
+    """The latest status of each other member."""
+
+    def __init__(self, seconds: Callable[[], float], now_ms: Callable[[], int]) -> None:
+        """`seconds` is a monotonic clock, `now_ms` the wall clock."""
+        self._seconds = seconds
+        self._now_ms = now_ms
+        self._received: dict[int, tuple[float, MemberStatus]] = {}
+        self._ahead_ms: dict[int, int] = {}
+
+    def on_status(self, member: int, message: bytes) -> MemberStatus:
+        """Records a STATUS message. Raises msgspec.DecodeError."""
+        status = _decoder.decode(message[len(STATUS) :])
+        self._received[member] = (self._seconds(), status)
+        self._ahead_ms[member] = status.clock_ms - self._now_ms()
+        return status
+
+    def ahead_ms(self, member: int) -> int:
+        """Returns how far a member's wall clock was ahead of this server's at its last report; negative if behind."""
+        return self._ahead_ms.get(member, 0)
+
+    def of(self, member: int, fresh_s: float = STATUS_TTL_S) -> MemberStatus | None:
+        """Returns a member's status if it is at most `fresh_s` old, or else None."""
+        heard = self._received.get(member)
+        return heard[1] if heard is not None and self._seconds() - heard[0] <= fresh_s else None

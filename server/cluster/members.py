@@ -1,0 +1,226 @@
+"""Member documents, and the steps that reconcile the Raft configuration with them.
+
+The documents hold the desired state and the Raft configuration the actual state. The leader changes the configuration
+one step at a time, and any later leader resumes from there. Documents are never deleted, so member IDs are never
+reused: a server that lost its disk joins as a new member.
+
+This module does no I/O. It uses two collections of the catalog:
+
+    members       member ID → identity, desired role, details reported at the last startup
+    invitations   invitation ID → key derived from its secret, expiry time, the server that used it
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Final
+
+from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.digits import parse_port
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.server.system_tables.server_info import SERVERS
+
+MEMBERS: Final = "members"
+INVITATIONS: Final = "invitations"
+
+VOTER: Final = "voter"
+LEARNER: Final = "learner"
+REMOVED: Final = "removed"
+WANTED: Final = (VOTER, LEARNER, REMOVED)
+
+CAUGHT_UP_ENTRIES: Final = 1000  # a learner within this many entries of the leader may be promoted
+
+CUT_OVERS: Final = "cut-overs"  # feature: knows which server answers its clients during a cutover
+CONFIRMS_RELEASE: Final = "confirmed releases"  # feature: reports when its clients resume after a cutover
+FEATURES: Final = (
+    "checkpoint snapshots",
+    "joint changes",
+    "images by followers",
+    "packed rows",
+    CUT_OVERS,
+    CONFIRMS_RELEASE,
+)
+"""The features that a member reports. Members of the first release use one only if all members have it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A current or former member. `address` is its host:port; `about` holds details for system tables."""
+
+    member_id: int
+    cluster_id: str
+    server_id: str
+    name: str
+    address: str
+    wanted: str = VOTER
+    version: str = ""
+    features: tuple[str, ...] = ()
+    joined_ms: int = 0
+    about: Mapping[str, Any] = field(default_factory=dict)
+    first_name: str = field(default="", compare=False)  # its name when it joined; derived, not stored
+
+    @property
+    def is_removed(self) -> bool:
+        return self.wanted == REMOVED
+
+    def effect(self) -> Effect:
+        """Returns the effect that writes this document."""
+        document = {**asdict(self), "features": list(self.features), "about": dict(self.about)}
+        del document["first_name"]
+        return (int(Kind.PUT_SYSTEM), MEMBERS, str(self.member_id), document)
+
+
+def read_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
+    """Returns all current and former members by ID, with their current names from `server_config`.
+
+    Ignores documents of another cluster, which restored data may contain.
+    """
+    found = {}
+    servers = catalog.documents(SERVERS)
+    for key, document in catalog.documents(MEMBERS).items():
+        if document.get("cluster_id") == cluster_id:
+            known = {name: value for name, value in document.items() if name in _FIELDS}
+            known["first_name"] = known["name"]
+            known["name"] = servers.get(known["server_id"], known).get("name", known["name"])
+            found[int(key)] = Member(**{**known, "features": tuple(document.get("features", ()))})
+    return found
+
+
+_FIELDS: Final = frozenset(Member.__dataclass_fields__)
+
+
+def delete_foreign_members(catalog: Catalog, cluster_id: str) -> list[Effect]:
+    """Returns the effects that delete the members and invitations of the cluster from which data was restored."""
+    documents = catalog.documents(MEMBERS).items()
+    foreign = [key for key, document in documents if document.get("cluster_id") != cluster_id]
+    invitations = list(catalog.documents(INVITATIONS)) if foreign else []
+    return [(int(Kind.DELETE_SYSTEM), MEMBERS, key) for key in foreign] + [
+        (int(Kind.DELETE_SYSTEM), INVITATIONS, key) for key in invitations
+    ]
+
+
+def next_member_id(members: Mapping[int, Member], conf: ConfState) -> int:
+    """Returns an ID that has never been used."""
+    return max([0, *members, *conf.voters, *conf.learners, *conf.voters_outgoing, *conf.learners_next]) + 1
+
+
+def unique_name(name: str, members: Iterable[Member], member_id: int) -> str:
+    """Returns `name`, with the member ID appended if another member has it."""
+    taken = {member.name for member in members if not member.is_removed and member.member_id != member_id}
+    return name if name not in taken else f"{name}_{member_id}"
+
+
+def role_of(member_id: int, conf: ConfState) -> str:
+    """Returns "voter", "learner", or "" if the member is not in the configuration."""
+    if member_id in conf.voters or member_id in conf.voters_outgoing:
+        return VOTER
+    return LEARNER if member_id in (*conf.learners, *conf.learners_next) else ""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalMember:
+    """This server's identity in the cluster. `address` is its advertised host:port."""
+
+    cluster_id: str
+    member_id: int
+    server_id: str
+    name: str
+    address: str
+    version: str
+    peers: Mapping[int, str]  # the other members' addresses when this server joined
+
+
+@dataclass(frozen=True, slots=True)
+class FollowerProgress:
+    """The leader's view of another member: its match index and whether it responds."""
+
+    match: int
+    is_active: bool
+
+
+def next_conf_changes(
+    members: Mapping[int, Member], conf: ConfState, reach: Mapping[int, FollowerProgress], last_index: int, me: int
+) -> list[MemberChange]:
+    """Returns the next Raft configuration changes for the leader `me`, or none during a joint configuration.
+
+    The leader never removes or demotes itself: it transfers leadership, and its successor makes the change.
+    """
+    if conf.voters_outgoing:
+        return []
+    changes = []
+    for member in sorted(members.values(), key=lambda member: member.member_id):
+        member_id = member.member_id
+        change = _needed_change(member, role_of(member_id, conf), reach.get(member_id), last_index)
+        if change is not None and (member_id != me or change is ChangeKind.ADD_VOTER):
+            changes.append(MemberChange(change, member_id))
+    return changes
+
+
+def _needed_change(member: Member, role: str, reach: FollowerProgress | None, last_index: int) -> ChangeKind | None:
+    if member.is_removed:
+        return ChangeKind.REMOVE if role else None
+    if not role or (role == VOTER and member.wanted == LEARNER):
+        return ChangeKind.ADD_LEARNER
+    if role == member.wanted:
+        return None
+    is_near = reach is not None and reach.is_active and reach.match + CAUGHT_UP_ENTRIES >= last_index
+    return ChangeKind.ADD_VOTER if is_near else None
+
+
+def must_step_down(members: Mapping[int, Member], conf: ConfState, me: int) -> bool:
+    """Whether the leader must transfer leadership because it is to be removed or demoted."""
+    mine = members.get(me)
+    return mine is not None and mine.wanted != VOTER and me in conf.voters
+
+
+def removal_refusal(member: Member, conf: ConfState, active: Iterable[int]) -> str:
+    """Returns why a voter cannot leave now, or "". The remaining voters must have a reachable quorum.
+
+    `active` lists the responsive members, including the leader.
+    """
+    if member.member_id not in conf.voters:
+        return ""
+    left = [voter for voter in conf.voters if voter != member.member_id]
+    if not left:
+        return "It is the only member that votes: without it the data are gone."
+    alive = sum(voter in set(active) for voter in left)
+    needed = len(left) // 2 + 1
+    if alive < needed:
+        return (
+            f"Of the {len(left)} members that would still vote, only {alive} can be reached, and {needed} are needed. "
+            "Bring others back first, or add new ones."
+        )
+    return ""
+
+
+def choose_successor(
+    conf: ConfState, reach: Mapping[int, FollowerProgress], unfit: Iterable[int], me: int
+) -> int | None:
+    """Returns the responsive voter with the longest log, other than `me` and `unfit`."""
+    bad = {me, *unfit}
+    fit = [voter for voter in conf.voters if voter not in bad and voter in reach and reach[voter].is_active]
+    return max(fit, key=lambda voter: (reach[voter].match, -voter), default=None)
+
+
+def with_reported_fields(member: Member, told: Mapping[str, Any]) -> Member:
+    """Returns the member updated with the details that it reported at startup."""
+    fresh = {name: told[name] for name in ("address", "version", "about") if name in told}
+    return replace(member, **fresh, features=tuple(told.get("features", member.features)))
+
+
+def split_address(address: str) -> tuple[str, int] | None:
+    """Parses `host:port` or `[host]:port`. Returns None if it is neither."""
+    host, colon, port = address.rpartition(":")
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    elif ":" in host:
+        return None
+    number = parse_port(port) if port.isascii() else None
+    return (host, number) if colon and host and number is not None else None
+
+
+def current_members(members: Mapping[int, Member]) -> Sequence[Member]:
+    """Returns the current members, oldest first."""
+    return [members[member_id] for member_id in sorted(members) if not members[member_id].is_removed]

@@ -1,0 +1,289 @@
+"""The system tables `members` and `invitations`, which show and change the cluster's membership.
+
+- `members`: delete a row to remove the member; set `wanted` to "voter" or "learner" to change its role; set `is_leader`
+  to true to make it the leader.
+- `invitations`: insert {"hours", "learner"} to get a join token in the result's `new_val`, or {"id", "key", "hours",
+  "learner"} to admit a server that knows the secret of that key.
+
+A write returns once the change has taken effect, or reports that it is still pending. Writes go through the log, so any
+leader can complete them.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import Final
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.pseudo_time import make_time
+from rewinddb.reql.env import Env
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.join_protocol import (
+    SECRET_BYTES,
+    Invitation,
+    encode_token,
+    invitation_document,
+    invitation_key,
+)
+from rewinddb.server.cluster.members import (
+    INVITATIONS,
+    LEARNER,
+    MEMBERS,
+    REMOVED,
+    VOTER,
+    Member,
+    next_member_id,
+    read_members,
+    removal_refusal,
+    role_of,
+    split_address,
+    unique_name,
+    with_reported_fields,
+)
+from rewinddb.server.system_tables import Row, RowChange, SystemTable
+from rewinddb.server.system_tables.server_info import SERVERS
+
+SERVER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
+CHANGE_TIMEOUT_S: Final = 20.0  # how long a write waits for its change, which continues afterwards
+POLL_INTERVAL_S: Final = 0.05
+MAX_HOURS: Final = 24 * 30
+MAX_INVITATIONS: Final = 100
+REPORTED_FIELDS: Final = frozenset({"address", "version", "features", "about"})  # fields that a member reports itself
+STARTED_AS: Final = "started_as"  # also self-reported: the name that the member was started with
+OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
+
+
+def members_table(cluster: Cluster) -> SystemTable:
+    """Returns `rethinkdb.members`. RethinkDB has no such table, so it is usable but not listed."""
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        for member in read_members(env.data.catalog, cluster.cluster_id).values():
+            if not member.is_removed or role_of(member.member_id, cluster.conf):
+                yield _member_row(cluster, member)
+
+    def write(change: RowChange) -> Row | None:
+        members = read_members(change.catalog, cluster.cluster_id)
+        if change.old is None:
+            return None if change.new is None else _add(cluster, change, members)
+        member = members[change.old["id"]]
+        if change.new is None:
+            _remove(cluster, change, member)
+            return None
+        if STARTED_AS in change.new:
+            return _rename(change, members, member)
+        return _update(cluster, change, member)
+
+    return SystemTable(MEMBERS, rows, write=write, changes_catalog=True, admin_only=True)
+
+
+def _member_row(cluster: Cluster, member: Member) -> Row:
+    return {
+        "id": member.member_id,
+        "server_id": member.server_id,
+        "cluster_id": member.cluster_id,
+        "name": member.name,
+        "address": member.address,
+        "role": role_of(member.member_id, cluster.conf) or "joining",
+        "wanted": member.wanted,
+        "is_leader": member.member_id == cluster.leader_id,
+        "version": member.version,
+        "features": list(member.features),
+        "joined": make_time(member.joined_ms / 1000),
+        "about": dict(member.about),
+        **cluster.member_status_fields(member),
+    }
+
+
+def _rename(change: RowChange, members: Mapping[int, Member], member: Member) -> Row | None:
+    """Renames a member that was started with a different name."""
+    name = (change.new or {})[STARTED_AS]
+    if name.__class__ is not str or not SERVER_NAME.match(name):
+        raise ReqlOpFailedError("The `name` of a member has letters, digits, `_` and `-` only.")
+    if name in {other.name for other in members.values() if other is not member and not other.is_removed}:
+        raise ReqlOpFailedError(
+            f"Cannot rename server `{member.name}` to `{name}` because server `{name}` already exists."
+        )
+    known = change.catalog.documents(SERVERS).get(member.server_id, {"tags": ["default"], "cache_size_mb": "auto"})
+    change.effects.append((int(Kind.PUT_SYSTEM), SERVERS, member.server_id, {**known, "name": name}))
+    return {**(change.old or {}), "name": name}
+
+
+def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> Row | None:
+    """Adds an invited server, on behalf of the member that received its join request."""
+    given = change.new or {}
+    document = change.catalog.documents(INVITATIONS).get(str(given.get("invitation")))
+    if document is None:
+        raise ReqlOpFailedError("Members join with an invitation: `rewinddb member invite` makes one.")
+    server_id = str(given["server_id"])
+    if document["used_by"] not in ("", server_id):
+        raise ReqlOpFailedError("The invitation was used by another server.")
+    known = next((member for member in members.values() if member.server_id == server_id), None)
+    if known is not None and known.is_removed:
+        raise ReqlOpFailedError(
+            "This server was a member and was removed.  It can come back only with an empty data folder."
+        )
+    address = str(given["address"])
+    if split_address(address) is None:
+        raise ReqlOpFailedError(f"`{address}` is not an address as host:port.")
+    member_id = known.member_id if known is not None else next_member_id(members, cluster.conf)
+    member = known or Member(
+        member_id,
+        cluster.cluster_id,
+        server_id,
+        unique_name(str(given["name"]), members.values(), member_id),
+        address,
+        LEARNER if document["learner"] else VOTER,
+        joined_ms=int(change.env.world.now_s() * 1000),
+    )
+    member = with_reported_fields(member, given)
+    used = {**document, "used_by": server_id}
+    change.effects += [
+        member.effect(),
+        (int(Kind.PUT_SYSTEM), INVITATIONS, str(given["invitation"]), used),
+    ]
+    change.after = lambda: _added_row(cluster, member)
+    return {**given, "id": change.key}
+
+
+def _added_row(cluster: Cluster, member: Member) -> Row:
+    cluster.reconcile()
+    return _member_row(cluster, member)
+
+
+def _remove(cluster: Cluster, change: RowChange, member: Member) -> None:
+    reason = removal_refusal(member, cluster.conf, cluster.active())
+    if reason:
+        raise ReqlOpFailedError(f"Member {member.member_id} cannot be removed now.  {reason}")
+    change.effects.append(replace(member, wanted=REMOVED).effect())
+    change.after = lambda: _wait_for_change(
+        cluster,
+        change.env,
+        lambda: not role_of(member.member_id, cluster.conf) or member.member_id == cluster.member_id,
+        None,
+    )
+
+
+def _update(cluster: Cluster, change: RowChange, member: Member) -> Row | None:
+    old, new = change.old or {}, change.new or {}
+    changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
+    if changed & REPORTED_FIELDS:
+        if changed - REPORTED_FIELDS:
+            raise ReqlOpFailedError("What a member tells of itself and what is wanted of it are changed one by one.")
+        change.effects.append(with_reported_fields(member, {name: new.get(name) for name in changed}).effect())
+        return new
+    if changed - OPERATOR_FIELDS:
+        raise ReqlOpFailedError(
+            "Only `wanted` and `is_leader` of a member can be changed, not "
+            + ", ".join(f"`{name}`" for name in sorted(changed - OPERATOR_FIELDS))
+            + "."
+        )
+    wanted = new.get("wanted")
+    if wanted not in (VOTER, LEARNER):
+        raise ReqlOpFailedError('`wanted` is "voter" or "learner"; to remove a member, delete its row.')
+    if wanted == LEARNER and "wanted" in changed:
+        reason = removal_refusal(member, cluster.conf, cluster.active())
+        if reason:
+            raise ReqlOpFailedError(f"Member {member.member_id} cannot stop voting now.  {reason}")
+    if "is_leader" in changed:
+        if new["is_leader"] is not True:
+            raise ReqlOpFailedError("To take the lead from a member, set `is_leader` of another one to true.")
+        if role_of(member.member_id, cluster.conf) != VOTER or wanted != VOTER:
+            raise ReqlOpFailedError(f"Member {member.member_id} does not vote, so it cannot lead.")
+        if member.member_id not in cluster.active():
+            raise ReqlOpFailedError(f"Member {member.member_id} cannot be reached at the moment.")
+    if "wanted" in changed:
+        change.effects.append(replace(member, wanted=wanted).effect())
+    change.after = lambda: _request_change(cluster, change, member.member_id, wanted)
+    return new
+
+
+def _request_change(cluster: Cluster, change: RowChange, member_id: int, wanted: str) -> Row | None:
+    wants_lead = bool((change.new or {}).get("is_leader"))
+    if wants_lead and cluster.leader_id != member_id:
+        cluster.transfer_to(member_id)
+
+    def is_done() -> bool:
+        leads = cluster.leader_id == member_id or not wants_lead
+        return leads and (role_of(member_id, cluster.conf) == wanted or cluster.leader_id != cluster.member_id)
+
+    return _wait_for_change(cluster, change.env, is_done, change.new)
+
+
+def _wait_for_change(cluster: Cluster, env: Env, is_done: Callable[[], bool], row: Row | None) -> Row | None:
+    """Waits until `is_done`. Raises ReqlOpFailedError after WAIT_S."""
+    cluster.reconcile()
+    waited_s = 0.0
+    while not is_done():
+        if waited_s >= CHANGE_TIMEOUT_S:
+            raise ReqlOpFailedError(
+                "The change is noted, but not carried out yet: the cluster goes on trying.  "
+                "`rewinddb status` shows how far it is."
+            )
+        env.world.pause(env, POLL_INTERVAL_S)
+        waited_s += POLL_INTERVAL_S
+    return row
+
+
+def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
+    """Returns `rethinkdb.invitations`. Keys are never shown, and a token only to its creator.
+
+    `has_port` says whether the cluster port is enabled.
+    """
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        for invitation_id, document in env.data.catalog.documents(INVITATIONS).items():
+            yield {
+                "id": invitation_id,
+                "ends": make_time(document["ends_ms"] / 1000),
+                "learner": document["learner"],
+                "used_by": document["used_by"] or None,
+            }
+
+    def write(change: RowChange) -> Row | None:
+        if change.new is None:
+            if change.old is not None:
+                change.effects.append((int(Kind.DELETE_SYSTEM), INVITATIONS, change.key))
+            return None
+        if change.old is not None:
+            raise ReqlOpFailedError("An invitation is made or deleted, not changed.")
+        if not has_port:
+            raise ReqlOpFailedError("Nobody can join this server: `cluster.enabled` is false in its settings.")
+        if "key" in change.new:
+            return _invite(change, change.new, change.catalog)
+        secret = secrets.token_bytes(SECRET_BYTES)
+        row = _invite(change, {**change.new, "key": invitation_key(secret).hex()}, change.catalog)
+        members = [
+            member for member in read_members(change.catalog, cluster.cluster_id).values() if not member.is_removed
+        ]
+        members.sort(key=lambda member: member.member_id != cluster.leader_id)
+        addresses = tuple(member.address for member in members)
+        return {**row, "token": encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))}
+
+    return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True)
+
+
+def _invite(change: RowChange, new: Row, catalog: Catalog) -> Row:
+    unknown = set(new) - {"id", "key", "hours", "learner"}
+    hours, learner = new.get("hours", 24), new.get("learner", False)
+    try:
+        key = bytes.fromhex(new["key"])
+    except (KeyError, ValueError, TypeError):
+        key = b""
+    if unknown or len(key) != 32 or learner.__class__ is not bool or change.key.__class__ is not str:
+        raise ReqlOpFailedError("An invitation has `id`, `key` (64 hexadecimal digits), `hours` and `learner`.")
+    if hours.__class__ not in (int, float) or not 0 < hours <= MAX_HOURS:
+        raise ReqlOpFailedError(f"An invitation holds for more than 0 and at most {MAX_HOURS} hours.")
+    now_ms = int(change.env.world.now_s() * 1000)
+    held = catalog.documents(INVITATIONS)
+    ended = [name for name, document in held.items() if document["ends_ms"] < now_ms]
+    if len(held) - len(ended) >= MAX_INVITATIONS:
+        raise ReqlOpFailedError(f"There are {MAX_INVITATIONS} invitations already; delete some.")
+    change.effects += [(int(Kind.DELETE_SYSTEM), INVITATIONS, name) for name in ended]
+    document = invitation_document(key, now_ms + int(hours * 3_600_000), learner)
+    change.effects.append((int(Kind.PUT_SYSTEM), INVITATIONS, change.key, document))
+    return {"id": change.key, "ends": make_time(document["ends_ms"] / 1000), "learner": learner, "used_by": None}

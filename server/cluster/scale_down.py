@@ -1,0 +1,101 @@
+"""Removes members that were taken out of `cluster.peers` and stopped, as when a StatefulSet is scaled down.
+
+Left as voters, they would count against the majority. A member is removed only if its address was in the list at an
+earlier start, it is unreachable, and every server of the present list confirms that it does not list it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from typing import Final
+
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.discovery_client import REQUEST_ERRORS, DiscoveryClient
+from rewinddb.server.cluster.discovery_protocol import PeerState, StateRequest
+from rewinddb.server.cluster.discovery_state import read_discovery_state, update_discovery_state
+from rewinddb.server.cluster.member_queries import delete_member
+from rewinddb.server.cluster.members import Member, current_members
+from rewinddb.server.host.data_directory import DataDirectory
+
+log = logging.getLogger("rewinddb.server")
+
+UNREACHABLE_TICKS: Final = 5  # members report their status each second
+
+
+class ScaleDownMonitor:
+    """Removes unlisted members. `names` is this server's `cluster.peers`."""
+
+    def __init__(
+        self, cluster: Cluster, folder: DataDirectory, names: tuple[str, ...], caller: DiscoveryClient
+    ) -> None:
+        self._cluster = cluster
+        self._folder = folder
+        self._names = names
+        self._client = caller
+        self._dropped = set(read_discovery_state(folder).listed) - set(names) if names else set()
+        self._unreachable_ticks: dict[int, int] = {}
+        self._removing: asyncio.Task[None] | None = None
+
+    def tick(self) -> None:
+        """Called once per second."""
+        cluster = self._cluster
+        if not self._dropped or cluster.leader_id is None or cluster.member_id not in cluster.members:
+            return
+        members = self._members()
+        if not members:  # forget these addresses: a later member at one of them must not be removed
+            update_discovery_state(self._folder, listed=self._names)
+            self._dropped.clear()
+        ticks = self._unreachable_ticks = {
+            member.member_id: self._unreachable_ticks.get(member.member_id, 0) + 1
+            for member in members
+            if cluster.status_of(member.member_id) is None
+        }
+        gone = [member for member in members if ticks.get(member.member_id, 0) >= UNREACHABLE_TICKS]
+        if gone and cluster.leader_id == cluster.member_id and (self._removing is None or self._removing.done()):
+            self._removing = asyncio.get_running_loop().create_task(self._remove(gone[0]))
+
+    def stop(self) -> None:
+        """Cancels a removal in progress."""
+        if self._removing is not None:
+            self._removing.cancel()
+
+    def issues(self) -> Iterator[Issue]:
+        """Yields an issue for each member that this server no longer lists."""
+        for member in self._members():
+            text = (
+                f"{member.name} was taken out of cluster.peers, but is still a member. It is removed once it is "
+                f"stopped and all other servers run with the new list, or by `rewinddb member remove {member.name}`."
+            )
+            yield Issue("member_not_in_peers", member.server_id, False, text, {"member": member.name})
+
+    async def is_dropped_by_all(self, address: str) -> bool:
+        """Whether all listed servers answer, as members of this cluster whose lists lack the address."""
+        for name in self._names:
+            try:
+                answer = await self._client.ask(name, StateRequest())
+            except REQUEST_ERRORS:
+                return False
+            if not isinstance(answer, PeerState) or answer.cluster_id != self._cluster.cluster_id:
+                return False
+            if not answer.names or address in answer.names:
+                return False
+        return True
+
+    def _members(self) -> list[Member]:
+        return [member for member in current_members(self._cluster.members) if member.address in self._dropped]
+
+    async def _remove(self, member: Member) -> None:
+        cluster = self._cluster
+        if not await self.is_dropped_by_all(member.address) or cluster.status_of(member.member_id) is not None:
+            return
+        removal = cluster.fibers.run_task(lambda: cluster.run_query(delete_member(member.member_id)))
+        try:
+            await removal.asFuture(asyncio.get_running_loop())
+        except (ReqlError, RewindError) as error:
+            log.info("member %d cannot be removed yet: %s", member.member_id, error.message)
+        else:
+            log.warning("member %d was removed: it is stopped, and not in cluster.peers", member.member_id)

@@ -1,0 +1,430 @@
+"""Assembles a server's cluster components: log, links, snapshots, query forwarding and membership.
+
+The order matters: the log is opened with the snapshot that the stored rows came from, then the links get this member's
+identity, and only then does the Raft node start.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred
+from twisted.internet.error import CannotListenError
+
+from rewinddb.conf.settings import Cluster as ClusterSettings
+from rewinddb.conf.settings import Settings
+from rewinddb.consensus.core import RaftConfig
+from rewinddb.consensus.logstore import LogStore, SegmentRetainer
+from rewinddb.consensus.messages import ConfChange, ConfState
+from rewinddb.consensus.node import Node
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import BadSetting, Corrupt, RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.os_calls import boot_ns
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.forward import Forwarder
+from rewinddb.reql.responses import Evaluator
+from rewinddb.server import VERSION
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
+from rewinddb.server.cluster.data_loss_guard import DataLossGuard
+from rewinddb.server.cluster.discovery import read_peer_key
+from rewinddb.server.cluster.discovery_client import DiscoveryClient
+from rewinddb.server.cluster.discovery_handler import DiscoveryHandler
+from rewinddb.server.cluster.discovery_protocol import normalize_peers
+from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.cluster.foreign_peers import ForeignPeerMonitor
+from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
+from rewinddb.server.cluster.join import advertised_address, server_name
+from rewinddb.server.cluster.links import ClusterLinks, LinkedNode, make_links
+from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler, invitations_of
+from rewinddb.server.cluster.member_rename import MemberRenamer
+from rewinddb.server.cluster.members import LocalMember
+from rewinddb.server.cluster.members_tables import invitations_table, members_table
+from rewinddb.server.cluster.scale_down import ScaleDownMonitor
+from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
+from rewinddb.server.cluster.snapshot_files import installed_snapshot
+from rewinddb.server.cluster.snapshots import SnapshotManager
+from rewinddb.server.data.replica import Replica
+from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
+from rewinddb.server.host.loop_timers import LoopTimers
+from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.system_tables import ServerInfo, SystemTable
+from rewinddb.storage.engine import Engine
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.wal.async_sync import Loop, open_aio_syncer
+
+ELECTION_TICKS: Final = 10  # per election timeout
+LEASE_FRACTION: Final = 0.75  # of the election timeout; the rest allows for clock drift
+MAX_MESSAGE_BYTES: Final = 256 << 10
+MAX_INFLIGHT_BYTES: Final = 1 << 20
+"""Limit on the entries in flight to one member.
+
+All of them may be read and sent in one loop iteration, which blocks clients for 20 ms per MiB of small entries. It
+still allows 100 MiB/s at a round-trip time of 10 ms.
+"""
+LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
+POLL_INTERVAL_S: Final = 0.05
+
+
+def open_log(
+    folder: DataDirectory, machine: Machine, segment_bytes: int, loop: Loop, older: SegmentRetainer
+) -> LogStore:
+    """Opens the WAL of a data directory. A new one is bootstrapped with the founding members. Raises Corrupt."""
+    if not machine.applied_index and not folder.identity.is_begun:
+        write_initial_entries(folder)
+    store = LogStore(
+        folder.log,
+        machine.applied_index,
+        installed=installed_snapshot(folder.rows),
+        segment_bytes=segment_bytes,
+        syncs=open_aio_syncer(folder.log, loop),
+        older=older,
+    )
+    if not store.initial_state()[1].voters:
+        if folder.identity.is_begun:
+            store.close()
+            raise Corrupt(
+                f"The log of member {folder.identity.member_id} in {folder.log} is empty, but the member has taken "
+                "part in its cluster: its disk or its log was lost.",
+                "Remove this member from the cluster and let a server with an empty folder join; a server that was "
+                "alone has to be restored from a backup.",
+            )
+        store.bootstrap(ConfState(voters=(FIRST_MEMBER,)))
+    return store
+
+
+def raft_config(settings: Settings, member_id: int) -> tuple[RaftConfig, float]:
+    """Returns this member's Raft configuration and the seconds per tick."""
+    timeout_ms = settings.cluster.election_timeout_ms
+    config = RaftConfig(
+        member_id=member_id,
+        election_ticks=ELECTION_TICKS,
+        max_message_bytes=MAX_MESSAGE_BYTES,
+        max_inflight_bytes=MAX_INFLIGHT_BYTES,
+        max_uncommitted_bytes=settings.log.uncommitted_bytes,
+        rng=random.SystemRandom().randrange,
+        clock=boot_ns,
+        lease=int(timeout_ms * 1_000_000 * LEASE_FRACTION),
+    )
+    return config, timeout_ms / 1000 / ELECTION_TICKS
+
+
+class ClusterService:
+    """A server's cluster components. Built in two steps, `__init__` and `connect`, with the Raft node created between.
+
+    Args:
+        rocks: storage engine settings, also used for installed snapshots.
+        on_switch: called after a snapshot has replaced the applied state.
+        now_ms: the log's clock.
+        on_fatal: shuts the server down.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        rocks: RocksSettings,
+        folder: DataDirectory,
+        machine: Machine,
+        store: LogStore,
+        reactor: Any,
+        timers: LoopTimers,
+        on_switch: Callable[[], None],
+        now_ms: Callable[[], int],
+        on_fatal: Callable[[Exception], None],
+    ) -> None:
+        self._now_ms = now_ms
+        self._settings = settings
+        self._folder = folder
+        self._machine = machine
+        self._store = store
+        self._reactor = reactor
+        self._timers = timers
+        self._on_switch = on_switch
+        self._on_fatal = on_fatal
+        self._node: Node
+        self.cluster: Cluster
+        self.snapshots = SnapshotManager(
+            machine,
+            store,
+            folder,
+            lambda: self.cluster.conf,
+            lambda path: RocksEngine(path, rocks),
+            self._switch,
+            reactor,
+        )
+        identity = folder.identity
+        self.founding = DataLossGuard(settings.cluster, folder, on_fatal)
+        self.links: ClusterLinks = make_links(
+            identity.cluster_id,
+            identity.member_id,
+            identity.server_id,
+            bytes.fromhex(identity.cluster_secret),
+            lambda: self._linked_node,
+            reactor=reactor,
+            contents=self.snapshots,
+            tls=settings.cluster.tls,
+            admit=lambda member, server: self.cluster.admit(member, server),
+            on_query=self._on_link_message,
+            on_incoming_lost=lambda member: self._forwarder.lost(member),
+            on_other_cluster=self.founding.called_by,
+            on_dismissed=self._on_removed_by_peer,
+            soon=partial(timers.callLater, 0),
+        )
+        self.port = 0
+        self._peer_checks: tuple[ForeignPeerMonitor | ScaleDownMonitor, ...] = ()
+        self._received_count = 0  # messages received from other servers, nearly all of them forwarded queries
+
+    def connect(
+        self,
+        node: Node,
+        evaluator: Evaluator,
+        replica: Replica,
+        fibers: FiberPool,
+        site: Callable[[], ServerInfo],
+        propose: Callable[[list[Effect]], Deferred[None]],
+        queries: Callable[[], int],
+    ) -> Forwarder:
+        """Returns the evaluator for client queries, which runs them locally or forwards them to the leader.
+
+        `queries` returns the number of client queries received so far.
+        """
+        self._node = node
+        gate = ClusterEvaluator(evaluator, node, replica, fibers)
+        identity = self._folder.identity
+        channel = LinkChannel(self.links)
+        self._forwarder = forwarder = Forwarder(
+            gate, channel, identity.member_id, lambda: node.leader_id, lambda: node.silent_ms, fibers
+        )
+        self._linked_node = LinkedNode(
+            node, self._machine, self.links, forwarder, lambda: queries() + self._received_count
+        )
+        me = LocalMember(
+            identity.cluster_id,
+            identity.member_id,
+            identity.server_id,
+            site().name,
+            "",
+            VERSION,
+            {int(member): address for member, address in identity.peers.items()},
+        )
+        self.cluster = Cluster(
+            me,
+            node,
+            replica,
+            self._machine.catalog,
+            self.links,
+            forwarder,
+            fibers,
+            self._reactor,
+            self._timers,
+            lambda: server_details(site()),
+            lambda: _free_bytes(self._folder.log),
+            LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
+            lambda: len(self._machine.indexes_waiting),
+            propose,
+            self._on_fatal,
+            lambda: self.slowness.longest_sync_ms(),
+        )
+        self.naming = MemberRenamer(
+            self.cluster, self._folder, self._settings.server.name and server_name(self._settings)
+        )
+        self.slowness = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
+        return forwarder
+
+    def tables(self) -> Iterator[SystemTable]:
+        """Yields the cluster's system tables."""
+        yield members_table(self.cluster)
+        yield invitations_table(self.cluster, self._settings.cluster.enabled)
+
+    def issues(self) -> Iterator[Issue]:
+        """Yields an issue for each mismatch between `cluster.peers` and the members."""
+        for check in self._peer_checks:
+            yield from check.issues()
+
+    def _last_entry(self) -> tuple[int, int]:
+        log = self._node.core.log
+        return log.last_term, log.last_index
+
+    # -- lifecycle
+
+    def listen(self) -> int:
+        """Opens the cluster port if it is enabled. Returns the port or 0. Raises RewindError."""
+        cluster = self._settings.cluster
+        if cluster.enabled:
+            self._open_port(cluster)
+        elif not self.cluster.is_sole_voter:
+            raise BadSetting("cluster.enabled: found false; allowed: true, since this server's cluster has others")
+        self.cluster.set_address(advertised_address(self._settings, self.port))
+        return self.port
+
+    def _open_port(self, cluster: ClusterSettings) -> None:
+        secret = bytes.fromhex(self._folder.identity.cluster_secret)
+        host = JoinHandler(self.cluster, secret, invitations_of(self._machine.catalog), self._now_ms)
+        peers = None
+        if cluster.secret_file:
+            names, key = normalize_peers(cluster.peers, cluster.port), read_peer_key(cluster.secret_file)
+            caller, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._folder).predecessor
+            peers = DiscoveryEndpoint(
+                key, DiscoveryHandler(self.cluster, secret, names, self._last_entry, predecessor).answer
+            )
+            self._peer_checks = (
+                ForeignPeerMonitor(names, caller, self.cluster.cluster_id),
+                ScaleDownMonitor(self.cluster, self._folder, names, caller),
+            )
+        try:
+            self.port = self.links.listen_on_cluster_port(
+                cluster.address, cluster.port, host.answer, self._reactor, peers
+            )
+        except CannotListenError as error:
+            reason = error.socketError
+            raise cannot_listen("other servers", "cluster", cluster.address, cluster.port, reason) from error
+        except ValueError as error:
+            raise BadSetting(f"cluster.address: found {cluster.address!r}; allowed: an address: {error}") from error
+
+    def start(self) -> None:
+        """Connects to the other members, and starts the periodic work."""
+        self.cluster.start()
+        self.links.start()
+
+    async def caught_up(self) -> None:
+        """Waits until this server can serve: it is the only member and leads, or it has caught up with the cluster.
+
+        A member that caught up in an earlier run does not wait, because it can report how stale its data is.
+        """
+        while not self._is_usable():
+            await self.rest(POLL_INTERVAL_S)
+        if not self.cluster.is_sole_voter and not self._folder.identity.is_begun:
+            while not await self._read_index():
+                await self.rest(POLL_INTERVAL_S)
+        self._folder.begun()
+
+    async def leads(self) -> None:
+        """Waits until this server is the leader and accepts writes."""
+        while not self._node.can_serve:
+            if self._node.failed is not None:
+                raise self._node.failed
+            await self.rest(POLL_INTERVAL_S)
+
+    def _is_usable(self) -> bool:
+        if self._node.failed is not None:
+            raise self._node.failed
+        if self._node.can_serve:
+            return True
+        return not self.cluster.is_sole_voter and not self.is_empty
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the cluster's initial data has not been written yet."""
+        return "admin" not in self._machine.catalog.documents("users")
+
+    def first_members(self) -> list[Effect]:
+        """Returns the effects that create the founding members' documents, if the cluster is still empty."""
+        return list(founding_member_effects(self._folder, self._now_ms())) if self.is_empty else []
+
+    def _read_index(self) -> Deferred[bool]:
+        done: Deferred[bool] = Deferred()
+        self._node.read_index(lambda error: done.callback(error is None))
+        return done
+
+    def rest(self, seconds: float = POLL_INTERVAL_S) -> Deferred[None]:
+        """Fires after a delay."""
+        done: Deferred[None] = Deferred()
+        self._reactor.callLater(seconds, done.callback, None)
+        return done
+
+    def ready(self) -> None:
+        """Reports to the other members that this server accepts clients."""
+        self.cluster.every_second()
+
+    def hand_over(self) -> Deferred[None]:
+        """Transfers leadership before shutdown."""
+        return self.cluster.hand_over()
+
+    def stop(self) -> Any:
+        """Closes all links. Returns a Deferred or None."""
+        self.cluster.stop()
+        for check in self._peer_checks:
+            check.stop()
+        return self.links.stop()
+
+    async def expected(self) -> None:
+        """Waits until it is safe to found a new cluster here (see `founding`). Raises Unexpected."""
+        while self.founding.waits(self._reactor.seconds()):
+            await self.rest(POLL_INTERVAL_S)
+
+    # -- internals
+
+    def every_second(self) -> None:
+        self.naming.tick()
+        for check in self._peer_checks:
+            check.tick()
+        self.slowness.tick()
+
+    def _on_removed_by_peer(self, reason: str) -> None:
+        """Shuts down because an authenticated member reported that this one was removed."""
+        self._on_fatal(RewindError(reason))
+
+    def _on_link_message(self, member: int, payload: bytes) -> None:
+        self._received_count += 1
+        try:
+            self.cluster.on_message(member, payload)
+        except (*UNDECODABLE, IndexError, ValueError, TypeError) as error:
+            self.cluster.log_malformed(member, error)
+
+    def conf_changed(self, change: ConfChange, conf: ConfState) -> None:
+        """Called for each change of the Raft configuration."""
+        self.snapshots.conf_changed()
+        self.cluster.conf_changed()
+
+    def _switch(self, engine: Engine) -> Engine:
+        old = self._machine.switch(engine)
+        self._on_switch()
+        self.snapshots.conf_changed()
+        self.cluster.replaced()
+        return old
+
+
+class LinkChannel:
+    """The transport for query forwarding, over the cluster links.
+
+    Each direction has its own connection, so a request needs both.
+    """
+
+    def __init__(self, links: ClusterLinks) -> None:
+        self._links = links
+        self.max_bytes = links.limits.frame_bytes
+
+    def send(self, member: int, payload: bytes) -> bool:
+        """Sends to a member. Returns False unless both directions are connected."""
+        return self._links.has_incoming(member) and self._links.send_query(member, payload)
+
+
+def server_details(site: ServerInfo) -> dict[str, Any]:
+    """Returns the details of a server that system tables show."""
+    return {
+        "hostname": site.hostname,
+        "version": site.version,
+        "pid": site.pid,
+        "argv": list(site.argv),
+        "started": site.started,
+        "cache_mb": site.cache_mb,
+        "driver_port": site.driver_port,
+        "cluster_port": site.cluster_port,
+        "http_port": site.http_port,
+        "addresses": list(site.addresses),
+        "advertised": [list(address) for address in site.advertised],
+    }
+
+
+def _free_bytes(folder: Path) -> int:
+    disk = os.statvfs(folder)
+    return disk.f_bavail * disk.f_frsize

@@ -1,0 +1,57 @@
+"""Broadcasts monitoring data by subject to the other members every second, in addition to `member_status`.
+
+A member reports only what it knows first-hand. Stale reports are ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX, STATUS_TTL_S
+
+STATUS: Final = CONTROL_PREFIX + b"B"
+
+
+class SharedStatus:
+    """Publishes this member's values and holds those of the others. `seconds` is a monotonic clock."""
+
+    def __init__(self, links: Cluster, seconds: Callable[[], float]) -> None:
+        self._links = links
+        self._seconds = seconds
+        self._subjects: dict[str, Callable[[], Any]] = {}
+        self._received: dict[int, tuple[float, dict[str, Any]]] = {}
+        links.add_handler(STATUS, self._on_message)
+
+    def publish(self, subject: str, values: Callable[[], Any]) -> None:
+        """Sends `values()`, which MessagePack must be able to encode, to the other members on every tick."""
+        self._subjects[subject] = values
+
+    def tick(self) -> None:
+        """Called once per second."""
+        others = [member for member in self._links.members if member != self._links.member_id]
+        if others:
+            message = STATUS + msgspec.msgpack.encode({name: values() for name, values in self._subjects.items()})
+            for member in others:
+                self._links.send(member, message)
+
+    def of(self, member: int, subject: str) -> Any:
+        """Returns a member's recent value for a subject, or None."""
+        told_s, values = self._received.get(member, (0.0, {}))
+        return values.get(subject) if values and self._seconds() - told_s <= STATUS_TTL_S else None
+
+    def all_of(self, subject: str) -> dict[int, tuple[float, Any]]:
+        """Returns all recent values for a subject: member -> (age in seconds, value)."""
+        now_s = self._seconds()
+        return {
+            member: (now_s - told_s, values[subject])
+            for member, (told_s, values) in self._received.items()
+            if subject in values and now_s - told_s <= STATUS_TTL_S
+        }
+
+    def _on_message(self, member: int, message: bytes) -> None:
+        values = msgspec.msgpack.decode(message[len(STATUS) :], type=dict[str, Any])
+        self._received[member] = (self._seconds(), values)

@@ -1,0 +1,287 @@
+"""The byte stream of a Raft snapshot: a list of a checkpoint's files, followed by their contents.
+
+The receiver trusts nothing. It checks the list against the hash in the Raft message, validates names and sizes before
+it creates a file, and verifies every file's hash on disk before the snapshot is used. A partial transfer is kept, and
+the next attempt resumes it.
+
+The files are the storage engine's own, including secondary indexes, so neither side encodes or builds anything. An
+outgoing snapshot takes only the disk space of the data that changes during the transfer.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from bisect import bisect_right
+from collections.abc import Callable
+from hashlib import blake2b
+from itertools import accumulate
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from rewinddb.consensus.messages import Natural, Snapshot
+from rewinddb.model.errors import Corrupt
+from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.os_calls import sync_path
+
+FORMAT: Final = "rocksdb checkpoint 1"
+LIST_NAME: Final = "files.list"
+MARKER_NAME: Final = "installed.snapshot"
+MAX_LIST_BYTES: Final = 64 << 20
+HASH_BYTES: Final = 32
+READ_BYTES: Final = 1 << 20
+READAHEAD_BYTES: Final = 4 << 20
+_FILE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+
+
+class SnapshotFile(msgspec.Struct, frozen=True, array_like=True):
+    """One file of a checkpoint."""
+
+    name: str
+    size: Natural
+    hash: bytes
+
+
+class SnapshotHeader(msgspec.Struct, frozen=True, array_like=True):
+    """The content of `Snapshot.data`: the format, and the size and hash of the file list."""
+
+    format: str
+    list_bytes: Natural
+    list_hash: bytes
+
+
+_encoder: Final = msgspec.msgpack.Encoder()
+_list_decoder: Final = msgspec.msgpack.Decoder(list[SnapshotFile])
+_header_decoder: Final = msgspec.msgpack.Decoder(SnapshotHeader)
+_snapshot_decoder: Final = msgspec.msgpack.Decoder(Snapshot)
+
+
+def hash_file(path: Path) -> bytes:
+    """Hashes a whole file. Releases the GIL while it works."""
+    digest = blake2b(digest_size=HASH_BYTES)
+    with path.open("rb") as file:
+        while data := file.read(READ_BYTES):
+            digest.update(data)
+    return digest.digest()
+
+
+def list_files(folder: Path) -> list[SnapshotFile]:
+    """Lists and hashes the files of a checkpoint, largest first."""
+    found = [
+        SnapshotFile(path.name, path.stat().st_size, hash_file(path)) for path in folder.iterdir() if path.is_file()
+    ]
+    return sorted(found, key=lambda file: (-file.size, file.name))
+
+
+def decode_snapshot_header(snapshot: Snapshot) -> SnapshotHeader:
+    """Decodes and validates `Snapshot.data`. Raises Corrupt."""
+    try:
+        contents = _header_decoder.decode(snapshot.data)
+    except UNDECODABLE as error:
+        raise Corrupt(f"A snapshot does not say what it holds: {error}.") from error
+    if contents.format != FORMAT:
+        raise Corrupt(
+            f"A snapshot has the format {contents.format[:100]!r}; this version takes {FORMAT!r}.",
+            "Start the same version on all servers.",
+        )
+    if contents.list_bytes > MAX_LIST_BYTES:
+        raise Corrupt(f"A snapshot announces a list of {contents.list_bytes} bytes; the limit is {MAX_LIST_BYTES}.")
+    return contents
+
+
+class OutgoingSnapshot:
+    """A checkpoint directory as a stream."""
+
+    def __init__(self, folder: Path, files: list[SnapshotFile]) -> None:
+        self.folder = folder
+        self._files = files
+        self._list = _encoder.encode(files)
+        self._starts = list(accumulate((file.size for file in files), initial=len(self._list)))
+        self.size = self._starts[-1]
+        list_hash = blake2b(self._list, digest_size=HASH_BYTES).digest()
+        self.data = _encoder.encode(SnapshotHeader(FORMAT, len(self._list), list_hash))
+
+    def open(self) -> SnapshotReader:
+        """Opens the stream for reading (the `Source` port of consensus/snapshot_transfer)."""
+        return SnapshotReader(self)
+
+
+class SnapshotReader:
+    """Reads the stream of a checkpoint from any offset. `on_close` is called once."""
+
+    def __init__(self, outgoing: OutgoingSnapshot) -> None:
+        self.size = outgoing.size
+        self.on_close: Callable[[], object] = _do_nothing
+        self._outgoing = outgoing
+        self._number = -1
+        self._handle = -1
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Reads at most `size` bytes at `offset`, stopping at the end of a file. Raises OSError."""
+        outgoing = self._outgoing
+        head = outgoing._list
+        if offset < len(head):
+            return head[offset : offset + size]
+        number = bisect_right(outgoing._starts, offset) - 1
+        if number >= len(outgoing._files):
+            return b""
+        at = offset - outgoing._starts[number]
+        if number != self._number:
+            self._open(number)
+        if hasattr(os, "posix_fadvise"):  # not available on macOS
+            os.posix_fadvise(self._handle, at + size, READAHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+        return os.pread(self._handle, min(size, outgoing._files[number].size - at), at)
+
+    def _open(self, number: int) -> None:
+        self._close_file()
+        path = self._outgoing.folder / self._outgoing._files[number].name
+        self._handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._number = number
+
+    def _close_file(self) -> None:
+        if self._handle >= 0:
+            os.close(self._handle)
+        self._handle = self._number = -1
+
+    def close(self) -> None:
+        self._close_file()
+        on_close, self.on_close = self.on_close, _do_nothing
+        on_close()
+
+
+class IncomingSnapshot:
+    """Writes a stream into a directory. `offset` counts the bytes received, including those of earlier attempts."""
+
+    def __init__(self, folder: Path, snapshot: Snapshot, size: int) -> None:
+        self.folder = folder
+        self.snapshot = snapshot
+        self._size = size
+        self._contents = decode_snapshot_header(snapshot)
+        self._files: list[SnapshotFile] = []
+        self._number = -1  # index of the current file; -1 for the list
+        self._left = self._contents.list_bytes  # bytes remaining in the current file
+        self._handle = -1
+        self.offset = 0
+        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self._resume()
+
+    def _resume(self) -> None:
+        """Computes the offset from the files on disk. Deletes any file that is too long."""
+        path = self.folder / LIST_NAME
+        while True:
+            have = path.stat().st_size if path.exists() else 0
+            if have > self._left:
+                path.unlink()
+                have = 0
+            self.offset += have
+            self._left -= have
+            if self._left or not self._next_file():
+                return
+            path = self.folder / self._files[self._number].name
+
+    def _next_file(self) -> bool:
+        """Advances to the next non-empty file once the current one is complete. Returns False if there is none."""
+        self._close_file()
+        if self._number < 0:
+            self._read_list()
+        while self._number + 1 < len(self._files):
+            self._number += 1
+            self._left = self._files[self._number].size
+            if self._left:
+                return True
+            (self.folder / self._files[self._number].name).touch(mode=0o600)
+        return False
+
+    def _read_list(self) -> None:
+        data = (self.folder / LIST_NAME).read_bytes()
+        try:
+            if blake2b(data, digest_size=HASH_BYTES).digest() != self._contents.list_hash:
+                raise Corrupt("A snapshot's list of files is not the one that was announced.")
+            self._files = _list_decoder.decode(data)
+            self._check_list()
+        except (Corrupt, *UNDECODABLE) as error:
+            self.discard()
+            raise Corrupt(f"A snapshot cannot be taken: {error}") from error
+
+    def _check_list(self) -> None:
+        names = {file.name for file in self._files}
+        if len(names) != len(self._files) or names & {LIST_NAME, MARKER_NAME}:
+            raise Corrupt("two files have one name.")
+        for name in names:
+            if not _FILE_NAME.fullmatch(name):
+                raise Corrupt(f"{name[:100]!r} is no name of a file.")
+        if self._contents.list_bytes + sum(file.size for file in self._files) != self._size:
+            raise Corrupt("its files are not as long as was announced.")
+
+    def write(self, data: bytes) -> None:
+        """Appends the next bytes of the stream. Raises OSError or Corrupt."""
+        view = memoryview(data)
+        while view:
+            if not self._left and not self._next_file():
+                raise Corrupt("A snapshot has more bytes than were announced.")
+            if self._handle < 0:
+                name = self._files[self._number].name if self._number >= 0 else LIST_NAME
+                flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
+                self._handle = os.open(self.folder / name, flags, 0o600)
+            written = os.write(self._handle, view[: self._left])
+            self._left -= written
+            self.offset += written
+            view = view[written:]
+
+    def seal(self, whole: Path) -> None:
+        """Verifies and syncs the complete snapshot, then renames its directory to `whole`. Blocks. Raises Corrupt."""
+        if self._left or self._next_file():
+            raise Corrupt("A snapshot ended before all of it was there.")
+        self._close_file()
+        for file in self._files:
+            path = self.folder / file.name
+            if not path.exists() or path.stat().st_size != file.size or hash_file(path) != file.hash:
+                self.discard()
+                raise Corrupt(f"A snapshot's file {file.name} did not arrive as it was sent.")
+            self._sync_file(path)
+        (self.folder / LIST_NAME).unlink(missing_ok=True)
+        (self.folder / MARKER_NAME).write_bytes(_encoder.encode(self.snapshot))
+        sync_path(self.folder / MARKER_NAME)
+        sync_path(self.folder)
+        self.folder.rename(whole)
+        sync_path(whole.parent)
+
+    def _sync_file(self, path: Path) -> None:
+        """Syncs a file and discards the snapshot on failure, because a retried fsync would skip the lost pages."""
+        try:
+            sync_path(path)
+        except OSError:
+            self.discard()
+            raise
+
+    def discard(self) -> None:
+        """Deletes what was received."""
+        self._close_file()
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+    def _close_file(self) -> None:
+        if self._handle >= 0:
+            os.close(self._handle)
+            self._handle = -1
+
+    def close(self) -> None:
+        """Ends an interrupted attempt, keeping what was received."""
+        self._close_file()
+
+
+def installed_snapshot(folder: Path) -> Snapshot | None:
+    """Returns the snapshot that a storage directory was installed from, or None. Raises Corrupt."""
+    path = folder / MARKER_NAME
+    try:
+        return _snapshot_decoder.decode(path.read_bytes())
+    except FileNotFoundError:
+        return None
+    except UNDECODABLE as error:
+        raise Corrupt(f"{path} cannot be read: {error}.", "Restore this server from its peers.") from error
+
+
+def _do_nothing() -> None:
+    """The default `on_close` callback, which does nothing."""

@@ -1,0 +1,327 @@
+"""Creates Raft snapshots for lagging members, and receives and installs those of the leader.
+
+Invariant: the applied state is replaced atomically by a complete, synced directory. The file `rows.current` names the
+active directory and is replaced by a rename, so a crash leaves either the old or the new state.
+
+    snapshots/made-<index>/      a checkpoint (hard links) that is being sent
+    snapshots/in-<shipment>/     a partly received snapshot; survives restarts
+    rows-<index>-<shipment>/     a received snapshot, which becomes the storage directory
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import ConfState, Snapshot
+from rewinddb.consensus.ports import Done, Reactor
+from rewinddb.consensus.raftlog import SnapshotUnavailable
+from rewinddb.consensus.snapshot_transfer import transfer_id_of
+from rewinddb.model.errors import Corrupt, Overloaded, RewindError
+from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, SnapshotReader, list_files
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.storage.engine import Engine
+from rewinddb.storage.machine import Machine
+
+log = logging.getLogger("rewinddb.server")
+
+OUTGOING_TTL_S: Final = 60.0  # an outgoing snapshot is deleted after this time without readers
+PARTIAL_TTL_S: Final = 86_400.0  # an abandoned partial snapshot is deleted after this time
+NICENESS: Final = 10  # priority of the threads that read, hash and check whole snapshots
+
+T = TypeVar("T")
+InThread = Callable[[Callable[[], T]], "Deferred[T]"]
+
+
+def _lower_thread_priority() -> None:
+    """Best effort. Only Linux accepts a thread ID here, and it refuses if the process is nicer already."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
+
+
+def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
+    """Returns a function that runs each call in a new low-priority thread."""
+
+    def begin(call: Callable[[], Any]) -> Deferred[Any]:
+        done: Deferred[Any] = Deferred()
+
+        def run() -> None:
+            try:
+                _lower_thread_priority()
+                result = call()
+            except Exception as error:
+                reactor.callFromThread(done.errback, error)
+            else:
+                reactor.callFromThread(done.callback, result)
+
+        threading.Thread(target=run, name="snapshot", daemon=True).start()
+        return done
+
+    return begin
+
+
+class _CachedSnapshot:
+    """An outgoing snapshot and its reader count."""
+
+    def __init__(self, snapshot: Snapshot, outgoing: OutgoingSnapshot) -> None:
+        self.snapshot = snapshot
+        self.outgoing = outgoing
+        self.readers = 0
+        self.expiry: Any = None
+
+
+class SnapshotManager:
+    """Creates, serves, receives and installs snapshots. Runs on the reactor thread, except for file I/O.
+
+    Args:
+        conf: returns the applied Raft configuration. Call `conf_changed` when it changes.
+        open_engine: opens a storage directory.
+        switch: activates an engine and returns the previous one.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        store: LogStore,
+        folders: DataDirectory,
+        conf: Callable[[], ConfState],
+        open_engine: Callable[[Path], Engine],
+        switch: Callable[[Engine], Engine],
+        reactor: Reactor,
+        in_thread: InThread[Any] | None = None,
+    ) -> None:
+        self._machine = machine
+        self._store = store
+        self._folders = folders
+        self._conf = conf
+        self._open_engine = open_engine
+        self._switch = switch
+        self._reactor = reactor
+        self._in_thread = in_thread or in_low_priority_thread(reactor)
+        self._folder = folders.path / "snapshots"
+        self._folder.mkdir(exist_ok=True, mode=0o700)
+        self._cached: _CachedSnapshot | None = None
+        self._creating_at: int | None = None
+        self._conf_changes = 0
+        self._verifying: set[bytes] = set()
+        self._verified: dict[bytes, Path] = {}
+        self._remove_leftovers()
+
+    # -- outgoing snapshots
+
+    def newest(self) -> Snapshot:
+        """Returns a snapshot from which the log continues.
+
+        If there is none, starts one and raises SnapshotUnavailable.
+        """
+        made = self._cached
+        if made is not None and made.snapshot.index >= self._store.first_index() - 1:
+            return made.snapshot
+        if self._creating_at is None:
+            self._create()
+        raise SnapshotUnavailable("A snapshot is being made.")
+
+    def keep_from(self) -> int | None:
+        """Returns the first log index that a receiver of the current snapshot needs, or None without a snapshot."""
+        if self._cached is not None:
+            return self._cached.snapshot.index + 1
+        return None if self._creating_at is None else self._creating_at + 1
+
+    def conf_changed(self) -> None:
+        """Called after a new Raft configuration has been applied."""
+        self._conf_changes += 1
+
+    def _create(self) -> None:
+        self._release()
+        self._creating_at = self._machine.applied_index
+        conf, changes = self._conf(), self._conf_changes
+        folder = self._folder / f"made-{self._creating_at}"
+
+        def checkpoint() -> tuple[int, OutgoingSnapshot]:
+            shutil.rmtree(folder, ignore_errors=True)
+            index = self._machine.checkpoint(folder)
+            return index, OutgoingSnapshot(folder, list_files(folder))
+
+        def made(result: tuple[int, OutgoingSnapshot]) -> None:
+            self._creating_at = None
+            index, outgoing = result
+            if changes != self._conf_changes or index < self._store.first_index() - 1:
+                shutil.rmtree(folder, ignore_errors=True)  # the next request creates a new one
+                return
+            snapshot = Snapshot(index, self._store.term(index), conf, outgoing.data)
+            self._cached = _CachedSnapshot(snapshot, outgoing)
+            self._schedule_expiry(self._cached)
+            log.info("a snapshot of log position %d is ready: %d bytes", index, outgoing.size)
+
+        def failed(failure: Failure) -> None:
+            self._creating_at = None
+            shutil.rmtree(folder, ignore_errors=True)
+            level = logging.INFO if isinstance(failure.value, Overloaded) else logging.WARNING
+            log.log(level, "a snapshot could not be made: %s", failure.value)
+
+        self._in_thread(checkpoint).addCallback(made).addErrback(failed)
+
+    def _schedule_expiry(self, made: _CachedSnapshot) -> None:
+        if made.expiry is not None and made.expiry.active():
+            made.expiry.cancel()
+        made.expiry = self._reactor.callLater(OUTGOING_TTL_S, self._expire, made)
+
+    def _expire(self, made: _CachedSnapshot) -> None:
+        if made is self._cached and not made.readers:
+            self._release()
+
+    def _release(self) -> None:
+        """Releases the current snapshot. Its files are deleted once it has no readers."""
+        made, self._cached = self._cached, None
+        if made is None:
+            return
+        if made.expiry is not None and made.expiry.active():
+            made.expiry.cancel()
+        if not made.readers:
+            self._discard(made.outgoing.folder)
+
+    def _discard(self, folder: Path) -> None:
+        self._in_thread(lambda: shutil.rmtree(folder, ignore_errors=True))
+
+    # -- the port `SnapshotStore` of consensus/snapshot_transfer
+
+    def open(self, snapshot: Snapshot) -> SnapshotReader:
+        """Opens a snapshot that `newest` returned. Raises SnapshotUnavailable if it has been released."""
+        made = self._cached
+        if made is None or made.snapshot != snapshot:
+            raise SnapshotUnavailable(f"The snapshot of log position {snapshot.index} is not kept any more.")
+        made.readers += 1
+        source = made.outgoing.open()
+
+        def closed() -> None:
+            made.readers -= 1
+            if made is self._cached:
+                self._schedule_expiry(made)
+            elif not made.readers:
+                self._discard(made.outgoing.folder)
+
+        source.on_close = closed
+        return source
+
+    def create_sink(self, snapshot: Snapshot, size: int) -> SnapshotSink:
+        """Returns a sink for an incoming snapshot. Raises RewindError or OSError."""
+        ship = transfer_id_of(snapshot)
+        if ship in self._verifying:
+            raise RewindError("This snapshot has come and is being checked.")
+        if ship in self._verified:
+            return SnapshotSink(self, ship, None, size)
+        for other in self._folder.glob("in-*"):
+            if other.name != f"in-{ship.hex()}":
+                self._discard(other)
+        return SnapshotSink(self, ship, IncomingSnapshot(self._folder / f"in-{ship.hex()}", snapshot, size), size)
+
+    def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
+        """Verifies a fully received snapshot, then calls `done` with None or the error."""
+        whole = self._folders.path / f"rows-{incoming.snapshot.index}-{ship.hex()[:8]}"
+        self._verifying.add(ship)
+
+        def sealed(_: None) -> None:
+            self._verifying.discard(ship)
+            self._verified[ship] = whole
+            done(None)
+
+        def failed(failure: Failure) -> None:
+            self._verifying.discard(ship)
+            log.warning("a snapshot that came cannot be used: %s", failure.value)
+            done(_as_exception(failure))
+
+        self._in_thread(lambda: incoming.seal(whole)).addCallbacks(sealed, failed)
+
+    # -- installing
+
+    def install(self, snapshot: Snapshot, done: Done) -> None:
+        """Durably replaces the applied state with a received snapshot, then calls `done`."""
+        folder = self._verified.pop(transfer_id_of(snapshot), None)
+        if folder is None:
+            done(RewindError(f"The snapshot of log position {snapshot.index} did not come before its message."))
+            return
+
+        def opened(engine: Engine) -> None:
+            try:
+                if engine.applied_index != snapshot.index:
+                    raise Corrupt(f"A snapshot of log position {snapshot.index} holds {engine.applied_index}.")
+                before = self._folders.rows
+                self._folders.use_rows(folder.name)
+                old = self._switch(engine)
+            except Exception as error:
+                done(error)
+                return
+            log.info("the rows are now those of a snapshot of log position %d", snapshot.index)
+            self._in_thread(lambda: _close_and_remove(old, before))
+            self._discard_unused(folder)
+            done(None)
+
+        self._in_thread(lambda: self._open_engine(folder)).addCallbacks(
+            opened, lambda failure: done(_as_exception(failure))
+        )
+
+    def _discard_unused(self, used: Path) -> None:
+        for folder in self._verified.values():
+            if folder != used:
+                self._discard(folder)
+        self._verified.clear()
+
+    def _remove_leftovers(self) -> None:
+        """Deletes what an earlier process left. Incomplete snapshots stay for a day."""
+        oldest_s = time.time() - PARTIAL_TTL_S
+        for folder in self._folder.iterdir():
+            if folder.name.startswith("made-") or folder.stat().st_mtime < oldest_s:
+                shutil.rmtree(folder, ignore_errors=True)
+        for folder in self._folders.path.glob("rows*"):
+            if folder.is_dir() and folder != self._folders.rows:
+                shutil.rmtree(folder, ignore_errors=True)
+
+
+class SnapshotSink:
+    """One attempt to receive a snapshot (the `Sink` port of consensus/snapshot_transfer)."""
+
+    def __init__(self, snapshots: SnapshotManager, ship: bytes, incoming: IncomingSnapshot | None, size: int) -> None:
+        self._snapshots = snapshots
+        self._ship = ship
+        self._incoming = incoming  # None if an earlier attempt received everything
+        self.offset = size if incoming is None else incoming.offset
+
+    def write(self, data: bytes) -> None:
+        assert self._incoming is not None
+        self._incoming.write(data)
+        self.offset = self._incoming.offset
+
+    def finish(self, done: Done) -> None:
+        """Verifies the complete snapshot, then calls `done`."""
+        if self._incoming is None:
+            done(None)
+        else:
+            self._snapshots.check(self._ship, self._incoming, done)
+
+    def close(self) -> None:
+        """Ends an interrupted attempt, keeping what was received for the next one."""
+        if self._incoming is not None:
+            self._incoming.close()
+
+
+def _close_and_remove(engine: Engine, folder: Path) -> None:
+    engine.close()
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def _as_exception(failure: Failure) -> Exception:
+    error = failure.value
+    return error if isinstance(error, Exception) else RewindError(str(error))

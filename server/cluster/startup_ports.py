@@ -1,0 +1,88 @@
+"""The ports that a server listens on before it has a cluster, and the event loop that serves them meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
+from twisted.internet.error import CannotListenError
+from twisted.internet.protocol import Factory
+
+from rewinddb.conf.settings import Cluster, Http, Settings
+from rewinddb.server.cluster.links import cluster_certificate
+from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.host.tls import load_certificate
+
+T = TypeVar("T")
+
+
+class StartupInterrupted(Exception):
+    """The server received SIGTERM or SIGINT before it had a cluster."""
+
+
+class StartupPorts:
+    """Serves the ports during startup. The reactor is installed but not running, so `run` drives its event loop."""
+
+    def __init__(
+        self, settings: Settings, loop: asyncio.AbstractEventLoop, reactor: Any, say: Callable[[str], None]
+    ) -> None:
+        self.settings = settings
+        self.loop = loop
+        self.reactor = reactor
+        self.say = say
+
+    def run(self, work: Coroutine[Deferred[Any], Any, T], for_servers: Factory | None = None) -> T:
+        """Runs `work` while the HTTP port answers health probes and `for_servers` serves the cluster port.
+
+        Raises Stopped or RewindError.
+        """
+        cluster, http = self.settings.cluster, self.settings.http
+        ports = []
+        try:
+            if for_servers is not None:
+                tls = cluster_certificate(cluster.tls)
+                ports.append(self._listen("other servers", "cluster", cluster, tls, for_servers))
+            if http.enabled:
+                from rewinddb.proxy.probes import probes_site  # Twisted's web server is slow to import
+
+                tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
+                path = "".join(f"/{part}" for part in http.path.split("/") if part)
+                ports.append(self._listen("HTTP", "http", http, tls, probes_site(path, self.reactor)))
+            return self._until_done(work)
+        finally:
+            work.close()
+            for port in ports:
+                self.loop.run_until_complete(maybeDeferred(port.stopListening).asFuture(self.loop))
+
+    def sleep(self, seconds: float) -> Deferred[None]:
+        return self.deferred(asyncio.sleep(seconds))
+
+    def deferred(self, work: Coroutine[Any, Any, T]) -> Deferred[T]:
+        """Runs an asyncio coroutine as a Deferred."""
+        return Deferred.fromFuture(self.loop.create_task(work))
+
+    def _until_done(self, work: Coroutine[Deferred[Any], Any, T]) -> T:
+        running = ensureDeferred(work)
+        future = running.asFuture(self.loop)
+        handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}
+        for number in handlers:
+            self.loop.add_signal_handler(number, future.cancel)
+        try:
+            return self.loop.run_until_complete(future)
+        except asyncio.CancelledError:
+            raise StartupInterrupted from None
+        finally:
+            for number, handler in handlers.items():
+                self.loop.remove_signal_handler(number)
+                signal.signal(number, handler)
+
+    def _listen(self, whom: str, section: str, place: Cluster | Http, tls: Any, factory: Factory) -> Any:
+        try:
+            if tls is None:
+                return self.reactor.listenTCP(place.port, factory, interface=place.address)
+            return self.reactor.listenSSL(place.port, factory, tls, interface=place.address)
+        except CannotListenError as error:
+            raise cannot_listen(whom, section, place.address, place.port, error.socketError) from error

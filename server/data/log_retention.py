@@ -1,0 +1,60 @@
+"""Decides how much already applied WAL to retain, for time-travel queries, log archiving and lagging members."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+
+from rewinddb.consensus.logstore import LogStore
+
+
+class LogRetention:
+    """Retains the newest WAL segments up to `retain_bytes`, and whatever `needs` requests.
+
+    It never retains more than `limit()` bytes, because new log needs disk space too.
+    """
+
+    def __init__(self, store: LogStore, retain_bytes: int, limit: Callable[[], int] = lambda: sys.maxsize) -> None:
+        self._store = store
+        self._limit = limit
+        self._retain_bytes = retain_bytes
+        self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
+
+    def newest(self, size: int) -> int | None:
+        """Returns the first index of the newest segments that total at most `size` bytes, or of the open segment."""
+        total = 0
+        first = None
+        for segment in reversed(self._store.segments):
+            total += segment.end
+            if total > size and first is not None:
+                break
+            first = segment.first_index
+        return first
+
+    def first_index(self) -> int | None:
+        """Returns the first entry to retain, or None if nothing is needed."""
+        wanted = (self._retained(), *(need() for need in self.needs))
+        first = min((index for index in wanted if index is not None), default=None)
+        return None if first is None else max(first, self.newest(self._limit()) or 0)
+
+    def _retained(self) -> int | None:
+        return self.newest(self._retain_bytes) if self._retain_bytes else None
+
+
+class CatchUpRetention:
+    """Retains up to `size` bytes of log for lagging members. One that lags further gets a snapshot.
+
+    `slowest` returns the last entry that all other members have, or None if this server is alone or not the leader.
+    """
+
+    def __init__(self, kept: LogRetention, size: int, slowest: Callable[[], int | None]) -> None:
+        self._kept = kept
+        self._size = size
+        self._slowest = slowest
+
+    def first_index(self) -> int | None:
+        """Returns the first entry to retain, or None."""
+        slowest = self._slowest()
+        if slowest is None:
+            return None
+        return max(slowest + 1, self._kept.newest(self._size) or 0)

@@ -1,0 +1,407 @@
+"""The data directory: its layout, its exclusive lock and the server's persistent identity.
+
+The lock is held for the lifetime of the process, and the kernel releases it even after `kill -9`.
+
+    lock            locked with flock; contains the process ID
+    identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
+    log/            the write-ahead log (wal)
+    rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
+    rows.current    after that, the name of the current rows directory
+    snapshots/      snapshots sent to or received from other servers (server/cluster/snapshots)
+    staging*/       a restore from `bootstrap.vault` in progress
+    superseded-*/   a whole data directory that was set aside in a recovery; never deleted by the server
+    incoming/, outgoing/   exist only while the contents are exchanged; the next start completes the exchange
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
+from rewinddb.os_calls import sync_file, sync_path
+
+FORMAT = 1
+FIRST_MEMBER = 1
+SECRET_BYTES = 32
+PID_BYTES = 16
+READER_EXIT_TIMEOUT_S = 5.0  # how long to wait for the readers of a killed server to exit
+LOCK_POLL_INTERVAL_S = 0.01
+OPTIONAL_FIELDS = (
+    "alone_in",
+    "is_separating",
+    "doubt",
+)  # unknown to earlier versions, so written only when set
+STAGING = "staging"
+_INCOMING = "incoming"
+_OUTGOING = "outgoing"
+_SUPERSEDED = "superseded-"
+_ROWS = "rows"
+_CURRENT = "rows.current"
+_REQUESTED_NAME = "asked_name"
+_PEERS = "peers.json"
+_ALERTS = "alerts.json"
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """The contents of identity.json.
+
+    Attributes:
+        server_id, cluster_id: UUIDs.
+        created: ISO 8601, in UTC.
+        login_secret: Hex. Derives the salts of unknown users, so that they are the same at each login.
+        cluster_secret: Hex. Authenticates the members of a cluster to each other.
+        is_begun: This member has participated in its cluster, so an empty log means that it was lost.
+        name: The server's name in the cluster.
+        peers: The other members' addresses, by member ID, when this server joined.
+        alone_in: The `number` of the directory that was made its own cluster. A mismatch reveals a copy.
+        is_separating: It is becoming its own cluster, and its data does not reflect that yet.
+        doubt: The reason why it must not serve yet, if any.
+    """
+
+    format: int
+    server_id: str
+    cluster_id: str
+    created: str
+    login_secret: str = field(repr=False)
+    member_id: int = FIRST_MEMBER
+    cluster_secret: str = field(default="", repr=False)
+    is_begun: bool = False
+    name: str = ""
+    peers: dict[str, str] = field(default_factory=dict)
+    alone_in: int = 0
+    is_separating: bool = False
+    doubt: str = ""
+
+
+class DataDirectory:
+    """An open and locked data directory. `is_new` says whether it was just initialized."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path.absolute()
+        with self._reporting_os_errors():
+            self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
+            if not (self.path / "identity.json").exists():
+                _refuse_foreign_files(self.path)  # before creating any file there
+            self._lock = self._take_lock()
+        self._open()
+
+    def _open(self) -> None:
+        with self._reporting_os_errors():
+            self._finish_exchange()
+            self.is_new = not (self.path / "identity.json").exists()
+            if self.is_new:
+                self._write_identity(self._new_identity())
+            self._rows_name = self._read_current()
+            for name in ("log", self._rows_name):
+                (self.path / name).mkdir(exist_ok=True, mode=0o700)
+        self.identity = self._read_identity()
+        if not self.identity.cluster_secret:
+            self._update_identity(cluster_secret=os.urandom(SECRET_BYTES).hex())
+
+    @contextmanager
+    def _reporting_os_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise DiskFull(
+                f"Cannot use the data folder {self.path}: {error.strerror}.", "It has to be writable and have space."
+            ) from error
+
+    def adopt_staged(self) -> None:
+        """Replaces the contents of this directory, which has no data, by the data directory in STAGING.
+
+        The directory itself may be a mount point, so it cannot be exchanged by one rename.
+        """
+        with self._reporting_os_errors():
+            (self.path / STAGING).rename(self.path / _INCOMING)
+        self._open()
+        self.confirm()
+
+    def set_aside(self) -> Path:
+        """Moves all data into a subdirectory, which is returned, and leaves the directory of a new server."""
+        superseded = self.path / f"{_SUPERSEDED}{self.identity.server_id[:8]}"
+        with self._reporting_os_errors():
+            (self.path / _OUTGOING / superseded.name).mkdir(parents=True, mode=0o700)
+        self._open()
+        return superseded
+
+    def _finish_exchange(self) -> None:
+        """Completes `adopt_staged` or `set_aside`, wherever it was interrupted."""
+        incoming, outgoing = self.path / _INCOMING, self.path / _OUTGOING
+        if incoming.exists():
+            sync_path(self.path)
+            (incoming / "lock").unlink(missing_ok=True)
+            for entry in list(incoming.iterdir()):
+                if (self.path / entry.name).is_dir():
+                    shutil.rmtree(self.path / entry.name)
+                entry.replace(self.path / entry.name)
+            incoming.rmdir()
+            sync_path(self.path)
+        if outgoing.exists():
+            sync_path(outgoing)
+            sync_path(self.path)
+            for superseded in list(outgoing.iterdir()):
+                for entry in list(self.path.iterdir()):
+                    if entry.name not in ("lock", _OUTGOING) and not entry.name.startswith(_SUPERSEDED):
+                        entry.rename(superseded / entry.name)
+                sync_path(superseded)
+                superseded.rename(self.path / superseded.name)
+            outgoing.rmdir()
+            sync_path(self.path)
+
+    @property
+    def log(self) -> Path:
+        return self.path / "log"
+
+    @property
+    def rows(self) -> Path:
+        return self.path / self._rows_name
+
+    def use_rows(self, name: str) -> None:
+        """Durably makes the subdirectory `name` the current rows directory."""
+        self._replace_file(_CURRENT, f"{name}\n")
+        self._rows_name = name
+
+    def begun(self) -> None:
+        """Records that this member has participated in its cluster."""
+        if not self.identity.is_begun:
+            self._update_identity(is_begun=True)
+
+    def join(self, cluster_id: str, member_id: int, name: str, cluster_secret: bytes, peers: Mapping[int, str]) -> None:
+        """Gives this empty directory the identity of a new member of a cluster."""
+        known = {str(member): address for member, address in peers.items()}
+        secret = cluster_secret.hex()
+        ids = {"cluster_id": cluster_id, "member_id": member_id, "cluster_secret": secret}
+        self._update_identity(**ids, name=name, peers=known, doubt="")
+
+    @property
+    def lock(self) -> int:
+        """The lock's descriptor. A child process that inherits it holds the lock for as long as it lives."""
+        return self._lock
+
+    @property
+    def number(self) -> int:
+        """The inode number of the lock file, which distinguishes this directory from a copy."""
+        return os.fstat(self._lock).st_ino
+
+    @property
+    def is_own_cluster(self) -> bool:
+        """Whether this directory, and not one that it was copied from, was made its own cluster."""
+        return self.identity.alone_in == self.number
+
+    def confirm(self) -> None:
+        """Records that this directory is its own cluster, and clears `doubt`."""
+        if not self.is_own_cluster or self.identity.doubt:
+            self._update_identity(alone_in=self.number, doubt="")
+
+    def store_requested_name(self, name: str) -> None:
+        """Stores the name that the server was started with, once the cluster has accepted it."""
+        self._replace_file(_REQUESTED_NAME, name)
+
+    @property
+    def requested_name(self) -> str:
+        """The last name that the server was started with. Kept in a separate file, which older versions ignore."""
+        return self._read_file(_REQUESTED_NAME)
+
+    def store_peer_state(self, text: str) -> None:
+        """Stores the state of discovery between this server and the others in `cluster.peers`."""
+        self._replace_file(_PEERS, text)
+
+    @property
+    def peer_state(self) -> str:
+        """What `store_peer_state` stored last. Kept in a separate file, like `requested_name`."""
+        return self._read_file(_PEERS)
+
+    def store_alert_state(self, text: str) -> None:
+        """Stores the alerts that this server sent while the cluster had no leader."""
+        self._replace_file(_ALERTS, text)
+
+    @property
+    def alert_state(self) -> str:
+        """What `store_alert_state` stored last."""
+        return self._read_file(_ALERTS)
+
+    @property
+    def has_cluster(self) -> bool:
+        """Whether this directory belongs to a cluster, or its log was ever written."""
+        identity = self.identity
+        return identity.is_begun or bool(identity.peers) or self.is_own_cluster or any(self.log.iterdir())
+
+    def _read_file(self, name: str) -> str:
+        path = self.path / name
+        return path.read_text(encoding="utf-8") if path.exists() else ""
+
+    def refuse(self, doubt: str) -> None:
+        """Records why the server must not serve until the operator intervenes."""
+        self._update_identity(doubt=doubt)
+
+    def rename_server(self, name: str) -> None:
+        """Sets the name under which this server founds its cluster."""
+        self._update_identity(name=name)
+
+    def separate(self, name: str = "") -> None:
+        """Gives this directory the identity of a new single-member cluster. `name` is the server's name there."""
+        ids = {"server_id": str(uuid4()), "cluster_id": str(uuid4()), "cluster_secret": os.urandom(SECRET_BYTES).hex()}
+        self._update_identity(**ids, name=name, peers={}, alone_in=self.number, is_separating=True, doubt="")
+
+    def separated(self) -> None:
+        """Records that the data now belongs to the new cluster as well."""
+        self._update_identity(is_separating=False)
+
+    def check(self) -> None:
+        """Raises FolderGone if the path no longer leads to this directory, where writes would then be lost."""
+        try:
+            is_same = os.path.samestat(os.fstat(self._lock), (self.path / "lock").stat())
+        except FileNotFoundError:
+            is_same = (self.path / "identity.json").exists()
+        if not is_same:
+            raise FolderGone(
+                f"The data folder {self.path} is gone: its volume is not mounted any more, or it was moved or removed.",
+                "Bring it back, then start the server again.",
+            )
+
+    def close(self) -> None:
+        """Releases the lock."""
+        os.close(self._lock)
+
+    def _take_lock(self) -> int:
+        lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        until_s = time.monotonic() + READER_EXIT_TIMEOUT_S
+        while not _lock_file(lock):
+            holder = os.pread(lock, 32, 0).decode("ascii", "replace").strip()
+            if _has_exited(holder) and time.monotonic() < until_s:  # its readers are about to exit too
+                time.sleep(LOCK_POLL_INTERVAL_S)
+                continue
+            os.close(lock)
+            raise FolderInUse(
+                f"The data folder {self.path} is in use by process {holder or 'unknown'}.",
+                "Stop that server, or give this one a folder of its own with --data-dir.",
+            )
+        # overwrite in place, which works on a full disk
+        os.pwrite(lock, f"{os.getpid()}\n".encode().rjust(PID_BYTES), 0)
+        return lock
+
+    def _new_identity(self) -> Identity:
+        created = datetime.now(UTC).isoformat(timespec="seconds")
+        login_secret, cluster_secret = os.urandom(32).hex(), os.urandom(SECRET_BYTES).hex()
+        return Identity(FORMAT, str(uuid4()), str(uuid4()), created, login_secret, FIRST_MEMBER, cluster_secret)
+
+    def _update_identity(self, **changes: Any) -> None:
+        self.identity = replace(self.identity, **changes)
+        self._write_identity(self.identity)
+
+    def _write_identity(self, identity: Identity) -> None:
+        document = {name: value for name, value in asdict(identity).items() if name not in OPTIONAL_FIELDS or value}
+        self._replace_file("identity.json", json.dumps(document, indent=2))
+
+    def _replace_file(self, name: str, text: str) -> None:
+        """Atomically and durably replaces a small file."""
+        new = self.path / f"{name}.new"
+        new.touch(mode=0o600)
+        with new.open("w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            sync_file(file.fileno())
+        new.replace(self.path / name)
+        for directory in (self.path, self.path.parent):
+            sync_path(directory)
+
+    def _read_current(self) -> str:
+        path = self.path / _CURRENT
+        if not path.exists():
+            return _ROWS
+        name = path.read_text(encoding="utf-8").strip()
+        if not (self.path / name).is_dir() or Path(name).name != name:
+            raise Corrupt(
+                f"{path} says that the rows are in {name!r}, but there is no such folder.",
+                "Put it back, or remove this member and let a server with an empty folder join in its place.",
+            )
+        return name
+
+    def _read_identity(self) -> Identity:
+        path = self.path / "identity.json"
+        try:
+            document = json.loads(path.read_text(encoding="utf-8"))
+            document.pop("asked_name", None)  # stored here by some unreleased builds
+            identity = Identity(**document)
+        except (OSError, ValueError, TypeError) as error:
+            raise Corrupt(f"{path} cannot be read: {error}", "Put it back from a copy of this folder.") from error
+        if identity.format != FORMAT:
+            raise Corrupt(
+                f"{path} says format {identity.format}; this version reads {FORMAT}.",
+                "Start the version that wrote it.",
+            )
+        return identity
+
+
+def _lock_file(fd: int) -> bool:
+    """Tries to take the lock without blocking. Returns whether it succeeded."""
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _has_exited(process: str) -> bool:
+    """Whether no process has this id."""
+    try:
+        os.kill(int(process), 0)
+    except ProcessLookupError:
+        return True
+    except (ValueError, OSError):
+        return False
+    return False
+
+
+def check_data_directory(path: Path) -> None:
+    """Raises what `DataDirectory` would raise for this path, and changes nothing."""
+    path = path.absolute()
+    ancestor = next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
+    if not ancestor.is_dir() or not os.access(ancestor, os.W_OK | os.X_OK):
+        raise DiskFull(f"Cannot use the data folder {path}.", f"{ancestor} has to be a folder that can be written.")
+    if ancestor != path:
+        return
+    if not (path / "identity.json").exists():
+        _refuse_foreign_files(path)
+    if (path / "lock").exists():
+        lock = os.open(path / "lock", os.O_RDWR | os.O_CLOEXEC)
+        try:
+            if not _lock_file(lock):
+                raise FolderInUse(f"The data folder {path} is in use.")
+        finally:
+            os.close(lock)
+
+
+def _refuse_foreign_files(path: Path) -> None:
+    known = {"lock", "log", "rows", "identity.json.new", "identity.json"}
+    if (path / _OUTGOING).is_dir() and (path / "lock").exists():
+        return
+    foreign = sorted(
+        one.name for one in path.iterdir() if one.name not in known and not one.name.startswith(_SUPERSEDED)
+    )
+    if {"metadata", "log_file"} <= set(foreign):
+        raise Corrupt(
+            f"The folder {path} is RethinkDB's, whose files RewindDB does not read.",
+            "Start RethinkDB there again, and RewindDB with an empty folder (--data-dir). Then `rewinddb follow "
+            "rethinkdb://HOST` copies the data while both run.",
+        )
+    has_log = any((path / "log").iterdir()) if (path / "log").exists() else False
+    if foreign or has_log:
+        found = foreign[0] if foreign else "log"
+        raise Corrupt(
+            f"The folder {path} holds {found} but no identity.json, so it is not a data folder of RewindDB.",
+            "Give an empty folder, or put identity.json back from where this folder was copied.",
+        )

@@ -1,0 +1,20 @@
+"""An awaitable sleep for polling loops."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+
+from rewinddb.server.host.loop_timers import LoopTimers
+
+
+class Sleeper:
+    """Sleeps on the event loop's timers."""
+
+    def __init__(self, timers: LoopTimers) -> None:
+        self._timers = timers
+
+    def sleep(self, seconds: float) -> Deferred[None]:
+        """Fires after `seconds`."""
+        done: Deferred[None] = Deferred()
+        self._timers.callLater(seconds, done.callback, None)
+        return done

@@ -1,0 +1,414 @@
+"""Supervises the reader processes: starts, monitors and replaces them, and distributes connections to them.
+
+A reader failure closes that reader's client connections and has no other effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+import socket
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, DeferredList
+
+from rewinddb.model.errors import RewindError
+from rewinddb.proxy.clients import Clients
+from rewinddb.proxy.connection import Connection, HandoffState
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.listener import DriverListener
+from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.traffic import TableCounters
+from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.readers.channel import MessageKind
+from rewinddb.server.readers.connection_bursts import ConnectionBurstDetector
+from rewinddb.server.readers.memory_plan import MemoryPlan
+from rewinddb.server.readers.messages import ReaderStatus
+from rewinddb.server.readers.placement import ServerPlacement, rebalance
+from rewinddb.server.readers.publishing import StatePublisher
+from rewinddb.server.readers.read_load import ReadLoadDetector
+from rewinddb.server.readers.reader_handle import ReaderHandle
+from rewinddb.server.readers.scan_peer import ScanPeer
+from rewinddb.server.readers.setup_factory import ReaderSetupFactory
+from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY
+from rewinddb.server.readers.sizing import has_hard_links
+from rewinddb.storage.machine import Machine
+
+log = logging.getLogger("rewinddb.readers")
+
+HANG_TIMEOUT_S: Final = 15  # a reader silent for this long is killed
+STARTUP_TIMEOUT_S: Final = 120  # the same limit during startup
+FEED_ACK_TIMEOUT_S: Final = 1  # after this much silence, write responses stop waiting for a reader's feeds
+INITIAL_BACKOFF_S: Final = 1.0  # initial backoff after a failure; doubles each time
+MAX_BACKOFF_S: Final = 60.0
+CHECKPOINT_INTERVAL_S: Final = 5.0  # pause between two checkpoints
+MAX_LAG_BYTES: Final = 256 << 20  # log retained for a reader; one that lags further gets a new checkpoint
+REQUEST_TIMEOUT_S: Final = 2.0
+EXIT_TIMEOUT_S: Final = 10.0
+BACKOFF_RESET_TICKS: Final = 60  # seconds without a failure after which the backoff resets
+
+
+class ReaderSupervisor:
+    """The reader supervisor.
+
+    Args:
+        plan: Determines the number of readers.
+        folder: Where checkpoints are created. The server removes leftovers at startup.
+        kept: The log retained for other consumers.
+        clients, listener: Those of the server's own driver connections.
+        logged: Receives the level and message of each record that a reader logs.
+        traffic: Returns a table's traffic counters.
+        make_room: Shrinks the server's cache to its share.
+    """
+
+    def __init__(
+        self,
+        plan: MemoryPlan,
+        directory: Path,
+        machine: Machine,
+        retained_log: LogRetention,
+        publisher: StatePublisher,
+        template: ReaderSetupFactory,
+        clients: Clients,
+        listener: Callable[[], DriverListener],
+        on_log_record: Callable[[str, str], None],
+        traffic: Callable[[int], TableCounters],
+        shrink_cache: Callable[[], None],
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
+        self.count = plan.readers
+        self.clients = clients
+        self.placement = ServerPlacement(clients, self.scanner)
+        self._bursts = ConnectionBurstDetector(clients, lambda: listener().listening_fds)
+        self.read_load = ReadLoadDetector(clients) if plan.starts_on_demand else None  # None once the readers may start
+        self._plan = plan
+        self._directory = directory
+        self._machine = machine
+        self._retained_log = retained_log
+        self._publisher = publisher
+        self._template = template
+        self._listener = listener
+        self._on_log_record = on_log_record
+        self._traffic = traffic
+        self._shrink_cache = shrink_cache
+        self._loop = loop
+        self._delayed_responses = publisher.held
+        self._slots = publisher.page.slots
+        self.running = publisher.running
+        self._checkpoint_index: int | None = None  # the applied index when the checkpoint in progress began
+        self._checkpoint_count = 0
+        self._backoff_s = INITIAL_BACKOFF_S
+        self._ticks_since_failure = 0
+        self._is_started = self._is_stopping = False
+        self._pending_requests: dict[int, Callable[[Any], None]] = {}
+        self._last_request_id = 0
+        self._draining: dict[ReaderHandle, Deferred[None]] = {}
+        self._awaiting_checkpoint: list[ReaderHandle] = []
+        self._maintenance_timer: Any = None
+
+    # -- lifecycle
+
+    def begin(self) -> None:
+        """Starts the readers one by one, or waits for `read_load`. Call once the driver port is listening."""
+        self._is_started = True
+        self._publisher.applied(self._machine.applied_index)
+        self._publisher.publish_lease()
+        if self.read_load is None:
+            self._schedule_maintenance()
+
+    def tick(self) -> None:
+        """Starts readers once they are needed, rebalances connections and kills hung readers. Call every second."""
+        if not self._is_started:
+            return
+        has_lease = self._slots[LEASE] > 0
+        self._bursts.update()
+        if self.read_load is not None:
+            if not self.read_load.is_sustained(has_lease, self._bursts.is_active) or not has_hard_links(
+                self._directory
+            ):
+                return
+            count = self._plan.fit_to_available_memory()
+            if not count:
+                return
+            self.count = count
+            self.read_load = None
+            log.info("reads keep this server busy: it starts processes that answer them, too (readers: %d)", self.count)
+            self._shrink_cache()
+            self._schedule_maintenance()
+        self._rebalance()
+        self._bursts.share_listening_sockets(self.running, has_lease)
+        self._update_handoff()
+        self._send_user_counts()
+        self._ticks_since_failure += 1
+        if self._ticks_since_failure > BACKOFF_RESET_TICKS:
+            self._backoff_s = INITIAL_BACKOFF_S
+        for reader in self.running:
+            silent_s = reader.tick()
+            if silent_s > (HANG_TIMEOUT_S if reader.is_ready else STARTUP_TIMEOUT_S):
+                log.error(
+                    "the reader process %d has not answered for %d s and is ended", reader.pid, reader.silent_ticks
+                )
+                reader.end()
+            elif silent_s > FEED_ACK_TIMEOUT_S:
+                self._delayed_responses.on_delivered(
+                    reader, self._slots[APPLIED]
+                )  # stop delaying write responses for it
+
+    def restart(self) -> None:
+        """Restarts all readers after the whole state was replaced."""
+        if self.read_load is None:
+            self._shrink_cache()
+        for reader in self.running:
+            reader.end()
+
+    def reopen(self) -> None:
+        """Makes the readers reopen their log files and reload certificates."""
+        self.running.broadcast(MessageKind.REOPEN, None)
+
+    def stop_accepting(self) -> None:
+        """Stops the readers from accepting connections, before the port is closed."""
+        self._is_stopping = True
+        self._bursts.share_listening_sockets(self.running, may_share=False)
+
+    def drain(self, seconds: float) -> Deferred[Any]:
+        """Stops accepting queries. Fires when all readers' connections are closed."""
+        self._is_stopping = True
+        for reader in self.running:
+            if reader.is_ready:
+                self._draining[reader] = Deferred()
+                reader.channel.send(MessageKind.DRAIN, seconds)
+        return DeferredList(list(self._draining.values()))
+
+    def stop(self) -> None:
+        """Kills all readers and waits for them to exit."""
+        self._is_stopping = True
+        running = list(self.running)
+        for reader in running:
+            reader.end()
+        for reader in running:
+            reader.wait(EXIT_TIMEOUT_S)
+
+    def keep_from(self) -> int | None:
+        """The first log entry that the readers still need, limited to LAG_BYTES of log."""
+        needed = [reader.status.applied_index + 1 for reader in self.running if reader.status.applied_index]
+        if self._checkpoint_index is not None:
+            needed.append(self._checkpoint_index + 1)
+        return max(min(needed), self._retained_log.newest(MAX_LAG_BYTES) or 0) if needed else None
+
+    def _schedule_maintenance(self, delay_s: float = 0.0) -> None:
+        if self._maintenance_timer is None and not self._is_stopping:
+            self._maintenance_timer = self._loop.call_later(delay_s, self._start_maintenance)
+
+    def _start_maintenance(self) -> None:
+        task = self._loop.create_task(self._maintain())
+        task.add_done_callback(self._on_maintenance_done)
+
+    def _on_maintenance_done(self, task: asyncio.Task[float | None]) -> None:
+        self._maintenance_timer = None
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            log.error("readers cannot be looked after: %s", error, exc_info=error)
+        retry_s = MAX_BACKOFF_S if error is not None or task.cancelled() else task.result()
+        if retry_s is not None:
+            self._schedule_maintenance(retry_s)
+
+    async def _maintain(self) -> float | None:
+        """Starts a missing reader or refreshes one's checkpoint. Returns the delay until more work, or None."""
+        is_missing = self.read_load is None and len(self.running) < self.count
+        if self._is_stopping or not (is_missing or self._awaiting_checkpoint):
+            return None
+        requester = None if is_missing else self._awaiting_checkpoint.pop(0)
+        try:
+            directory = await self._checkpoint()
+        except (RewindError, OSError) as error:
+            log.info("a checkpoint for a reader could not be made: %s", error)
+            if requester is not None and not requester.has_exited:
+                self._awaiting_checkpoint.append(requester)
+            return self._next_backoff_s()
+        if self._is_stopping:
+            return None
+        if requester is None:
+            await self._start(directory)
+        elif requester.has_exited:
+            shutil.rmtree(directory, ignore_errors=True)
+        else:
+            requester.directory = directory
+            requester.channel.send(MessageKind.CHECKPOINT, str(directory))
+        if len(self.running) < self.count:
+            return 0.0
+        return CHECKPOINT_INTERVAL_S if self._awaiting_checkpoint else None
+
+    async def _checkpoint(self) -> Path:
+        self._checkpoint_count += 1
+        directory = self._directory / f"made-reader-{self._checkpoint_count}"
+        self._checkpoint_index = self._machine.applied_index
+        try:
+            await self._loop.run_in_executor(None, self._machine.checkpoint, directory)
+        except RewindError:
+            shutil.rmtree(directory, ignore_errors=True)
+            raise
+        finally:
+            self._checkpoint_index = None
+        return directory
+
+    async def _start(self, directory: Path) -> None:
+        template = self._template
+        is_scanner = self.count > 1 and not any(reader.is_scanner for reader in self.running)
+        slot = min(set(range(1, self.count + 1)) - {reader.slot for reader in self.running})
+        makers = template.make_forwarder, template.make_peer
+        reader = ReaderHandle(directory, self._handle_message, self._on_exit, *makers, self._adopt, is_scanner, slot)
+        reader.status = ReaderStatus(self._machine.applied_index)
+        self.running.add(reader)
+        try:
+            setup = template.setup(directory, self._publisher.terms(), self.count > 1 and not is_scanner, slot)
+            await reader.start(self._loop, setup, self._publisher.page.fd, template.lock)
+        except OSError as error:
+            log.error("a reader could not be started: %s", error)
+            reader.end()
+
+    def _on_exit(self, reader: ReaderHandle) -> None:
+        """Cleans up after a reader has ended, and schedules its replacement."""
+        self.running.remove(reader)
+        self._slots[MEMORY + reader.slot] = 0
+        self._delayed_responses.remove_reader(reader)
+        if reader in self._awaiting_checkpoint:
+            self._awaiting_checkpoint.remove(reader)
+        if draining := self._draining.pop(reader, None):
+            draining.callback(None)
+        shutil.rmtree(reader.directory, ignore_errors=True)
+        if not self._is_stopping:
+            retry_s = self._next_backoff_s()
+            log.warning("the reader process %d has ended; another one starts in %g s", reader.pid, retry_s)
+            self._schedule_maintenance(retry_s)
+
+    def _next_backoff_s(self) -> float:
+        """Returns the next backoff delay after a failure."""
+        self._ticks_since_failure = 0
+        retry_s = self._backoff_s
+        self._backoff_s = min(2 * retry_s, MAX_BACKOFF_S)
+        return retry_s
+
+    def _handle_message(self, reader: ReaderHandle, kind: MessageKind, body: Any) -> None:
+        if kind == MessageKind.STATUS:
+            for table_id, rows in body.read.items():
+                self._traffic(table_id).read += rows
+            self.clients.connections_total += body.opened
+            self.clients.latencies.add(*body.durations)
+        elif kind == MessageKind.LOGGED:
+            self._on_log_record(*body)
+        elif kind == MessageKind.READY:
+            reader.is_ready = True
+            log.info("the reader process %d answers drivers", reader.pid)
+            self._update_handoff()
+        elif kind == MessageKind.WATCH:
+            self._delayed_responses.watch(reader, body)
+            reader.channel.send(MessageKind.WATCHED, None)
+        elif kind == MessageKind.DELIVERED:
+            self._delayed_responses.on_delivered(reader, body)
+        elif kind == MessageKind.REQUEST_CHECKPOINT:
+            log.info("the reader process %d gets a newer state: %s", reader.pid, body)
+            self._awaiting_checkpoint.append(reader)
+            self._schedule_maintenance(INITIAL_BACKOFF_S)
+        elif kind == MessageKind.RESPONSE:
+            if answered := self._pending_requests.pop(body[0], None):
+                answered(body[1])
+        elif kind == MessageKind.DRAINED and (draining := self._draining.pop(reader, None)):
+            draining.callback(None)
+
+    # -- connections
+
+    def _update_handoff(self) -> None:
+        """Enables passing new connections to readers, unless there are none or they accept directly."""
+        self._listener().enable_handoff(len(self.running) > 0 and not self._bursts.is_active)
+
+    def hand_off(self, connection: socket.socket) -> bool:
+        """Passes a new connection to the reader with the fewest, if the server has more than that reader.
+
+        A server that is not the leader keeps the connection. Its changefeeds and writes go to the leader, and across
+        several processes a write response could overtake its change.
+        """
+        if not self._slots[LEASE]:
+            return False
+        target = self._least_loaded(is_new=True)
+        if target is None or self.clients.refusal() is not None:
+            return False
+        own = len(self.clients.connections) + self._listener().adopting
+        return target.connection_count < own and target.send_connection(connection.fileno())
+
+    def _adopt(self, connection: socket.socket, state: HandoffState | None) -> None:
+        """Serves a connection that a reader passed back or never received."""
+        self._listener().adopt(connection, None if state is None else lambda: Connection(self.clients, state))
+
+    def _least_loaded(self, is_new: bool = False) -> ReaderHandle | None:
+        """The least loaded reader that long scans do not delay. `is_new`: the connection's workload is unknown."""
+        return min(self._available_readers(is_new), key=lambda reader: reader.connection_count, default=None)
+
+    def _available_readers(self, is_new: bool = False) -> list[ReaderHandle]:
+        if not len(self.running):
+            return []
+        scans_matter = is_new or self.placement.has_recent_point_reads()
+        return [
+            reader
+            for reader in self.running
+            if reader.is_available and not reader.is_scanner and (reader.status.is_scan_free or not scans_matter)
+        ]
+
+    def scanner(self) -> ReaderHandle | None:
+        """The responsive reader for long scans: the dedicated one, or a sole reader if the server has point reads."""
+        if self.read_load is not None:
+            self.read_load.scan_offered()
+            return None
+        if self.count == 1 and not self.placement.has_recent_point_reads():
+            return None
+        able = (reader for reader in self.running if reader.is_available)
+        return next((reader for reader in able if reader.is_scanner or self.count == 1), None)
+
+    def _rebalance(self) -> None:
+        """Moves the server's surplus connections to readers."""
+        rebalance(self.placement.surplus(), {reader: reader.connection_count for reader in self._available_readers()})
+
+    def peers(self) -> list[ScanPeer]:
+        """The readers that may have capacity for parts of a scan."""
+        return [reader.peer for reader in self.running if reader.is_available and reader.peer.is_free]
+
+    def _send_user_counts(self) -> None:
+        """Sends each reader the per-user connection counts of the other processes, if they have changed."""
+        everywhere = self.clients.users.counts + self.running.users
+        for reader in self.running:
+            elsewhere = dict(everywhere - Counter(reader.status.users))
+            if reader.is_ready and elsewhere != reader.last_sent_users:
+                reader.last_sent_users = elsewhere
+                reader.channel.send(MessageKind.USERS, elsewhere)
+
+    # -- requests to readers
+
+    def request_all(self, fibers: FiberPool, subject: str, argument: str = "") -> list[Any]:
+        """Sends a request to all ready readers and returns the timely replies. Must run in a fiber."""
+        found: list[Any] = []
+        asked = [reader for reader in self.running if reader.is_ready]
+
+        def begin(done: Callable[..., None]) -> None:
+            silent = set(asked)
+
+            def handle_message(reader: ReaderHandle, answer: Any) -> None:
+                found.append(answer)
+                silent.discard(reader)
+                if not silent:
+                    done(None)
+
+            for reader in asked:
+                self._last_request_id += 1
+                self._pending_requests[self._last_request_id] = lambda answer, reader=reader: handle_message(
+                    reader, answer
+                )  # type: ignore[misc]
+                reader.channel.send(MessageKind.REQUEST, (self._last_request_id, subject, argument))
+
+        if asked:
+            with suppress(WaitTimeout):
+                fibers.wait_for(begin, REQUEST_TIMEOUT_S)
+        return found

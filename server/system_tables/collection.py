@@ -1,0 +1,125 @@
+"""The collection of a server's system tables, in which terms look them up by name.
+
+Adding a table takes one `SystemTable` and no other change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.proxy.auth import Credential
+from rewinddb.reql.env import Env
+from rewinddb.reql.layouts import TaggedServer
+from rewinddb.server.system_tables.db_config import db_config_table
+from rewinddb.server.system_tables.permissions import permissions_table
+from rewinddb.server.system_tables.registry import ServerRegistry
+from rewinddb.server.system_tables.scratch import scratch_table
+from rewinddb.server.system_tables.server_info import ClusterServer, ListServers, Row, ServerInfo, single_server
+from rewinddb.server.system_tables.servers import cluster_config_table, server_config_table, server_status_table
+from rewinddb.server.system_tables.table import SystemTable, SystemTableSource
+from rewinddb.server.system_tables.table_config import TableConfigTable, planned_row, table_config_row
+from rewinddb.server.system_tables.table_status import has_leader, table_status_row, table_status_table
+from rewinddb.server.system_tables.users import MakeCredential, credentials_table, derive_inline, users_table
+from rewinddb.server.system_tables.writing import WritableSystemTableSource
+
+
+class SystemTables:
+    """The tables of the `rethinkdb` database. The catalog tables are built in; others are registered with `add`."""
+
+    def __init__(
+        self,
+        site: ServerInfo,
+        make_credential: MakeCredential = derive_inline,
+        list_servers: ListServers = single_server,
+    ) -> None:
+        self._registry = registry = ServerRegistry(site, list_servers)
+        self._tables: dict[str, SystemTable] = {}
+        self._names: dict[str, str] = {}  # by UUID
+        self._make_credential = make_credential
+        self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
+        self.add(
+            cluster_config_table(),
+            credentials_table(),
+            db_config_table(),
+            permissions_table(self._names.get),
+            scratch_table(),
+            server_config_table(registry),
+            server_status_table(registry),
+            TableConfigTable(registry).definition(),
+            table_status_table(registry),
+            users_table(self._credential_of),
+        )
+
+    def _credential_of(self, env: Env, password: str, iterations: int | None) -> Credential:
+        credential = self._make_credential(env, password, iterations)
+        if self.on_password is not None:
+            self.on_password(credential, password)
+        return credential
+
+    @property
+    def site(self) -> ServerInfo:
+        """This server's `ServerInfo`, which is replaced once its ports are known."""
+        return self._registry.site
+
+    @site.setter
+    def site(self, site: ServerInfo) -> None:
+        self._registry.site = site
+
+    def add(self, *tables: SystemTable) -> None:
+        """Registers tables."""
+        for table in tables:
+            assert table.name not in self._tables, f"the system table {table.name} is there twice"
+            self._tables[table.name] = table
+            self._names[table.uuid] = table.name
+
+    def names(self) -> list[str]:
+        """The tables that `table_list` shows."""
+        return sorted(table.name for table in self._tables.values() if table.is_listed)
+
+    def all_names(self) -> list[str]:
+        """All table names, including unlisted ones."""
+        return sorted(self._tables)
+
+    def has(self, name: str) -> bool:
+        """Whether there is such a table, listed or not."""
+        return name in self._tables
+
+    def source(self, env: Env, name: str, identifier_format: str) -> SystemTableSource | None:
+        if "at" in env.options:
+            raise ReqlOpFailedError("The tables of database `rethinkdb` are of now: run this query without `at`.")
+        table = self._tables.get(name)
+        return None if table is None else WritableSystemTableSource(table, identifier_format)
+
+    def table_config_row(self, env: Env, table: Table) -> Row:
+        """The row of `table_config` for a stored table, identified by names."""
+        return table_config_row(self._registry, env.data.catalog, table)
+
+    def planned_config_row(self, env: Env, table: Table, shards: int) -> Row:
+        """The row of `table_config` that a stored table would have with `shards` shards."""
+        return planned_row(self._registry, env.data.catalog, table, shards)
+
+    def table_status_row(self, env: Env, table: Table) -> Row:
+        """The row of `table_status` for a stored table, identified by names."""
+        return table_status_row(self._registry, env.data.catalog, table)
+
+    def servers(self, catalog: Catalog) -> list[TaggedServer]:
+        """The servers available for replicas."""
+        return [server.tagged for server in self._registry.reachable(catalog)]
+
+    def all_servers(self, catalog: Catalog) -> list[ClusterServer]:
+        """All servers of the cluster, by ID, reachable or not."""
+        return self._registry.servers(catalog)
+
+    def is_complete(self, catalog: Catalog) -> bool:
+        """Whether all replicas of all tables are reachable."""
+        return all(server.is_reachable for server in self._registry.servers(catalog))
+
+    def has_leader(self, catalog: Catalog) -> bool:
+        """Whether tables accept writes and up-to-date reads."""
+        return has_leader(self._registry.servers(catalog))
+
+    def own(self, catalog: Catalog) -> ClusterServer:
+        """This server, with its current configuration."""
+        return self._registry.own(catalog)

@@ -1,0 +1,267 @@
+"""The `table_config` system table, whose writes rename, move and reconfigure tables (tables/table_config.cc).
+
+A row is validated as a whole, against the latest catalog, before anything changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from rewinddb.model import datum as d
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.env import Env
+from rewinddb.reql.layouts import MAX_SHARDS
+from rewinddb.reql.permissions import require_config
+from rewinddb.reql.terms.indexes import write_hook_row
+from rewinddb.server.system_tables import fields
+from rewinddb.server.system_tables.registry import ServerRegistry
+from rewinddb.server.system_tables.server_info import ClusterServer, Row, database_identifier
+from rewinddb.server.system_tables.table import RowChange, SystemTable
+
+WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "
+
+
+def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, form: str = "name") -> Row:
+    """A row of `table_config`, which is also the result of `config`."""
+    return _config_row(_shard_config(registry, catalog, form), catalog, table, table.options, form)
+
+
+def planned_row(registry: ServerRegistry, catalog: Catalog, table: Table, shards: int) -> Row:
+    """The row of `table_config` that a table would have with `shards` shards."""
+    return _config_row(
+        _shard_config(registry, catalog, "name"), catalog, table, {**table.options, "shards": shards}, "name"
+    )
+
+
+def _shard_config(registry: ServerRegistry, catalog: Catalog, form: str) -> Row:
+    """The replica placement, which is the same for every shard of every table."""
+    servers = registry.servers(catalog)
+    leader = next((server for server in servers if server.is_leader), None) or registry.own(catalog)
+    return {
+        "nonvoting_replicas": [server.identifier(form) for server in servers if not server.is_voter],
+        "primary_replica": leader.identifier(form),
+        "replicas": [server.identifier(form) for server in servers],
+    }
+
+
+def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any], form: str) -> Row:
+    return {
+        "db": database_identifier(catalog, table, form),
+        "durability": options.get("durability", "hard"),
+        "id": table.uuid,
+        "indexes": sorted(table.indexes),
+        "name": table.name,
+        "primary_key": table.primary_key,
+        "shards": [shard] * options.get("shards", 1),
+        "write_acks": options.get("write_acks", "majority"),
+        "write_hook": write_hook_row(table.write_hook),
+    }
+
+
+@dataclass(slots=True)
+class RequestedConfig:
+    """The configuration requested by a row. `database` is a UUID."""
+
+    name: str
+    database: str
+    primary_key: str = "id"
+    shards: int = 1
+    write_acks: str = "majority"
+    durability: str = "hard"
+
+
+class TableConfigTable:
+    """The table `table_config` of one server."""
+
+    def __init__(self, registry: ServerRegistry) -> None:
+        self._registry = registry
+
+    def definition(self) -> SystemTable:
+        return SystemTable("table_config", self._rows, self._row, self._write, is_listed=True, changes_catalog=True)
+
+    def _rows(self, env: Env, form: str) -> Iterator[Row]:
+        catalog = env.data.catalog
+        shard = _shard_config(self._registry, catalog, form)
+        return (_config_row(shard, catalog, table, table.options, form) for table in catalog.tables.values())
+
+    def _row(self, env: Env, key: Any, form: str) -> Row | None:
+        table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
+        return None if table is None else table_config_row(self._registry, env.data.catalog, table, form)
+
+    def _write(self, change: RowChange) -> Row | None:
+        table = change.catalog.tables_by_uuid.get(change.key) if change.key.__class__ is str else None
+        if table is not None:
+            require_config(change.env, table.database, table.uuid)
+            return self._change(change, table)
+        if change.new is None:
+            return None
+        if not change.is_key_generated:
+            raise ReqlOpFailedError(
+                "There is no existing table with the given ID. To create a new table by inserting into "
+                "`rethinkdb.table_config`, you must let the database generate the primary key automatically."
+            )
+        return self._create(change)
+
+    def _change(self, change: RowChange, table: Table) -> Row | None:
+        if change.new is None:
+            change.effects.append((int(Kind.DROP_TABLE), table.table_id))
+            return None
+        wanted = self._read(change, table)
+        if wanted.database != table.database:
+            require_config(change.env, wanted.database)
+        if wanted.primary_key != table.primary_key:
+            raise ReqlOpFailedError("It's illegal to change a table's primary key")
+        databases = change.catalog.databases_by_uuid
+        is_moved = (wanted.database, wanted.name) != (table.database, table.name)
+        if is_moved and wanted.name in databases[wanted.database].tables:
+            new = f"{databases[wanted.database].name}.{wanted.name}"
+            old = f"{databases[table.database].name}.{table.name}"
+            raise ReqlOpFailedError(f"Can't rename table `{old}` to `{new}` because table `{new}` already exists.")
+        now = {"durability": "hard", "shards": 1, "write_acks": "majority", **table.options}
+        now |= {"name": table.name, "database": table.database}
+        asked = {name: getattr(wanted, name) for name in ("name", "database", "durability", "write_acks", "shards")}
+        changes = {name: value for name, value in asked.items() if now[name] != value}
+        if changes:
+            change.effects.append((int(Kind.ALTER_TABLE), table.table_id, changes))
+        return change.new
+
+    def _create(self, change: RowChange) -> Row:
+        wanted = self._read(change, None)
+        require_config(change.env, wanted.database)
+        database = change.catalog.databases_by_uuid[wanted.database]
+        if wanted.name in database.tables:
+            raise ReqlOpFailedError(f"Table `{database.name}.{wanted.name}` already exists.")
+        options = {"durability": wanted.durability, "write_acks": wanted.write_acks, "shards": wanted.shards}
+        table = Table(change.unused(), change.key, database.uuid, wanted.name, wanted.primary_key, options)
+        change.effects.append(
+            (int(Kind.CREATE_TABLE), table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
+        )
+        return table_config_row(self._registry, change.catalog, table, change.form)
+
+    def _read(self, change: RowChange, table: Table | None) -> RequestedConfig:
+        assert change.new is not None
+        with fields.error_prefix(WRONG_FORMAT):
+            return self._parse_row(change, fields.FieldReader(change.new), table)
+
+    def _parse_row(self, change: RowChange, row: fields.FieldReader, table: Table | None) -> RequestedConfig:
+        given = row.require("name")
+        with fields.error_prefix("In `name`: "):
+            name = fields.name(given, "table name")
+        wanted = RequestedConfig(name, fields.database(row.require("db"), change.catalog, change.form).uuid)
+        given = row.require("id")
+        with fields.error_prefix("In `id`: "):
+            fields.uuid(given)
+        _check_indexes(row, table)
+        if table is not None or "primary_key" in row:
+            given = row.require("primary_key")
+            with fields.error_prefix("In `primary_key`: "):
+                wanted.primary_key = fields.string(given)
+        if table is not None or "shards" in row:
+            given = row.require("shards")
+            with fields.error_prefix("In `shards`: "):
+                wanted.shards = self._shards(given, change)
+        if table is not None or "write_acks" in row:
+            wanted.write_acks = _choice(row, "write_acks", ("single", "majority"))
+        if table is not None or "durability" in row:
+            wanted.durability = _choice(row, "durability", ("soft", "hard"))
+        _check_write_hook(row, table)
+        row.end()
+        return wanted
+
+    def _shards(self, given: Any, change: RowChange) -> int:
+        servers = self._registry.servers(change.catalog)
+        shards = fields.array_of(given, lambda shard: _check_shard(shard, servers, change.form))
+        if not shards:
+            raise ReqlOpFailedError("You must specify at least one shard.")
+        if len(shards) > MAX_SHARDS:
+            raise ReqlOpFailedError(f"Maximum number of shards is {MAX_SHARDS}.")
+        return len(shards)
+
+
+def _choice(row: fields.FieldReader, name: str, choices: tuple[str, str]) -> str:
+    given = row.require(name)
+    if given not in choices:
+        first, second = choices
+        raise ReqlOpFailedError(f'In `{name}`: Expected "{first}" or "{second}", got: {d.print_datum(given)}')
+    return str(given)
+
+
+def _check_indexes(row: fields.FieldReader, table: Table | None) -> None:
+    if "indexes" not in row:
+        if table is not None:
+            raise ReqlOpFailedError("Expected a field named `indexes`.")
+        return
+    given = row.require("indexes")
+    with fields.error_prefix("In `indexes`: "):
+        names = fields.set_of(given, fields.string)
+    if table is None and names:
+        raise ReqlOpFailedError("The `indexes` field is read-only and can't be used to create indexes.")
+    if table is not None and names != set(table.indexes):
+        raise ReqlOpFailedError("The `indexes` field is read-only and can't be used to create or drop indexes.")
+
+
+def _check_write_hook(row: fields.FieldReader, table: Table | None) -> None:
+    if "write_hook" not in row:
+        if table is not None:
+            raise ReqlOpFailedError("Expected a field named `write_hook`.")
+        return
+    hook = None if table is None else write_hook_row(table.write_hook)
+    if row.require("write_hook") != hook:
+        raise ReqlOpFailedError(
+            "The `write_hook` field is read-only and can't be used to create or drop a write hook function."
+        )
+
+
+def _check_shard(shard: Any, servers: list[ClusterServer], form: str) -> None:
+    row = fields.FieldReader(shard)
+    given = row.require("replicas")
+    with fields.error_prefix("In `replicas`: "):
+        replicas = _server_set(given, servers, form)
+    if not replicas:
+        raise ReqlOpFailedError("You must specify at least one replica for each shard.")
+    nonvoting: set[str] = set()
+    if "nonvoting_replicas" in row:
+        given = row.require("nonvoting_replicas")
+        with fields.error_prefix("In `nonvoting_replicas`: "):
+            nonvoting = _server_set(given, servers, form)
+        if not nonvoting <= replicas:
+            raise ReqlOpFailedError(
+                "Every server listed in the `nonvoting_replicas` field must also appear in `replicas`."
+            )
+    given = row.require("primary_replica")
+    with fields.error_prefix("In `primary_replica`: "):
+        primary = _server(given, servers, form)
+    if primary.server_id not in replicas:
+        raise ReqlOpFailedError(
+            f"The server listed in the `primary_replica` field (`{primary.name}`) must also appear in `replicas`."
+        )
+    if primary.server_id in nonvoting:
+        raise ReqlOpFailedError(f"The primary replica (`{primary.name}`) must not be a nonvoting replica.")
+    row.end()
+
+
+def _server_set(given: Any, servers: list[ClusterServer], form: str) -> set[str]:
+    out = set()
+    for server in fields.array_of(given, lambda item: _server(item, servers, form)):
+        if server.server_id in out:
+            raise ReqlOpFailedError(f"Server `{server.name}` is listed more than once.")
+        out.add(server.server_id)
+    return out
+
+
+def _server(given: Any, servers: list[ClusterServer], form: str) -> ClusterServer:
+    if form == "uuid":
+        server_id = fields.uuid(given, "server ID")
+        found = next((server for server in servers if server.server_id == server_id), None)
+        if found is None:
+            raise ReqlOpFailedError(f"There is no server with UUID `{server_id}`.")
+        return found
+    server_name = fields.name(given, "server name")
+    found = next((server for server in servers if server.name == server_name), None)
+    if found is None:
+        raise ReqlOpFailedError(f"Server `{server_name}` does not exist or is not connected.")
+    return found

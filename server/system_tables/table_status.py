@@ -1,0 +1,68 @@
+"""The `table_status` system table: table availability and replica states (tables/calculate_status.cc).
+
+Every table is on every server, so all tables have the same availability.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.reql.env import Env
+from rewinddb.server.system_tables.registry import ServerRegistry
+from rewinddb.server.system_tables.server_info import ClusterServer, Row, database_identifier
+from rewinddb.server.system_tables.table import SystemTable
+
+
+def has_leader(servers: list[ClusterServer]) -> bool:
+    """Whether there is a leader. Without one, tables serve only outdated reads."""
+    return any(server.is_leader for server in servers)
+
+
+def table_status_row(registry: ServerRegistry, catalog: Catalog, table: Table, form: str = "name") -> Row:
+    """A row of `table_status`, which is also the result of `status`."""
+    return _status_row(registry.servers(catalog), catalog, table, form)
+
+
+def _status_row(servers: list[ClusterServer], catalog: Catalog, table: Table, form: str) -> Row:
+    return {
+        "db": database_identifier(catalog, table, form),
+        "id": table.uuid,
+        "name": table.name,
+        **table_availability(servers, table, form),
+    }
+
+
+def table_availability(servers: list[ClusterServer], table: Table, form: str) -> Row:
+    """A table's replica states and availability."""
+    leaders = [server.identifier(form) for server in servers if server.is_leader]
+    reached = "ready" if leaders else "waiting_for_primary"
+    replicas = [
+        {"server": server.identifier(form), "state": reached if server.is_reachable else "disconnected"}
+        for server in servers
+    ]
+    shard = {"primary_replicas": leaders, "replicas": replicas}
+    return {
+        "raft_leader": leaders[0] if leaders else None,
+        "shards": [shard] * table.options.get("shards", 1),
+        "status": {
+            "all_replicas_ready": bool(leaders) and all(server.is_reachable for server in servers),
+            "ready_for_outdated_reads": True,
+            "ready_for_reads": bool(leaders),
+            "ready_for_writes": bool(leaders),
+        },
+    }
+
+
+def table_status_table(registry: ServerRegistry) -> SystemTable:
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        catalog = env.data.catalog
+        servers = registry.servers(catalog)
+        return (_status_row(servers, catalog, table, form) for table in catalog.tables.values())
+
+    def row(env: Env, key: Any, form: str) -> Row | None:
+        table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
+        return None if table is None else table_status_row(registry, env.data.catalog, table, form)
+
+    return SystemTable("table_status", rows, row, is_listed=True)

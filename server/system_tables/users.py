@@ -1,0 +1,218 @@
+"""The system tables `users` (auth/user.cc, password.cc) and `user_credentials`, which holds password verifiers.
+
+A user is a document in the catalog collection `users`: SCRAM salt, iterations, stored key and server key, whether the
+password is empty, and the user's permissions.
+
+Invariant: a password is converted to keys immediately and never appears in the log, a table or a response.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from twisted.internet import threads
+
+from rewinddb.model import datum as d
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.proxy.auth import LOCKED, Credential, make_credential
+from rewinddb.proxy.user_connections import MAX_CONNECTIONS, MAX_QUERY_SECONDS
+from rewinddb.reql.env import Env
+from rewinddb.reql.permissions import ADMIN, USERS, reject_unexpected_keys
+from rewinddb.server.system_tables import fields
+from rewinddb.server.system_tables.server_info import Row
+from rewinddb.server.system_tables.table import RowChange, SystemTable
+
+MAX_ITERATIONS: Final = 10_000_000  # about four seconds of work; more is a mistake or an attack
+MAX_LIMIT: Final = 1_000_000_000
+LIMITS: Final = (MAX_CONNECTIONS, MAX_QUERY_SECONDS)  # row fields that are present only when set
+CHEAP_ITERATIONS: Final = 8192  # about three milliseconds
+
+MakeCredential = Callable[[Any, str, int | None], Credential]
+"""(env, password, iterations or None for the default) -> credential. May wait: many iterations take seconds."""
+
+
+def derive_inline(env: Env, password: str, iterations: int | None) -> Credential:
+    """A MakeCredential that computes inline."""
+    return make_credential(password) if iterations is None else make_credential(password, iterations)
+
+
+def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credential:
+    """A MakeCredential that moves expensive key derivation to a thread, so that other queries keep running."""
+    if iterations is None or iterations <= CHEAP_ITERATIONS:
+        return derive_inline(env, password, iterations)
+    made: Credential = env.fibers.wait(threads.deferToThread(make_credential, password, iterations))
+    return made
+
+
+def users_table(make: MakeCredential) -> SystemTable:
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        return (_user_row(name, document) for name, document in env.data.catalog.documents(USERS).items())
+
+    def row(env: Env, key: Any, form: str) -> Row | None:
+        document = env.data.catalog.documents(USERS).get(key) if key.__class__ is str else None
+        return None if document is None else _user_row(key, document)
+
+    def write(change: RowChange) -> Row | None:
+        return _write_user(change, make)
+
+    return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True)
+
+
+def _user_row(name: str, document: dict[str, Any]) -> Row:
+    password = None if document.get(LOCKED) else bool(document.get("has_password"))
+    row: Row = {"id": name, "password": password}
+    return row | {field: document[field] for field in LIMITS if field in document}
+
+
+def _write_user(change: RowChange, make: MakeCredential) -> Row | None:
+    name = change.key
+    if name.__class__ is not str or change.is_key_generated:
+        raise ReqlOpFailedError(f"Expected a username as the primary key, got {d.print_datum(name)}.")
+    document = change.catalog.documents(USERS).get(name)
+    if change.new is None:
+        if name == ADMIN:
+            raise ReqlOpFailedError(f"The user `{name}` can't be deleted.")
+        if document is None:
+            raise ReqlOpFailedError(f"User `{name}` not found.")
+        change.effects.append((int(Kind.DELETE_SYSTEM), USERS, name))
+        return None
+    changed = _updated_document(change, document, make)
+    if changed is not document:
+        change.effects.append((int(Kind.PUT_SYSTEM), USERS, name, changed))
+    return _user_row(name, changed)
+
+
+def _updated_document(change: RowChange, document: dict[str, Any] | None, make: MakeCredential) -> dict[str, Any]:
+    """The user's document, updated from the new row."""
+    new = change.new
+    assert new is not None
+    if not change.key:
+        raise ReqlOpFailedError("Empty username")
+    if "password" not in new:
+        raise ReqlOpFailedError("Expected a field named `password`.")
+    reject_unexpected_keys(set(new) - {"id", "password", *LIMITS})
+    limits = _limits(change.key, new)
+    wanted = new["password"]
+    if wanted is None and document is not None and document.get(LOCKED):
+        wanted = True  # keep the current password
+    iterations = None
+    if wanted.__class__ is bool:
+        has_password = document is not None and bool(document.get("has_password"))
+        if wanted and not has_password:
+            raise ReqlOpFailedError(
+                "Expected an object or string to set the password, or `false` to keep it unset, got true."
+            )
+        if document is not None and wanted == has_password:
+            changed = {**{field: value for field, value in document.items() if field not in LIMITS}, **limits}
+            return document if changed == document else changed
+        wanted = ""
+    elif d.type_name(wanted) == "OBJECT":
+        wanted, iterations = _parse_password_object(wanted)
+    elif wanted.__class__ is not str:
+        raise ReqlOpFailedError(f"Expected an object, string or boolean for `password`, got {d.print_datum(wanted)}.")
+    credential = make(change.env, wanted, iterations)
+    others = {field: value for field, value in (document or {}).items() if field not in LIMITS}
+    return {**credential.applied_to(others), "has_password": wanted != "", **limits}
+
+
+def _limits(name: str, new: Row) -> dict[str, int]:
+    """Validates and returns a user's limits. A null or missing field means no limit."""
+    limits = {field: new[field] for field in LIMITS if new.get(field) is not None}
+    if limits and name == ADMIN:
+        raise ReqlOpFailedError(f"The user `{name}` has no limits: it is who can set them.")
+    for field, value in limits.items():
+        if not d.is_number(value) or value != int(value) or not 1 <= value <= MAX_LIMIT:
+            raise ReqlOpFailedError(
+                f"Expected `{field}` to be an integer from 1 to {MAX_LIMIT}, or null for no limit, "
+                f"got {d.print_datum(value)}."
+            )
+    return {field: int(value) for field, value in limits.items()}
+
+
+def _parse_password_object(wanted: dict[str, Any]) -> tuple[str, int]:
+    """(password, iterations) of the long form of a password."""
+    if "iterations" not in wanted:
+        raise ReqlOpFailedError("Expected a field named `iterations`.")
+    given = wanted["iterations"]
+    try:
+        iterations = d.to_int(given) if d.is_number(given) else 0
+    except ReqlError:
+        iterations = 0
+    if iterations < 1:
+        raise ReqlOpFailedError(
+            f"Expected `iterations` to be an integer greater than zero, got {d.print_datum(given)}."
+        )
+    if iterations > MAX_ITERATIONS:
+        raise ReqlOpFailedError(f"Expected `iterations` to be at most {MAX_ITERATIONS}, got {iterations}.")
+    if "password" not in wanted:
+        raise ReqlOpFailedError("Expected a field named `password`.")
+    password = wanted["password"]
+    if password.__class__ is not str:
+        raise ReqlOpFailedError(f"Expected `password` to be a string, got {d.print_datum(password)}.")
+    reject_unexpected_keys(set(wanted) - {"iterations", "password"})
+    return password, iterations
+
+
+# ---- user_credentials --------------------------------------------------------------------------------------------
+
+
+def credentials_table() -> SystemTable:
+    """The `user_credentials` table, for backups. Writing a row changes an existing user's password.
+
+    A row is {"id", "iterations", "salt", "stored_key", "server_key"}, the last three in base64, plus `latin1` for some
+    passwords (see Credential). These can verify a password but cannot be used to log in.
+    """
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        for name, document in env.data.catalog.documents(USERS).items():
+            if document.get("has_password"):
+                yield {"id": name, **Credential.from_document(document).to_document()}
+
+    def write(change: RowChange) -> Row | None:
+        document = change.document(USERS)
+        if document is None:
+            raise ReqlOpFailedError(f"User `{change.key}` not found.")
+        if change.new is None:
+            raise ReqlOpFailedError("Credentials are deleted with their user, in `rethinkdb.users`.")
+        credential = _credential(change.new)
+        changed = {**credential.applied_to(document), "has_password": True}
+        change.effects.append((int(Kind.PUT_SYSTEM), USERS, change.key, changed))
+        return change.new
+
+    return SystemTable("user_credentials", rows, write=write, changes_catalog=True, admin_only=True)
+
+
+def _credential(new: Row) -> Credential:
+    row = fields.FieldReader(new)
+    row.require("id")
+    iterations = row.require("iterations")
+    if not d.is_number(iterations) or not 1 <= iterations <= MAX_ITERATIONS or iterations != int(iterations):
+        raise ReqlOpFailedError(f"Expected `iterations` to be an integer from 1 to {MAX_ITERATIONS}.")
+    salt, stored_key, server_key = _keys(row)
+    latin1 = None
+    if "latin1" in row:
+        with fields.error_prefix("In `latin1`: "):
+            inner = fields.FieldReader(row.require("latin1"))
+            latin1 = _keys(inner)
+            inner.end()
+    row.end()
+    is_of_this = latin1 is not None and latin1[0] == salt
+    return Credential(salt, int(iterations), stored_key, server_key, latin1[1:] if latin1 and is_of_this else None)
+
+
+def _keys(row: fields.FieldReader) -> tuple[bytes, bytes, bytes]:
+    """(salt, stored key, server key)."""
+    keys = []
+    for name in ("salt", "stored_key", "server_key"):
+        try:
+            key = base64.b64decode(fields.string(row.require(name)), validate=True)
+        except (binascii.Error, ValueError):
+            key = b""
+        if not key or (name != "salt" and len(key) != 32) or len(key) > 64:
+            raise ReqlOpFailedError(f"Expected `{name}` to be a key in base64.")
+        keys.append(key)
+    return keys[0], keys[1], keys[2]

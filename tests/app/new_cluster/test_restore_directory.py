@@ -1,0 +1,211 @@
+"""A moment of a vault as the data folder of a new cluster: all of the data, and none of the old cluster's business."""
+
+from pathlib import Path
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.app.new_cluster import restore_directory as module
+from rewinddb.app.new_cluster.restore_directory import restore_to_directory
+from rewinddb.backup.recovery.partial_restore import plan_full_restore
+from rewinddb.backup.recovery.restore_plan import plan_from_vault
+from rewinddb.backup.vaults.plan import NoBaseImage
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import BadSetting, DiskFull, FolderInUse, UnfitArchive
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.server.alerts.targets_table import target_document
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.system_tables.alert_documents import ALERTS, TARGETS
+from tests.backup.service.fake_server import SYSTEM, FakeServer
+
+
+def nothing(*_):
+    """Nobody wants to know how far it is."""
+
+
+@pytest.fixture
+def source(world):
+    """A server with a table, an index, a user, a schedule, jobs, and a restore that was broken off."""
+    world.ask(r.table_create("t"))
+    world.ask(r.table("t").index_create("n"))
+    world.ask(r.table("t").insert([{"id": at, "n": -at} for at in range(5)]))
+    world.ask(SYSTEM.table("users").insert({"id": "ann", "password": "secret"}))
+    world.add_vault()
+    world.ask(SYSTEM.table("backup_schedules").insert({"name": "nightly", "cron": "0 3 * * *"}))
+    target = target_document("team", {"url": "https://example.com"})
+    world.apply((Kind.PUT_SYSTEM, TARGETS, "team", target), (Kind.PUT_SYSTEM, ALERTS, "a", {"told": {"team": "began"}}))
+    world.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
+    world.do("backups")
+    world.ask(r.table("t").insert({"id": 5, "n": -5}))
+    world.shipped()
+    return world
+
+
+def plan_of(world):
+    return plan_from_vault(Vault(world.url("main")), parse_recovery_target("latest", 0))
+
+
+def test_a_server_on_the_new_folder(source, tmp_path, monkeypatch):
+    plan = plan_of(source)
+    made = restore_to_directory(plan, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
+    old = source.folder.identity
+    assert made.tables == 1 and made.rebuilt.rows == 6 and made.rebuilt.log_index == plan.plan.last_index
+    assert made.cluster_id != old.cluster_id and made.server_id != old.server_id
+    assert [path.name for path in (tmp_path / "new").iterdir()] == ["data"]
+    store = LogStore(tmp_path / "new" / "data" / "log", made.rebuilt.log_index)
+    [first] = store.entries(made.rebuilt.log_index + 1, store.last_index() + 1, 1 << 20)
+    state, members = store.initial_state()
+    assert first.raft_term > source.log.store.term(made.rebuilt.log_index)
+    assert (members.voters, state.raft_term, state.commit) == ((1,), first.raft_term, made.rebuilt.log_index)
+    store.close()
+    new = FakeServer(tmp_path / "new", monkeypatch)
+    try:
+        assert len(new.rows("t")) == 6
+        assert new.ask(r.table("t").get_all(-5, index="n").nth(0))["id"] == 5
+        assert new.ask(r.db_list()) == ["rethinkdb", "test"]
+        assert sorted(new.ask(SYSTEM.table("users")["id"].coerce_to("array"))) == ["ann"]
+        for table in ("vaults", "backups", "restores", "backup_tasks"):
+            assert new.ask(SYSTEM.table(table).count()) == 0, table
+        [schedule] = new.ask(SYSTEM.table("backup_schedules").coerce_to("array"))
+        assert (schedule["name"], schedule["enabled"]) == ("nightly", False)
+        assert new.machine.catalog.documents(TARGETS)["team"]["enabled"] is False, (
+            "it is no second voice of the old one"
+        )
+        assert not new.machine.catalog.documents(ALERTS)
+    finally:
+        new.stop()
+
+
+def test_where_something_is_nothing_is_restored(source, tmp_path):
+    plan = plan_of(source)
+    (tmp_path / "taken").mkdir()
+    (tmp_path / "taken" / "precious").touch()
+    (tmp_path / "file").touch()
+    for name in ("taken", "file"):
+        with pytest.raises(BadSetting, match="not an empty folder"):
+            restore_to_directory(plan, tmp_path / name, nothing, lambda: 5)
+    assert [path.name for path in (tmp_path / "taken").iterdir()] == ["precious"]
+    (tmp_path / "empty").mkdir()
+    assert restore_to_directory(plan, tmp_path / "empty", nothing, lambda: 5).rebuilt.rows == 6
+
+
+def test_a_restore_that_fails_leaves_nothing_and_one_that_was_killed_is_begun_anew(source, tmp_path, monkeypatch):
+    plan = plan_of(source)
+    block = plan.plan.image.tables[0].blocks[0].name
+    whole = (source.path / "main" / block).read_bytes()
+    (source.path / "main" / block).write_bytes(whole[:-1])
+    with pytest.raises(UnfitArchive):
+        restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
+    assert not list(tmp_path.glob("new*"))
+    (source.path / "main" / block).write_bytes(whole)
+    with monkeypatch.context() as patched:
+        patched.setattr(module, "MIN_FREE_BYTES", 1 << 60)
+        with pytest.raises(DiskFull, match="The restore needs"):
+            restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
+    other = DataDirectory(tmp_path / "new.restoring")
+    with pytest.raises(FolderInUse):
+        restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
+    (other.rows / "CURRENT").write_text("half of something")
+    other.close()
+    assert restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5).rebuilt.rows == 6
+    assert [path.name for path in tmp_path.glob("new*")] == ["new"]
+
+
+def test_a_power_cut_right_after_it_takes_nothing_away_and_no_file_stays_open(source, tmp_path, monkeypatch):
+    """The names in the folder are on the disk before the folder gets its own name, and that is before it is told."""
+    plan = plan_of(source)
+    synced = []
+
+    def sync_path(path):
+        synced.append((path.name, (tmp_path / "new").exists()))
+        whole(path)
+
+    whole = module.sync_path
+    monkeypatch.setattr(module, "sync_path", sync_path)
+    restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
+    assert synced == [("new.restoring", False), (tmp_path.name, True)]
+    handles = [link.readlink() for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
+    assert [path for path in handles if path.is_relative_to(tmp_path / "new")] == []
+
+
+def ids(world, table):
+    return world.ask(r.db(table.split(".")[0]).table(table.split(".")[1])["id"].order_by(r.row).coerce_to("array"))
+
+
+def restored(world, tmp_path, monkeypatch, look_at):
+    """What is back in a new folder after the machine is lost, and what is not."""
+    vault = Vault(world.url("main"))
+    planned = plan_full_restore(vault, parse_recovery_target("latest", 0), None, None, ())
+    made = restore_to_directory(planned, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
+    assert [path.name for path in (tmp_path / "new" / "data").glob("rows*")] == ["rows"]
+    new = FakeServer(tmp_path / "new", monkeypatch)
+    try:
+        return look_at(new), made.not_back
+    finally:
+        new.stop()
+
+
+def several_databases(world):
+    world.ask(r.table_create("people"))
+    world.ask(r.table("people").index_create("n"))
+    for name in ("shop", "logs"):
+        world.ask(r.db_create(name))
+        world.ask(r.db(name).table_create("t"))
+        world.ask(r.db(name).table("t").insert({"id": 1}))
+    world.ask(r.table("people").insert([{"id": at, "n": -at} for at in range(3)]))
+    world.ask(SYSTEM.table("users").insert({"id": "ann", "password": "secret"}))
+    world.add_vault()
+
+
+def test_a_backup_of_one_database_brings_back_that_and_all_that_was_made_since(world, tmp_path, monkeypatch):
+    several_databases(world)
+    world.do("backups", database="test")
+    world.ask(r.table("people").get(0).delete())
+    world.ask(r.table("people").insert({"id": 9, "n": -9}))
+    world.ask(r.table_create("later"))
+    world.ask(r.table("later").insert({"id": 5}))
+    world.ask(r.db("shop").table("t").insert({"id": 2}))
+    world.ask(r.db("logs").table_drop("t"))
+    world.shipped()
+
+    def look_at(new):
+        indexed = new.ask(r.table("people").get_all(-9, index="n").nth(0)["id"])
+        users = new.ask(SYSTEM.table("users")["id"].coerce_to("array"))
+        return ids(new, "test.people"), ids(new, "test.later"), indexed, users
+
+    found, not_back = restored(world, tmp_path, monkeypatch, look_at)
+    assert found == ([1, 2, 9], [5], 9, ["ann"])
+    assert (not_back.tables, not_back.others, not_back.has_users) == (("shop.t",), 0, True)
+    assert "shop.t" in " ".join(not_back.in_words())
+
+
+def test_backups_of_several_parts_are_put_together(world, tmp_path, monkeypatch):
+    several_databases(world)
+    world.do("backups", table="shop.t")
+    world.ask(r.db("shop").table("t").insert({"id": 2}))
+    world.ask(r.table("people").insert({"id": 7, "n": -7}))
+    world.do("backups", database="test")
+    world.ask(r.db("shop").table("t").insert({"id": 3}))
+    world.ask(r.table("people").get(1).delete())
+    world.shipped()
+    found, not_back = restored(world, tmp_path, monkeypatch, lambda new: (ids(new, "test.people"), ids(new, "shop.t")))
+    assert found == ([0, 2, 7], [1, 2, 3])
+    assert not_back.tables == ("logs.t",)
+
+
+def test_a_backup_of_everything_is_better_than_one_of_a_part(world, tmp_path, monkeypatch):
+    several_databases(world)
+    world.do("backups")
+    world.do("backups", database="test")
+    world.shipped()
+    found, not_back = restored(world, tmp_path, monkeypatch, lambda new: ids(new, "shop.t"))
+    assert (found, not_back) == ([1], None)
+
+
+def test_a_vault_without_any_backup_says_so(world):
+    world.add_vault()
+    with pytest.raises(NoBaseImage, match="no image"):
+        plan_full_restore(Vault(world.url("main")), parse_recovery_target("latest", 0), None, None, ())

@@ -1,0 +1,121 @@
+"""A data folder becomes a cluster of its own: whatever its log says, all others leave, and nothing in it is lost."""
+
+import pytest
+
+from rewinddb.app.new_cluster.separation import (
+    changes_to_single_member,
+    cluster_location,
+    remove_other_members,
+    separate,
+    separation_effects,
+)
+from rewinddb.backup.service.untyped_rows import VAULTS, vault_document
+from rewinddb.consensus.confchange import state_after
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import (
+    ChangeKind,
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    MemberChange,
+    encode_conf_change,
+)
+from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind, encode
+from rewinddb.server.host.data_directory import DataDirectory
+
+CLUSTER = "0123456789"
+
+
+@pytest.mark.parametrize(
+    "conf",
+    [
+        ConfState(voters=(1,)),
+        ConfState(voters=(1, 2, 3)),
+        ConfState(voters=(2, 3), learners=(1, 4)),
+        ConfState(voters=(1, 2), voters_outgoing=(2, 3)),
+        ConfState(voters=(2, 3), voters_outgoing=(1, 2), learners_next=(1,)),
+    ],
+)
+def test_one_member_is_left_of_any_configuration(conf):
+    assert state_after(conf, changes_to_single_member(1, conf)) == ConfState(voters=(1,))
+
+
+def test_a_log_with_entries_that_nobody_applied_yet(tmp_path):
+    """The last one added a member; the ones before may have been acknowledged, so they stay."""
+    folder = DataDirectory(tmp_path / "data")
+    store = LogStore(folder.log)
+    store.bootstrap(ConfState(voters=(1,)))
+    added = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),))
+    entries = [
+        Entry(1, 1, EntryKind.NORMAL, encode([], 5000)),
+        Entry(2, 1, EntryKind.CONF_CHANGE_V2, encode_conf_change(added)),
+    ]
+    store.append(entries, HardState(1, 1, 1), None)
+    store.close()
+    assert remove_other_members(folder) == (2, 5000, [2])
+    assert remove_other_members(folder) == (3, 5000, [])  # after a crash: there is nothing more to do
+    store = LogStore(folder.log)
+    hard_state, _ = store.initial_state()
+    assert (store.last_index(), hard_state.commit, hard_state.vote, store.term(3)) == (3, 3, 1, 2)
+    assert store.entries(1, 3, 1000) == entries
+    store.close()
+    folder.close()
+
+
+def test_it_happens_once_in_each_folder(tmp_path):
+    said = []
+    folder = DataDirectory(tmp_path / "new")
+    separate(folder, said.append)  # a new folder is one already
+    ids = folder.identity.cluster_id
+    folder.close()
+    folder = DataDirectory(tmp_path / "new")
+    separate(folder, said.append)
+    assert folder.identity.cluster_id == ids and not said
+    folder.close()
+    (tmp_path / "copy").mkdir()
+    (tmp_path / "copy" / "identity.json").write_text((tmp_path / "new" / "identity.json").read_text())
+    copy = DataDirectory(tmp_path / "copy")
+    separate(copy, said.append)
+    assert copy.identity.cluster_id != ids and copy.identity.is_separating and said
+    copy.close()
+
+
+def test_vaults_get_a_place_of_their_own():
+    catalog = Catalog()
+    vault = {**vault_document("v", {"id": "v", "url": "s3://b/prod/", "pause": True}, 5), "claimed": True}
+    catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v", vault))
+    for _ in range(2):  # a crash may have come before it was noted that this was done
+        for effect in separation_effects(catalog, CLUSTER, 40, 5000):
+            catalog.apply(effect)
+    changed = catalog.documents(VAULTS)["v"]
+    assert (changed["url"], changed["claimed"], changed["since_index"]) == ("s3://b/prod/clusters/01234567", False, 40)
+    assert changed["pause"]
+    assert cluster_location(changed["url"], "abcdefabcdef") == "s3://b/prod/clusters/abcdefab"  # a copy of the copy
+
+
+def test_a_copy_does_not_follow_what_its_original_follows():
+    catalog = Catalog()
+    catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {"id": "main"}))
+    catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES, "table", {"source": "main"}))
+    for effect in separation_effects(catalog, CLUSTER, 40, 5000):
+        catalog.apply(effect)
+    assert not catalog.documents(SOURCES) and not catalog.documents(REPLICATED_TABLES)
+
+
+@pytest.mark.parametrize("predecessor", ["", "fedcba9876"])
+def test_a_backup_is_queued_and_only_a_successor_resolves_open_alarms(predecessor):
+    catalog = Catalog()
+    for name, is_paused in (("active", False), ("paused", True)):
+        vault = vault_document(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5)
+        catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, vault))
+    catalog.apply((int(Kind.PUT_SYSTEM), "alerts", "a", {"until": None}))
+    for _ in range(2):
+        for effect in separation_effects(catalog, CLUSTER, 40, 5000, predecessor):
+            catalog.apply(effect)
+    assert [(job["state"], job["vaults"]) for job in catalog.documents("backups").values()] == [("queued", ["active"])]
+    resolved = [{"cluster_id": predecessor, "until": 5000}] if predecessor else []
+    assert list(catalog.documents("alerts").values()) == resolved

@@ -1,0 +1,431 @@
+"""Blocks that other processes pack are the same, and their failures are told."""
+
+import random
+import signal
+import threading
+from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from dataclasses import replace
+from itertools import count, pairwise
+from multiprocessing import active_children, get_context, resource_tracker
+from threading import Event
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.backup.images import block_writer
+from rewinddb.backup.images import capture_tables as capturing
+from rewinddb.backup.images.block_writer import BlockWriter, kill_pool, sigint_blocked, spare_worker_count
+from rewinddb.backup.images.blocks import read_block
+from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.capture_tables import RangeResult
+from rewinddb.backup.images.key_ranges import KeyRange
+from rewinddb.backup.recovery.verify import FILES, verify
+from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.sealing import Keyring, content_hash, new_key
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.effect import PUT_ROW, Kind
+from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.packed_rows import encode_rows
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from tests.backup.faults import at_operation, make_faulty
+from tests.backup.random_history import CLUSTER, History
+from tests.backup.vault_kit import ThreadPool, new_vault
+
+
+def nothing(*_):
+    """Nobody wants to know how far it is."""
+
+
+@pytest.fixture
+def checkpoint(tmp_path):
+    history = History(tmp_path / "server", random.Random(4))
+    history.write(*history.create_database())
+    history.write(*history.create_table())
+    history.steps(60)
+    history.machine.checkpoint(tmp_path / "checkpoint")
+    return tmp_path / "checkpoint"
+
+
+@pytest.fixture
+def large(tmp_path):
+    """A checkpoint of three tables: with keys of which each has the same beginning, with any keys, with no rows."""
+    history = History(tmp_path / "server", random.Random(4))
+    history.write(*history.create_database())
+    [database] = history.machine.catalog.databases_by_uuid
+    full, other, empty = 101, 102, 103
+    for table_id in (full, other, empty):
+        name = f"t{table_id}"
+        history.write((int(Kind.CREATE_TABLE), table_id, name, database, name, "id", {}))
+    dice = random.Random(5)
+    rows = [(PUT_ROW, full, b"same beginning %06d" % dice.randrange(1_000_000), b'{"n":%d}' % n) for n in range(4000)]
+    rows += [(PUT_ROW, other, dice.randbytes(dice.randrange(1, 40)), dice.randbytes(50)) for _ in range(500)]
+    for begin in range(0, len(rows), 500):
+        history.write(*rows[begin : begin + 500])
+    history.machine.checkpoint(tmp_path / "checkpoint")
+    return tmp_path / "checkpoint"
+
+
+@pytest.mark.slow
+def test_an_image_by_several_processes_is_the_same(large, tmp_path, monkeypatch):
+    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
+    monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
+    told = {}
+    for name, least_rows in (("one", 1 << 60), ("several", 0)):
+        monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", least_rows)
+        monkeypatch.setattr(capturing, "spare_worker_count", lambda: 2)
+        told[name] = []
+        with CheckpointReader(large) as image:
+            order = CaptureRequest(name, CLUSTER, 1, 1000, "test")
+            capture(image, vault, order, lambda what, rows, size, name=name: told[name].append((rows, size)))
+    one, several = list_contents(vault).images
+    found = {}
+    for image in (one, several):
+        found[image.image] = []
+        for table in image.tables:
+            read = [read_block(vault, block) for block in table.blocks]
+            keys = [key for keys, _ in read for key in keys]
+            assert keys == sorted(set(keys)) and len(keys) == table.rows
+            found[image.image].append((table.rows, table.row_bytes, keys, [row for _, rows in read for row in rows]))
+        assert told[image.image][-1] == (image.rows, image.row_bytes) and told[image.image] == sorted(told[image.image])
+    assert found["one"] == found["several"] and active_children() == []
+    assert len(several.tables[0].blocks) > 10
+    assert verify(vault, FILES, nothing).problems == []
+
+
+def test_within_a_low_limit_one_process_is_enough(checkpoint, tmp_path, monkeypatch):
+    monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
+    monkeypatch.setattr(capturing, "ProcessPoolExecutor", None)  # cannot be called
+    with CheckpointReader(checkpoint) as image:
+        order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=capturing.MIN_PARALLEL_BYTES_PER_S - 1)
+        assert capture(image, Vault(f"file://{tmp_path}/vault"), order, nothing).manifest.rows
+
+
+@pytest.mark.slow
+def test_what_fails_in_another_process_is_told_here(large, tmp_path, monkeypatch):
+    """This process only passes pieces on; the other one finds that the vault cannot be written to."""
+    monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
+    monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
+    monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
+    monkeypatch.setattr(capturing.RangeReader, "read", lambda self, piece, tell: RangeResult([], piece.low))
+    (tmp_path / "file").write_text("")
+    with CheckpointReader(large) as image, pytest.raises(VaultUnavailable):
+        capture(image, Vault(f"file://{tmp_path}/file/vault"), CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+    assert active_children() == []
+
+
+def test_a_process_that_ends_fails_the_image(large, tmp_path, monkeypatch):
+    monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
+    monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
+    vault = Vault(f"file://{tmp_path}/vault")
+
+    def read(self, piece, tell):
+        for process in active_children():
+            process.kill()
+        return RangeResult([], piece.low)
+
+    monkeypatch.setattr(capturing.RangeReader, "read", read)
+    with CheckpointReader(large) as image, pytest.raises(RewindError, match="ended unexpectedly"):
+        capture(image, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+    assert list_contents(vault).images == ()
+
+
+def test_a_block_that_is_not_read_back_as_it_was_written_fails(tmp_path):
+    class Forgetful(Vault):
+        def get_stored(self, name, expected=None):
+            return super().get_stored(name, expected)[:-1]
+
+    writer = BlockWriter(Forgetful(f"file://{tmp_path}/vault"))
+    try:
+        assert writer.write("images/a/b/0", 1, [b"k"], [b"{}"]) == []
+        with pytest.raises(UnfitArchive, match="does not read back"):
+            writer.finish()
+    finally:
+        writer.close()
+
+
+def test_half_of_the_cores_stay_with_the_server(monkeypatch):
+    for cores, workers in ((1, 0), (2, 1), (4, 2), (64, 4)):
+        monkeypatch.setattr("rewinddb.backup.images.block_writer.core_count", lambda cores=cores: cores)
+        assert spare_worker_count() == workers
+
+
+def test_ctrl_c_is_the_parents_to_answer():
+    """A worker that heard it could end with the lock of the workers' pipe, and its parent would wait for ever."""
+    resource_tracker._resource_tracker._stop()  # which the first process that is spawned starts, as in a new server
+    with sigint_blocked():
+        workers = ProcessPoolExecutor(2, get_context("spawn"))
+        blocked = workers.submit(signal.pthread_sigmask, signal.SIG_BLOCK, ())
+    assert signal.SIGINT in blocked.result()
+    assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    stuck = [workers.submit(signal.pause) for _ in range(3)]
+    processes = active_children()
+    kill_pool(workers)
+    assert active_children() == [] and -signal.SIGKILL in [process.exitcode for process in processes]
+    assert all(future.cancelled() or isinstance(future.exception(), BrokenProcessPool) for future in stuck)
+
+
+def test_ctrl_c_waits_for_the_end_of_the_block():
+    reached = []
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # shells start what is in the background without
+    try:
+        with pytest.raises(KeyboardInterrupt), sigint_blocked():
+            signal.raise_signal(signal.SIGINT)
+            reached.append("the end")
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert reached == ["the end"]
+
+
+def test_a_process_that_helps_reads_each_row_once(large, tmp_path, monkeypatch):
+    """What it is asked to do, one after the other."""
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
+    monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
+    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    with CheckpointReader(large) as image:
+        low, high = image.span(101)
+        expected = {key: row for part in image.blocks(101) for key, row in zip(part.keys, part.rows, strict=True)}
+    capturing._init_reader(vault, large, {101: "images/one/t"}, 0)
+    stored, told, rest, number = [], [0, 0], low, 0
+    while rest is not None:
+        read, rows, size = capturing._read_in_worker(KeyRange(number, 101, rest, high))
+        stored += read.arrived
+        told = [told[0] + rows, told[1] + size]
+        rest, number = read.rest, number + 1
+    stored += capturing._finish_in_worker()
+    assert number > 5
+    parts = [read_block(vault, one.block) for one in sorted(stored, key=lambda one: one.low)]
+    found = [pair for part in parts for pair in zip(*part, strict=True)]
+    assert found == sorted(expected.items())
+    assert told == [len(expected), sum(map(len, expected.values()))]
+
+
+def test_a_process_that_helps_ends_with_its_parent(monkeypatch):
+    """And the wait for that does not keep it from ending before."""
+    happened, ended = [], Event()
+    parent = SimpleNamespace(join=lambda: happened.append(("waits", threading.current_thread().daemon)))
+    monkeypatch.setattr(block_writer, "parent_process", lambda: parent)
+    monkeypatch.setattr(block_writer, "os", SimpleNamespace(_exit=lambda code: (happened.append(code), ended.set())))
+    vault = object()
+    block_writer.init_worker(vault)
+    assert block_writer.worker_vault() is vault
+    assert ended.wait(60) and happened == [("waits", True), 1]
+
+
+def test_a_limit_is_kept_and_the_wait_is_told_of(large, tmp_path, monkeypatch):
+    """Or the server would take a slow backup for one that hangs."""
+    clock = SimpleNamespace(now_s=50.0)
+
+    def sleep(seconds):
+        assert 0 < seconds <= capturing.HEARTBEAT_INTERVAL_S
+        clock.now_s += seconds + 0.001  # as a real one does, it takes a little longer
+
+    monkeypatch.setattr(capturing, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 10_000)
+    told = []
+    with CheckpointReader(large) as image:
+        order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=100)
+        manifest = capture(image, Vault(f"file://{tmp_path}/vault"), order, lambda *what: told.append(what)).manifest
+    assert clock.now_s - 50 == pytest.approx(manifest.row_bytes / 100, abs=0.01)
+    assert len(told) > manifest.row_bytes / 100 / capturing.HEARTBEAT_INTERVAL_S
+    assert told[-1][1:] == (manifest.rows, manifest.row_bytes)
+
+
+def test_an_image_whose_manifest_does_not_read_back_is_none(checkpoint, tmp_path):
+    class Forgetful(Vault):
+        def get(self, name, expected=None):
+            return super().get(name, expected)[:-1]
+
+    vault = Forgetful(f"file://{tmp_path}/vault")
+    with (
+        CheckpointReader(checkpoint) as image,
+        pytest.raises(UnfitArchive, match="does not read back as it was written"),
+    ):
+        capture(image, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+    assert Vault(vault.url).names("images") == []
+
+
+def test_only_a_few_blocks_are_on_their_way_at_a_time():
+    """Else a slow vault would fill the memory with them."""
+    vault = new_vault()
+    writer = BlockWriter(vault)
+    keys = [[b"%d" % at, b"%d+" % at] for at in range(block_writer.MAX_CONCURRENT_UPLOADS + 3)]
+    arrived = [writer.write(f"images/i/t/{at}", 7, part, [b"{}", b"[1]"]) for at, part in enumerate(keys)]
+    assert [len(some) for some in arrived] == [0] * (block_writer.MAX_CONCURRENT_UPLOADS + 1) + [1, 1]
+    stored = [one for some in (*arrived, writer.finish()) for one in some]
+    writer.close()
+    assert [(one.table_id, one.low, one.block.rows, one.block.row_bytes) for one in stored] == [
+        (7, part[0], 2, 5) for part in keys
+    ]
+    assert [(one.block.name, one.block.stored_bytes) for one in stored] == vault.names("images")
+    assert [one.block.content_hash for one in stored] == [
+        content_hash(encode_rows(part, [b"{}", b"[1]"])) for part in keys
+    ]
+
+
+@pytest.fixture(scope="module")
+def small(tmp_path_factory):
+    """A checkpoint of two tables with 30 rows each, and one without."""
+    folder = tmp_path_factory.mktemp("small")
+    history = History(folder, random.Random(4))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    history.write(*((int(Kind.CREATE_TABLE), at, f"t{at}", "d", f"t{at}", "id", {}) for at in (1, 2, 3)))
+    history.write(*((PUT_ROW, at, b"%04d" % n, b"%06d" % n) for at in (1, 2) for n in range(30)))
+    history.machine.checkpoint(folder / "checkpoint")
+    history.close()
+    with CheckpointReader(folder / "checkpoint") as image:
+        yield image
+
+
+@pytest.fixture
+def pools(monkeypatch):
+    """One helps, in a thread; blocks have a few rows, and ranges a few blocks."""
+    pools = []
+
+    class Pool(ThreadPool):
+        def shutdown(self, **how):
+            super().shutdown(**how)
+            if capturing._READER is not None:
+                capturing._READER.close()  # the end of a process is that of its threads
+
+    monkeypatch.setattr(capturing, "ProcessPoolExecutor", lambda *how: pools.append(Pool(*how)) or pools[-1])
+    monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
+    monkeypatch.setattr(capturing, "_READER", None)
+    for name, value in (("BLOCK_BYTES", 50), ("RANGE_BYTES", 100), ("APART_ROWS", 60)):
+        monkeypatch.setattr(capturing, name, value)
+    return pools
+
+
+def threads_left(before):
+    """The names of new threads that do not end by themselves."""
+    new = set(threading.enumerate()) - before
+    for thread in new:
+        thread.join(10 if thread.name in ("worker", "parent") else 0)
+    return [thread.name for thread in new if thread.is_alive()]
+
+
+@pytest.mark.parametrize(
+    ("least_rows", "limit", "shares"),
+    [(61, 0, []), (60, 0, [0]), (60, (64 << 20) + 1, [(32 << 20) + 1]), (60, 1 << 25, [])],
+)
+def test_others_help_with_many_rows_and_share_the_limit(small, pools, monkeypatch, least_rows, limit, shares):
+    monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", least_rows)
+    before = set(threading.enumerate())
+    order = CaptureRequest("one", CLUSTER, 1, 1000, "test", max_bytes_per_s=limit)
+    assert [table.rows for table in capture(small, new_vault(), order, nothing).manifest.tables] == [30, 30, 0]
+    assert [pool.begun_with[-1] for pool in pools] == shares
+    assert threads_left(before) == []
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_last_blocks_of_who_helps_are_waited_for(small, pools, monkeypatch, fails):
+    """Here it reads all rows, and its last blocks arrive or fail only when there is nothing else to wait for."""
+    finishing, awaited, finish = Event(), Event(), capturing._finish_in_worker
+
+    class Driver(threading.Thread):
+        def start(self):
+            super().start()
+            assert finishing.wait(20)
+
+        def join(self, timeout=None):
+            awaited.set()
+            super().join(timeout)
+
+    def finish_late():
+        finishing.set()
+        assert awaited.wait(20)
+        stored = finish()
+        if fails:
+            raise VaultUnavailable("It is full.")
+        return stored
+
+    monkeypatch.setattr(capturing, "threading", SimpleNamespace(Thread=Driver, Lock=threading.Lock))
+    monkeypatch.setattr(capturing, "_finish_in_worker", finish_late)
+    vault, told, order = new_vault(), [], CaptureRequest("one", CLUSTER, 1, 1000, "test")
+    if fails:
+        with pytest.raises(VaultUnavailable, match="It is full"):
+            capture(small, vault, order, nothing)
+        assert vault.names("images") == []
+        return
+    manifest = capture(small, vault, order, lambda *step: told.append(step)).manifest
+    for table in manifest.tables[:2]:
+        assert [key for block in table.blocks for key in read_block(vault, block)[0]] == [
+            b"%04d" % n for n in range(30)
+        ]
+    assert told[-1][1:] == (60, 360) and {name for name, _, _ in told} == {"t1", "t2"}
+    at_once = max(after[1] - before[1] for before, after in pairwise([("", 0), *told]))
+    assert at_once <= 20, "the rest of a range is given back, for others to take"
+
+
+def test_an_image_that_is_given_up_leaves_nobody_at_work(small, pools, monkeypatch):
+    """Who helps is not waited for. Here it is stuck until it is ended, and then asks for more."""
+    is_ended, before = Event(), set(threading.enumerate())
+
+    def stuck(key_range):
+        assert is_ended.wait(20)
+        return RangeResult([], None), 0, 0
+
+    def progress(what, rows, size):
+        if not is_ended.is_set():
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(capturing, "_read_in_worker", stuck)
+    monkeypatch.setattr(capturing, "kill_pool", lambda pool: is_ended.set())
+    with pytest.raises(KeyboardInterrupt) as _kept:
+        capture(small, new_vault(), CaptureRequest("one", CLUSTER, 1, 1000, "test"), progress)
+    assert is_ended.is_set() and threads_left(before) == []
+
+
+def test_no_power_loss_takes_a_block_of_an_image_that_is_listed(small, monkeypatch):
+    """Their names are synced once for each table, not for each block."""
+    monkeypatch.setattr(capturing, "BLOCK_BYTES", 50)
+    unsettled, settled = set(), []
+
+    class Watched(Vault):
+        def put_stored(self, name, stored, sync_directory=True):
+            assert sync_directory == name.endswith("/manifest") and not (sync_directory and unsettled)
+            super().put_stored(name, stored, sync_directory)
+            unsettled.add(name.rpartition("/")[0])
+
+        def sync(self, folder):
+            unsettled.remove(folder)
+            settled.append(folder)
+
+    capture(small, Watched(new_vault().url), CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+    assert settled == ["images/one/t1", "images/one/t2"]
+
+
+def test_a_manifest_says_what_was_ordered_and_how_long_it_took(small, monkeypatch):
+    monkeypatch.setattr("rewinddb.backup.images.capture.time", SimpleNamespace(monotonic=iter((50.0, 52.5)).__next__))
+    vault = new_vault()
+    manifest, sha256 = capture(small, vault, CaptureRequest("one", "c9", 4, 7000, "v", ("shop.t2",), 0, "old"), nothing)
+    assert replace(manifest, catalog=(), tables=()) == ImageManifest(
+        "one", "c9", 3, 4, 7000, 7000, 9500, "v", ("shop.t2",), (), (), 1, "old", 4, ((1, "shop.t1"), (3, "shop.t3"))
+    )
+    assert [effect[:2] for effect in manifest.catalog] == [(Kind.CREATE_DATABASE, "d"), (Kind.CREATE_TABLE, 2)]
+    assert [replace(table, blocks=()) for table in manifest.tables] == [
+        TableImage(2, "t2", "shop", "t2", 30, 180, "", ())
+    ]
+    assert vault.get("images/one/manifest", sha256)
+
+
+@pytest.mark.parametrize("kind", ["before", "after", "half"])
+def test_whichever_step_fails_nothing_of_the_image_stays(small, kind):
+    for number in count(1):
+        vault = make_faulty(new_vault(), at_operation(number, kind))
+        try:
+            capture(small, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+        except VaultUnavailable:
+            assert vault.names("images") == [] and vault.sweep("images") == 0
+        else:
+            break
+    assert number > 9
+
+
+def test_the_first_error_is_told_where_nothing_can_be_deleted_either(small):
+    vault = make_faulty(new_vault(), {"write": "full", "delete": "before"}.get)
+    with pytest.raises(VaultUnavailable, match="No space left"):
+        capture(small, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)

@@ -1,0 +1,230 @@
+"""Images and the log bring every moment back, row for row (invariants 6 and 7)."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.images.block_writer import StoredBlock
+from rewinddb.backup.images.capture import CaptureRequest, capture, excluded_tables, selected_catalog, selected_tables
+from rewinddb.backup.images.capture_tables import _table_image
+from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageBlock, ImageManifest, SliceName, encode_segment
+from rewinddb.backup.vaults.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
+from rewinddb.backup.vaults.sealing import Keyring, new_key
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+from tests.state_hash import state_hash
+
+
+class Server:
+    """A machine with its log, from which images are taken."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.machine = Machine(RocksEngine(folder / "rows", RocksSettings()))
+        self.log: list[tuple[int, int, int, bytes]] = []
+        self.hashes: dict[int, str] = {}
+
+    def write(self, *effects: Effect) -> None:
+        index = len(self.log) + 1
+        payload = encode(list(effects), index * 1000)
+        self.log.append((index, 1, 0, payload))
+        self.machine.apply([(index, payload)])
+        self.hashes[index] = state_hash(self.machine.store)
+
+    def image(self, vault: Vault, name: str, *selection: str) -> None:
+        place = self.folder / f"checkpoint-{name}"
+        index = self.machine.checkpoint(place)
+        with CheckpointReader(place) as image:
+            capture(image, vault, CaptureRequest(name, "c1", 1, index * 1000, "test", selection), lambda *_: None)
+
+    def ship(self, vault: Vault, first: int, last: int) -> None:
+        part = SliceName(first, last, first * 1000, last * 1000)
+        vault.put(part.name, encode_segment(ArchivedSegment("c1", self.log[first - 1 : last])))
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Server:
+    server = Server(tmp_path)
+    dice = random.Random(7)
+    server.write((int(Kind.CREATE_DATABASE), "d1", "shop"))
+    for table_id in (1, 2):
+        server.write((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", "d1", f"table{table_id}", "id", {}))
+    for at in range(60):
+        key = b"N%04d" % dice.randrange(30)
+        table_id = dice.choice((1, 2))
+        if dice.random() < 0.3:
+            server.write((DELETE_ROW, table_id, key))
+        else:
+            server.write((PUT_ROW, table_id, key, b'{"at":%d}' % at))
+    return server
+
+
+def restored_hash(vault: Vault, stop: StopPoint, folder: Path) -> tuple[int, str]:
+    contents = list_contents(vault)
+    rebuilt = rebuild(
+        vault_source(vault, plan_restore(contents.images, contents.segments, stop, contents.marks)),
+        folder,
+        lambda *_: None,
+    )
+    machine = Machine(RocksEngine(folder, RocksSettings()))
+    try:
+        return rebuilt.log_index, state_hash(machine.store)
+    finally:
+        machine.close()
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_every_moment_after_an_image_comes_back(server: Server, tmp_path: Path, encrypted: bool) -> None:
+    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if encrypted else None)
+    server.image(vault, "full")
+    at = server.machine.applied_index
+    for value in range(40):
+        server.write((PUT_ROW, 1, b"N%04d" % (value % 7), b'{"later":%d}' % value))
+    for first in range(at + 1, at + 41, 8):
+        server.ship(vault, first, first + 7)
+    for index in range(at, at + 41, 5):
+        assert restored_hash(vault, StopPoint(index=index), tmp_path / f"i{index}") == (index, server.hashes[index])
+    time_ms = (at + 17) * 1000 + 500
+    assert restored_hash(vault, StopPoint(time_ms=time_ms), tmp_path / "time") == (at + 17, server.hashes[at + 17])
+    newest = len(server.log)
+    assert restored_hash(vault, StopPoint(newest=True), tmp_path / "newest") == (newest, server.hashes[newest])
+
+
+def test_what_cannot_be_reached_is_said_before_anything_is_written(server: Server, tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    with pytest.raises(NoBaseImage):
+        restored_hash(vault, StopPoint(newest=True), tmp_path / "none")
+    server.image(vault, "full")
+    at = server.machine.applied_index
+    for value in range(20):
+        server.write((PUT_ROW, 1, b"N1", b'{"later":%d}' % value))
+    server.ship(vault, at + 1, at + 5)
+    server.ship(vault, at + 11, at + 15)
+    with pytest.raises(LogGap, match=f"{at + 6} to {at + 10}"):
+        restored_hash(vault, StopPoint(index=at + 12), tmp_path / "gap")
+    with pytest.raises(NoBaseImage):
+        restored_hash(vault, StopPoint(index=at - 1), tmp_path / "before")
+    with pytest.raises(LogGap):
+        restored_hash(vault, StopPoint(newest=True), tmp_path / "newest")
+    with pytest.raises(LogGap, match=f"lacks the log entries {at + 6} to {at + 10}, which the wanted time needs"):
+        restored_hash(vault, StopPoint(time_ms=(at + 12) * 1000), tmp_path / "then")
+    server.ship(vault, at + 6, at + 10)
+    with pytest.raises(LogEndsEarly):
+        restored_hash(vault, StopPoint(index=at + 20), tmp_path / "beyond")
+    assert not list(tmp_path.glob("*.rebuilding"))
+
+
+def test_damage_anywhere_is_found(server: Server, tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    server.image(vault, "full")
+    dice = random.Random(3)
+    files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
+    for path in files:
+        whole = path.read_bytes()
+        for place in dice.sample(range(len(whole)), min(40, len(whole))):
+            path.write_bytes(whole[:place] + bytes((whole[place] ^ 1 << dice.randrange(8),)) + whole[place + 1 :])
+            with pytest.raises((UnfitArchive, NoBaseImage)):
+                restored_hash(vault, StopPoint(newest=True), tmp_path / "damaged")
+            assert not (tmp_path / "damaged").exists()
+        path.write_bytes(whole)
+    assert restored_hash(vault, StopPoint(newest=True), tmp_path / "good")[0] == server.machine.applied_index
+
+
+def test_an_image_of_some_tables_holds_just_them(server: Server, tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    server.image(vault, "part", "shop.table2")
+    [manifest] = list_contents(vault).images
+    assert [table.name for table in manifest.tables] == ["table2"]
+    assert manifest.rows == server.machine.store.count(2)
+    with pytest.raises(UnfitArchive, match="does not exist"):
+        server.image(vault, "none", "shop.nothing")
+    assert len(list_contents(vault).images) == 1
+
+
+def test_a_selection_of_what_is_not_there_is_refused(server: Server) -> None:
+    catalog = server.machine.catalog
+    name = next(iter(catalog.databases))
+    for selection, why in (("no", "Database `no` does not exist"), (f"{name}.no", f"Table `{name}.no` does not exist")):
+        with pytest.raises(UnfitArchive, match=why):
+            selected_tables(catalog, [name, selection])
+
+
+def test_blocks_that_arrive_in_any_order_stand_in_that_of_their_keys(server: Server, tmp_path: Path) -> None:
+    """Whoever looks for a document searches them by their keys."""
+    server.machine.checkpoint(tmp_path / "checkpoint")
+    with CheckpointReader(tmp_path / "checkpoint") as image:
+        table = next(table for table in image.catalog.tables.values() if image.count(table.table_id) > 2)
+        rows = image.count(table.table_id)
+        stored = [
+            StoredBlock(ImageBlock(name, count, 10, 5, "hash"), table.table_id, low)
+            for low, name, count in ((b"m", "second", 1), (b"a", "first", 1), (b"z", "last", rows - 2))
+        ]
+        found = _table_image(image, table, stored)
+        assert [block.name for block in found.blocks] == ["first", "second", "last"]
+        assert (found.rows, found.row_bytes) == (rows, 30)
+        with pytest.raises(UnfitArchive, match=f"has {rows - 1} rows in the checkpoint, but {rows} counted"):
+            _table_image(image, table, stored[:1] + stored[2:])
+
+
+def test_a_hole_is_told_with_its_first_and_last_entry() -> None:
+    image = ImageManifest("i", "c", 10, 1, 10_000, 10_000, 10_000, "t", (), (), ())
+    segments = [SliceName(first, last, first * 1000, last * 1000) for first, last in ((11, 15), (19, 20))]
+    lacks = r"lacks the log entries 16 to 18\b"
+    for stop in (StopPoint(newest=True), StopPoint(index=19), StopPoint(index=16), StopPoint(time_ms=17_500)):
+        with pytest.raises(LogGap, match=lacks):
+            plan_restore([image], segments, stop)
+    with pytest.raises(LogGap, match=r"16 to 18, so the newest.*\n?.*`--to index:15`"):
+        plan_restore([image], segments[:1], StopPoint(newest=True), [IdleMark(18, 18_000)])
+    assert plan_restore([image], segments[:1], StopPoint(newest=True), [IdleMark(15, 18_000)]).last_index == 15
+    assert plan_restore([image], segments, StopPoint(index=15)).last_index == 15
+    with pytest.raises(LogEndsEarly, match="up to entry 15; entry 16 is not there"):
+        plan_restore([image], segments[:1], StopPoint(index=16))
+    with pytest.raises(NoBaseImage, match="with log index 10, which is after"):
+        plan_restore([image], segments, StopPoint(index=9))
+
+
+@pytest.mark.parametrize(
+    ("selection", "ids", "databases"),
+    [
+        ((), [1, 2, 3, 4], ["shop", "blog", "empty", SCRATCH_NAME]),
+        (("shop",), [1, 3], ["shop"]),
+        (("blog",), [2], ["blog"]),
+        (("shop.a",), [3], ["shop"]),
+        (("shop.a", "blog.a", "shop"), [1, 2, 3], ["shop", "blog"]),
+    ],
+)
+def test_an_image_has_the_tables_that_are_named_with_their_indexes_and_all_users(
+    selection: tuple[str, ...], ids: list[int], databases: list[str]
+) -> None:
+    catalog, kept = Catalog(), Catalog()
+    for uuid, name in (("s", "shop"), ("b", "blog"), ("e", "empty"), (SCRATCH_UUID, SCRATCH_NAME)):
+        catalog.apply((int(Kind.CREATE_DATABASE), uuid, name))
+    for table_id, uuid, name in ((3, "s", "a"), (2, "b", "a"), (4, SCRATCH_UUID, "a"), (1, "s", "b")):
+        catalog.apply((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", uuid, name, "id", {}))
+        catalog.apply((int(Kind.CREATE_INDEX), table_id, 10 + table_id, "by", {}))
+    catalog.apply((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
+    tables = selected_tables(catalog, selection)
+    assert [table.table_id for table in tables] == ids
+    for effect in selected_catalog(catalog, tables, not selection):
+        kept.apply(effect)
+    assert list(kept.databases) == databases and kept.documents("users") == {"ann": {"id": "ann"}}
+    assert {at: list(table.indexes) for at, table in kept.tables.items()} == {at: ["by"] for at in ids}
+    names = ((1, "shop.b"), (2, "blog.a"), (3, "shop.a"))
+    assert excluded_tables(catalog, tables) == tuple(named for named in names if named[0] not in ids)
+    for wrong, meant in (("shopp", "shop"), ("shop.aa", "shop.a")):
+        with pytest.raises(UnfitArchive) as refused:
+            selected_tables(catalog, [*selection, wrong])
+        assert f"`{meant}`" in refused.value.hint

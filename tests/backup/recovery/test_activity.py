@@ -1,0 +1,342 @@
+"""What happened in the log's past: counted once, minute by minute, however often it is asked."""
+
+import random
+
+import pytest
+
+from rewinddb.backup.recovery import activity
+from rewinddb.backup.recovery.activity import MAX_STEPS, find_activity
+from rewinddb.backup.vaults.access import access_for_url
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_segments
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
+from rewinddb.model.packed_rows import pack_rows
+from tests.backup.random_history import History
+from tests.backup.recovery.test_row_histories import Server
+from tests.backup.scripted_history import HIDDEN, HIDE, SmallPast, delete_row, drop_table, make_table, put_row, second
+
+MINUTE = 60_000
+
+
+@pytest.fixture
+def past(tmp_path):
+    """A history of one entry a second, in a vault, and a function that asks for what happened."""
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = History(tmp_path, random.Random(1))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
+    history.image(vault)
+
+    def ask(to_minute=4, **more):
+        history.ship(vault)
+        access = access_for_url(f"file://{tmp_path}/vault").as_plain()
+        job = {
+            "from_ms": 0,
+            "to_ms": to_minute * MINUTE,
+            "step_ms": MINUTE,
+            "file": str(tmp_path / "kept"),
+            "vault": access,
+        }
+        return find_activity({**job, **more}, None)
+
+    history.ask = ask
+    yield history
+    history.close()
+
+
+def put(history, number):
+    history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
+
+
+def test_each_entry_is_counted_once(past):
+    for number in range(100):
+        put(past, number)
+    first = past.ask()
+    assert first["written"] == [57, 43, 0, 0]  # the first entries made the table
+    assert first["is_complete"] and first["since"] == "1970-01-01T00:00:02.000Z"
+    past.write((DELETE_ROW, 1, primary_key_bytes(3)))
+    for number in range(30):
+        put(past, number)
+    second = past.ask()
+    assert (second["written"], second["deleted"]) == ([57, 59, 14, 0], [0, 1, 0, 0])
+    assert past.ask() == second
+    assert past.ask(step_ms=4 * MINUTE)["written"] == [130]
+
+
+def test_a_few_minutes_second_by_second(past):
+    for number in range(100):
+        put(past, number)
+    told = past.ask(from_ms=30_000, to_ms=90_000, step_ms=1000)
+    assert told["written"] == [1] * 60 and told["is_complete"]
+    assert past.ask(from_ms=90_000, to_ms=120_000, step_ms=10_000)["written"] == [10, 3, 0]
+    past.write((DELETE_ROW, 1, primary_key_bytes(3)))
+    assert past.ask(from_ms=100_000, to_ms=106_000, step_ms=3000)["deleted"] == [0, 1]
+    later = past.ask(from_ms=600_000, to_ms=606_000, step_ms=3000)
+    assert later["written"] == [0, 0] and later["is_complete"]
+
+
+def test_drops_are_told_with_their_names(past):
+    put(past, 1)
+    past.write((int(Kind.ALTER_TABLE), 1, {"name": "old_orders"}))
+    past.ask()
+    past.write((int(Kind.DROP_TABLE), 1), (int(Kind.DROP_DATABASE), "d"))
+    [drop] = past.ask()["drops"]
+    assert (drop["table"], drop["log_index"], drop["uuid"]) == ("shop.old_orders", 5, "t1")
+
+
+def test_packed_rows_count_one_by_one(past):
+    keys = [primary_key_bytes(number) for number in range(7)]
+    past.write((PUT_ROWS, 1, pack_rows(keys, [b'{"id":%d}' % number for number in range(7)])))
+    assert past.ask()["written"] == [7, 0, 0, 0]
+    assert past.ask(step_ms=1000, to_ms=5000)["written"] == [0, 0, 0, 7, 0]
+
+
+def test_a_part_of_the_log_that_is_lost_is_told_as_a_gap(past, tmp_path):
+    for number in range(10):
+        put(past, number)
+    assert past.ask()["gaps"] == []
+    vault, known = Vault(f"file://{tmp_path}/vault"), past.last_index
+    for number in range(10):
+        put(past, number)
+    past.ship(vault)
+    past.image(vault)
+    lost = {piece.name: vault.get_stored(piece.name) for piece in list_segments(vault) if piece.last_index > known}
+    for name in lost:
+        vault.delete(name)
+    for number in range(5):
+        put(past, number)
+    told = past.ask()
+    assert told["gaps"] == [["1970-01-01T00:00:12.000Z", "1970-01-01T00:00:22.000Z"]]
+    assert told["written"] == [15, 0, 0, 0]
+    assert past.ask(from_ms=23_000)["gaps"] == []
+    for name, stored in lost.items():
+        vault.put_stored(name, stored)
+    found = past.ask()
+    assert (found["gaps"], found["written"]) == ([], [25, 0, 0, 0]), "it came back"
+
+
+def test_without_a_vault_the_log_itself_tells_since_when_it_is(tmp_path):
+    server = Server(tmp_path)
+    job = {"from_ms": 0, "to_ms": MINUTE, "step_ms": MINUTE, "file": str(tmp_path / "kept"), "vault": None}
+    told = find_activity({**job, "log": server.own_log(tmp_path / "log")}, None)
+    assert (told["since"], told["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
+
+
+def test_a_long_log_is_counted_in_several_looks(past, monkeypatch):
+    for number in range(100):
+        put(past, number)
+    monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
+    asked = [past.ask() for _ in range(103)]
+    assert [told["is_complete"] for told in asked].count(True) >= 1
+    assert asked[-1]["written"] == [57, 43, 0, 0]
+
+
+def test_what_was_kept_badly_is_counted_anew(past, tmp_path):
+    put(past, 1)
+    told = past.ask()
+    (tmp_path / "kept").write_bytes(b"\xc1 nothing")
+    assert past.ask() == told
+
+
+def test_times_are_those_that_the_log_knows_by_now(past):
+    """The clock was a minute behind, and the log told so after everything was counted."""
+    for number in range(100):
+        put(past, number)
+    assert past.ask()["written"] == [57, 43, 0, 0]
+    step = {"first_index": 1, "doubted_index": 1, "last_index": 102, "by_ms": MINUTE}
+    log = {"folder": "-", "first_index": 103, "last_index": 102, "terms": [], "databases": [], "now_ms": 0}
+    log["clock_steps"] = [step]
+    assert past.ask(log=log)["written"] == [0, 57, 43, 0]
+    assert past.ask(log=log, from_ms=90_000, to_ms=150_000, step_ms=1000)["written"] == [1] * 60
+
+
+@pytest.fixture
+def small(tmp_path):
+    return SmallPast(tmp_path)
+
+
+def asked(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):
+    times = {"from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
+    file = small.folder / "not yet" / "kept"
+    told = find_activity({**times, "file": str(file), **(source or {"vault": small.access})}, None)
+    assert list(file.parent.iterdir()) == [file]
+    return told
+
+
+def write_at(small, time_ms, *effects):
+    small.later_ms = time_ms - 1000 * (small.last_index + 1)
+    return small.write(*effects)
+
+
+def test_a_drop_has_the_time_of_its_own_entry(small):
+    """The console brings the table back as it was a millisecond earlier: that has to be behind its last write."""
+    small.image(1)
+    small.write(put_row(1, 1))
+    write_at(small, 3 * MINUTE, drop_table(1))
+    small.ship()
+    drop = {"log_index": 3, "time": second(180), "table": "shop.orders", "uuid": "t1"}
+    assert asked(small)["drops"] == asked(small, 3 * MINUTE, 3 * MINUTE + 1)["drops"] == [drop]
+    assert asked(small, to_ms=3 * MINUTE)["drops"] == asked(small, 3 * MINUTE + 1)["drops"] == []
+    step = {"first_index": 3, "doubted_index": 3, "last_index": 3, "by_ms": -MINUTE}
+    corrected = asked(small, log={**small.own_log(), "clock_steps": [step]})
+    assert corrected["drops"] == [{**drop, "time": second(120)}]
+
+
+def test_a_database_takes_its_tables_with_it_and_what_a_restore_left_is_not_missed(small):
+    small.image(1)
+    small.write(HIDE, make_table(8, "0_orders", HIDDEN), make_table(9, "1_notes", HIDDEN))
+    small.write(drop_table(8), (int(Kind.DROP_DATABASE), HIDDEN), (int(Kind.DROP_DATABASE), "d"))
+    small.write((int(Kind.CREATE_DATABASE), "e", "other"))
+    small.ship()
+    assert [(drop["log_index"], drop["table"]) for drop in asked(small)["drops"]] == [
+        (3, "shop.orders"),
+        (3, "shop.notes"),
+    ]
+
+
+def test_each_step_has_the_rows_of_its_time(small):
+    """Steps of a minute and more have whole minutes, shorter ones are exact."""
+    small.image(1)
+    times = [59_999, 60_000, 60_001, 61_000, 119_999, 120_000, 240_000, 299_000]
+    for number, time_ms in enumerate(times, 1):
+        write_at(small, time_ms, *[put_row(1, 1)] * (number % 4), *[delete_row(1, 2)] * number)
+        small.write()
+    small.ship((2, 3), (4, 4), (5, 12), (13, 17))
+    for from_ms, to_ms, step_ms, steps in (
+        (0, 5 * MINUTE, MINUTE, 5),
+        (MINUTE, 2 * MINUTE, MINUTE, 1),
+        (MINUTE, 2 * MINUTE + 1, MINUTE, 2),
+        (90_000, 4 * MINUTE, 2 * MINUTE, 2),
+        (MINUTE, MINUTE, MINUTE, 1),
+        (0, 1 << 40, MINUTE, MAX_STEPS),
+        (59_999, 60_002, 1, 3),
+        (60_001, 61_000, 333, 3),
+        (MINUTE, 2 * MINUTE, 30_000, 2),
+        (100_000, 300_000, 59_999, 4),
+        (180_000, 200_000, 10_000, 2),
+    ):
+        written, deleted = [0] * steps, [0] * steps
+        for number, time_ms in enumerate(times, 1):
+            if step_ms >= MINUTE:
+                minute_ms = time_ms - time_ms % MINUTE
+                time_ms = from_ms if minute_ms <= from_ms < minute_ms + MINUTE else minute_ms
+            if (place := (time_ms - from_ms) // step_ms) in range(steps):
+                written[place] += number % 4
+                deleted[place] += number
+        told = asked(small, from_ms, to_ms, step_ms)
+        assert (told["written"], told["deleted"], told["is_complete"]) == (written, deleted, True), (from_ms, step_ms)
+        assert (told["since"], told["until"], told["log_index"]) == (second(1), second(299), 17)
+
+
+def test_only_what_is_new_or_is_looked_at_closely_is_read_again(small):
+    small.image(1)
+    for minute in range(4):
+        write_at(small, minute * MINUTE + 5000, put_row(1, 1))
+        small.write(put_row(1, 1))
+    names = small.ship((2, 3), (4, 4), (5, 5), (6, 7), (8, 9))
+    assert asked(small)["written"] == [2, 2, 2, 2]
+    for name in (names[0], *names[3:]):
+        small.damage(name)
+    small.fill(10).ship((10, 10))
+    assert asked(small)["written"] == [2, 2, 2, 3]
+    assert asked(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
+
+
+def test_a_look_that_is_out_of_time_says_so_and_the_next_one_goes_on(small, monkeypatch):
+    small.image(1)
+    small.fill(3).ship()
+    write_at(small, MINUTE, put_row(1, 1))
+    small.ship((4, 4))
+    monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
+    looks = [asked(small) for _ in range(4)]
+    assert [(told["log_index"], told["is_complete"]) for told in looks] == [
+        (2, False),
+        (3, False),
+        (4, False),
+        (4, True),
+    ]
+    for from_ms, is_complete in ((0, False), (MINUTE, True)):
+        told = asked(small, from_ms, from_ms + MINUTE, 30_000)
+        assert (told["written"], told["is_complete"]) == ([1, 0], is_complete)
+
+
+def test_all_is_counted_anew_where_the_log_ends_earlier_or_reaches_further_back(small):
+    small.fill(6)
+    for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 4, 5)):
+        told = asked(small, log=small.own_log(first, last))
+        assert (told["written"][0], told["log_index"], told["since"], told["gaps"]) == (
+            written,
+            last,
+            second(since),
+            [],
+        )
+
+
+def test_counts_of_another_kind_are_made_anew(small, monkeypatch):
+    small.image(1)
+    [name] = small.fill(3).ship()
+    asked(small)
+    small.damage(name)
+    monkeypatch.setattr(activity, "CACHE_VERSION", activity.CACHE_VERSION + 1)
+    with pytest.raises(UnfitArchive, match="damaged"):
+        asked(small)
+
+
+def test_a_log_without_a_time_has_no_beginning_and_no_end(small):
+    told = asked(small, log=small.own_log(small.write()))
+    assert (told["since"], told["until"], told["written"]) == (None, None, [0] * 4)
+
+
+def test_tables_keep_their_names_behind_a_gap_which_is_told_for_its_time(small):
+    """The vault ends with entry 3, and the server's log begins with 7."""
+    small.image(1)
+    [name] = small.fill(3).ship()
+    small.fill(7).write(drop_table(2))
+    both = {"vault": small.access, "log": small.own_log(7)}
+    told = asked(small, **both)
+    assert (told["written"][0], [drop["table"] for drop in told["drops"]]) == (3, ["shop.notes"])
+    assert asked(small, 0, 9000, 1000, **both)["written"] == [0, 0, 1, 1, 0, 0, 0, 1, 0]
+    small.damage(name)  # a gap that stays is no reason to read it again
+    for from_ms, to_ms, is_told in ((0, 3000, False), (0, 3001, True), (6999, 9000, True), (7000, 9000, False)):
+        assert asked(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_told
+
+
+def test_a_large_write_is_followed_from_look_to_look(small):
+    small.image(1)
+    query = WritingQuery("anna", "10.0.0.1", "clean")
+    for deleted in ([], [30], [45]):
+        index = small.by(query, *(delete_row(2, number) for number in range(15)))
+        small.ship((index, index))
+        large = asked(small)["large"]
+        assert [(one["query"], one["time"], one["user"], one["tables"], one["deleted"]) for one in large] == [
+            ("2", second(2), "anna", ["shop.notes"], rows) for rows in deleted
+        ]
+    assert asked(small, from_ms=2001)["large"] == []
+
+
+def test_a_server_without_any_database_is_not_counted_twice(small):
+    small.image(1)
+    small.fill(2).write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
+    small.ship()
+    before = asked(small)
+    small.write((int(Kind.CREATE_DATABASE), "e", "shop"))
+    small.ship((4, 4))
+    assert asked(small) == {**before, "log_index": 4, "until": second(4)}
+
+
+def test_tables_that_are_older_than_the_servers_log_are_known_from_its_first_checkpoint_on(small):
+    small.fill(4).write(drop_table(2))
+    small.by(WritingQuery("anna", "10.0.0.1", "clean"), *(delete_row(1, number) for number in range(30)))
+    told = asked(small, log=small.own_log(3, checkpoints=[4]))
+    assert [drop["table"] for drop in told["drops"]] == ["shop.notes"]
+    assert [one["tables"] for one in told["large"]] == [["shop.orders"]]
+    assert (told["written"][0], told["deleted"][0], told["gaps"]) == (2, 30, [])
+
+
+def test_a_close_look_counts_the_log_between_checkpoints_once(small):
+    small.fill(2).write()
+    log = small.fill(6).own_log(checkpoints=[4])
+    assert asked(small, 0, 7000, 1000, log=log)["written"] == [0, 0, 1, 0, 1, 1, 1]

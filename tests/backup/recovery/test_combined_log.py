@@ -1,0 +1,290 @@
+"""A vault and the server's own log lead together wherever one of them has each entry, and never to another history."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery.combined_log import (
+    DivergedHistory,
+    check_same_history,
+    extend_with_local_log,
+    with_local_fallback,
+)
+from rewinddb.backup.recovery.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault
+from rewinddb.backup.recovery.sources import vault_history
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, StopPoint
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.clock_steps import ClockStep
+from rewinddb.model.errors import RewindError, UnfitArchive
+from tests.backup.random_history import CLUSTER
+from tests.backup.recovery.test_row_histories import Server
+from tests.backup.scripted_history import SmallPast, put_row, second
+
+IMAGE = 20  # the entry that the vault's image is of
+
+
+def written(folder: Path, vault: Vault, entries: int, shipped: int) -> Server:
+    """A log of so many entries, the first of which were shipped in short slices."""
+    server = Server(folder, 5)
+    while server.last_index < entries:
+        server.raft_term += server.dice.random() < 0.1
+        server.write(*server.some_rows())
+        if server.last_index == IMAGE:
+            server.image(vault)
+        if server.last_index == shipped:
+            server.ship(vault)
+    return server
+
+
+@pytest.fixture
+def vault(tmp_path: Path) -> Vault:
+    return Vault(f"file://{tmp_path}/vault")
+
+
+def own(server: Server, folder: Path, first: int = 1) -> LocalLogInfo:
+    return LocalLogInfo.parse(server.own_log(folder / f"log{first}", first))
+
+
+def plan(vault: Vault, words: str, place: LocalLogInfo | None) -> RestorePlan:
+    return plan_from_vault(vault, parse_recovery_target(words, 0), own_log=place)
+
+
+def entries_of(planned: RestorePlan) -> list[tuple[int, int, bytes]]:
+    source = planned.source
+    return [(index, raft_term, payload) for index, raft_term, _, payload in source.read(source.plan)]
+
+
+def expected(server: Server, until: int) -> list[tuple[int, int, bytes]]:
+    return [(index, raft_term, payload) for index, raft_term, _, payload in server.log[IMAGE:until]]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_entry_is_read_from_where_it_is(tmp_path: Path, vault: Vault, seed: int) -> None:
+    """The vault has lost some slices, and the server has released the beginning of its log."""
+    dice = random.Random(seed)
+    server = written(tmp_path, vault, 150, 120)
+    place = own(server, tmp_path, dice.randrange(60, 110))
+    later = [segment for segment in list_contents(vault).segments if segment.first_index > 40]
+    for segment in dice.sample(later, 3):
+        vault.delete(segment.name)
+    there = {
+        index for piece in list_contents(vault).segments for index in range(piece.first_index, piece.last_index + 1)
+    }
+    there |= set(range(place.first_index, place.last_index + 1))
+    outcomes = set()
+    for index in dice.sample(range(IMAGE, 150), 30):
+        is_known = there.issuperset(range(IMAGE + 1, index + 1))
+        outcomes.add(is_known)
+        if is_known:
+            assert entries_of(plan(vault, f"index:{index}", place)) == expected(server, index)
+            if index + 1 in there:
+                words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"
+                assert entries_of(plan(vault, words, place)) == expected(server, index)
+        else:
+            with pytest.raises(LogGap):
+                plan(vault, f"index:{index}", place)
+    assert outcomes == {True, False}
+    server.close()
+
+
+def test_the_newest_moment_is_the_servers(tmp_path: Path, vault: Vault) -> None:
+    """Also a time since which nothing was written: the server knows that."""
+    server = written(tmp_path, vault, 60, 40)
+    place = own(server, tmp_path, 41)
+    assert entries_of(plan(vault, "latest", place)) == expected(server, 60)
+    assert entries_of(plan(vault, "latest", None)) == expected(server, 40)
+    assert entries_of(plan(vault, f"image:image-{IMAGE}", place)) == []
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:50", None)
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:61", place)
+    server.close()
+
+
+def test_what_is_damaged_in_the_vault_is_read_from_the_server(tmp_path: Path, vault: Vault) -> None:
+    server = written(tmp_path, vault, 110, 100)
+    first, *_, last = (piece for piece in list_contents(vault).segments if piece.first_index > IMAGE)
+    place = own(server, tmp_path, last.first_index)
+    for piece in (last, first):
+        path = tmp_path / "vault" / piece.name
+        content = bytearray(path.read_bytes())
+        content[len(content) // 2] ^= 1
+        path.write_bytes(content)
+        for index in (last.first_index, last.last_index, 105):
+            planned = plan(vault, f"index:{index}", place)
+            if piece is last:
+                assert entries_of(planned) == expected(server, index)
+            else:  # the server has no longer what was in it
+                with pytest.raises(UnfitArchive, match="damaged"):
+                    entries_of(planned)
+    server.close()
+
+
+@pytest.mark.parametrize("differs_in", ["payload", "term"])
+def test_a_vault_that_another_server_wrote_into_is_not_continued_with_this_log(
+    tmp_path: Path, vault: Vault, differs_in: str
+) -> None:
+    """The other one was started from a copy of this server's data."""
+    server = written(tmp_path, vault, 60, 40)
+    place = own(server, tmp_path)
+    other = [*server.log[40:44], (45, server.log[44][1], 0, b"")]
+    if differs_in == "term":
+        other[-1] = (45, server.log[44][1] + 1, 0, server.log[44][3])
+    piece = SliceName(41, 45, server.time_ms(41), server.time_ms(45))
+    vault.put(piece.name, encode_segment(ArchivedSegment(CLUSTER, other)))
+    assert entries_of(plan(vault, "index:45", place))[-1] == (45, other[-1][1], other[-1][3])
+    with pytest.raises(DivergedHistory, match="another entry 45"):
+        entries_of(plan(vault, "index:46", place))
+    server.close()
+
+
+def test_the_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) -> None:
+    server = written(tmp_path, vault, 60, 40)
+    plain = server.own_log(tmp_path / "log")
+    place = LocalLogInfo.parse({**plain, "cluster_id": "another"})
+    assert entries_of(plan(vault, "latest", place)) == expected(server, 40)
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:50", place)
+    server.close()
+
+
+@pytest.fixture
+def holes(tmp_path: Path) -> SmallPast:
+    """Of 16 entries the vault lacks 6 and 7, 10 and 11, and those from 14 on."""
+    past = SmallPast(tmp_path).fill(16)
+    past.ship((3, 4), (5, 5), (8, 9), (12, 13))
+    return past
+
+
+def from_the_server(past: SmallPast, place: LocalLogInfo, *moments: str) -> list[tuple[int, int]]:
+    known = extend_with_local_log(
+        vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in moments)
+    )
+    parts = [part for part in known.contents.segments if isinstance(part, LocalSegment)]
+    assert all((one.first_ms, one.last_ms) == (one.first_index * 1000, one.last_index * 1000) for one in parts)
+    return [(part.first_index, part.last_index) for part in parts]
+
+
+def test_the_server_gives_just_what_the_vault_lacks_up_to_the_moments(holes: SmallPast) -> None:
+    holes.image(2)
+    place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
+    for moments, parts in (
+        (["image:image-2"], []),
+        (["index:5"], []),
+        (["index:6"], [(6, 6)]),
+        (["index:9"], [(6, 7)]),
+        (["index:10"], [(6, 7), (10, 10)]),
+        (["index:13"], [(6, 7), (10, 11)]),
+        (["index:14"], [(6, 7), (10, 11), (14, 14)]),
+        (["index:99"], everything),
+        (["latest"], everything),
+        ([second(4.999)], []),
+        ([second(5)], [(6, 7)]),
+        ([second(7.999)], [(6, 7)]),
+        ([second(8)], [(6, 7), (10, 11)]),
+        ([second(12)], everything),
+        (["index:3", "latest"], everything),
+        (["index:10", "index:3"], [(6, 7), (10, 10)]),
+    ):
+        assert from_the_server(holes, place, *moments) == parts, moments
+
+
+def test_the_server_gives_no_more_than_it_has(holes: SmallPast) -> None:
+    holes.image(2)
+    for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
+        assert from_the_server(holes, holes.place(first, last), "latest") == parts
+
+
+def test_what_the_vault_lacks_before_its_newest_image_of_everything_is_not_needed(holes: SmallPast) -> None:
+    place = holes.place()
+    holes.image(2, "shop.orders")
+    holes.image(13, "shop.notes")
+    assert from_the_server(holes, place, "latest") == [(6, 7), (10, 11), (14, 16)]
+    holes.image(6)
+    holes.image(10)
+    for moment, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
+        assert from_the_server(holes, place, moment) == parts
+
+
+def test_the_server_knows_that_nothing_was_written_until_now_and_how_its_clock_was_set(holes: SmallPast) -> None:
+    holes.image(13)
+    place = holes.place()
+    assert plan(holes.vault, second(16.5), place).plan.last_index == 16
+    with pytest.raises(LogEndsEarly):
+        plan(holes.vault, second(16.501), place)
+    known, place = vault_history(holes.vault), replace(place, clock_steps=(ClockStep(1, 1, 3, 60_000),))
+    for both in (
+        *(extend_with_local_log(known, place, parse_recovery_target(to, 0)) for to in ("index:13", "latest")),
+        with_local_fallback(known, place),
+    ):
+        assert both.contents.clock_steps == place.clock_steps
+    assert with_local_fallback(known, None) is known and with_local_fallback(None, place) is None
+
+
+def test_an_image_is_continued_with_the_servers_log_if_it_is_of_the_same_term(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path).fill(5)
+    image = past.image(3)
+    for first in (1, 4):
+        assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
+    past.store(image, raft_term=2)
+    for first in (1, 4):
+        with pytest.raises(DivergedHistory, match=r"^The vault holds another entry 3 .* `--to index:3`"):
+            entries_of(plan(past.vault, "latest", past.place(first)))
+
+
+def test_nothing_is_read_behind_the_first_entry_that_is_too_late(tmp_path: Path) -> None:
+    """What only the server has is the entry of a new leader, which has no time."""
+    past = SmallPast(tmp_path).fill(5)
+    past.image(1)
+    past.ship((2, 2), (3, 5))
+    past.write()
+    for time, last in ((3.5, 3), (4.5, 4), (5.5, 6)):
+        entries = entries_of(plan(past.vault, second(time), past.place()))
+        assert [entry[0] for entry in entries] == list(range(2, last + 1))
+
+
+def test_each_entry_comes_once_whichever_slice_is_damaged_or_gone(tmp_path: Path) -> None:
+    for number in range(3):
+        past = SmallPast(tmp_path).fill(8)
+        past.image(1)
+        names = past.ship((2, 3), (4, 4), (5, 8))
+        known, first = vault_history(past.vault), (2, 4, 5)[number]
+        whole = known.plan(StopPoint(newest=True))
+        for spoil in (past.damage, past.vault.delete):
+            spoil(names[number])
+            assert [entry[0] for entry in with_local_fallback(known, past.place(first)).read(whole)] == list(
+                range(2, 9)
+            )
+            with pytest.raises(RewindError, match=names[number]):
+                list(with_local_fallback(known, past.place(first + 1)).read(whole))
+
+
+def test_two_logs_are_compared_in_the_last_entry_that_both_have(tmp_path: Path) -> None:
+    """The vault has the entries 1 to 6, and from 4 on the server has others."""
+    other, server = SmallPast(tmp_path).fill(6), SmallPast(tmp_path).fill(3)
+    names = other.ship((1, 3), (4, 6))
+    for _ in range(5):
+        server.write(put_row(2, 1))
+
+    def differs(first: int, last: int, *until: int) -> int | None:
+        try:
+            check_same_history(vault_history(other.vault), local_history(server.place(first, last)), *until)
+        except DivergedHistory as error:
+            return int(error.message.split()[5])
+        return None
+
+    assert differs(1, 8) is None, "without an image nothing is read of the vault"
+    other.image(1)
+    assert [differs(1, 8, until) for until in (1, 3, 4, 5, 6, 7)] == [None, None, 4, 5, 6, 6]
+    assert [differs(1, last) for last in (3, 4, 5, 8)] == [None, 4, 5, 6]
+    assert [differs(first, 8) for first in (6, 7)] == [6, None]
+    other.damage(names[1])
+    assert differs(1, 8) is None

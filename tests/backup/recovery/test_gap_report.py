@@ -1,0 +1,121 @@
+"""That a copy was not in step at a moment is told only later, so the log behind the moment is looked at, too."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rewinddb.backup.recovery.gap_report import LOOK_AHEAD_MS, gaps_at_restore, scan_ahead_for_gaps
+from rewinddb.backup.recovery.past_jobs import survey_moment
+from rewinddb.backup.recovery.rebuild import RebuildResult
+from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments
+from rewinddb.backup.vaults.replication_gaps import COPY_STATES, ReplicationGaps
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.effect import Effect, Kind
+from tests.backup.scripted_history import Listener, SmallPast, drop_table, put_row, second
+
+
+def in_step(table_id: int, lost_ms: int, since_ms: int) -> Effect:
+    document = {"in_step": True, "since_ms": since_ms, "lost_ms": lost_ms}
+    return (int(Kind.PUT_SYSTEM), COPY_STATES, str(table_id), document)
+
+
+def lost(table_id: int, since_ms: int) -> Effect:
+    return (int(Kind.PUT_SYSTEM), COPY_STATES, str(table_id), {"in_step": False, "since_ms": since_ms})
+
+
+@pytest.fixture
+def past(tmp_path: Path) -> SmallPast:
+    """Both tables are copies, which are in step at entry 3."""
+    past = SmallPast(tmp_path)
+    past.image(past.write(in_step(1, 0, 500), in_step(2, 0, 500)))
+    return past.fill(3)
+
+
+def not_in_step(past: SmallPast, to: str) -> list[dict[str, Any]]:
+    """What a restore tells; a look at the catalog and a whole rebuild say the same."""
+    job = {"vault": past.access, "to": to, "names": [], "now_ms": 0, "dry_run": True}
+    found = bring_back(job, Listener())
+    told, index = found.get("not_in_step", []), found["log_index"]
+    rebuilt = RebuildResult(index, 1, found["time_ms"], 0, past.state(index)[0], {})
+    assert gaps_at_restore(rebuilt, past.source(to), list_contents(past.vault).segments) == told
+    effects = survey_moment(job, Listener())["effects"]
+    marked = [{"table": ("shop.orders", "shop.notes")[one[1] - 1], **one[2]["not_in_step"]} for one in effects[3:]]
+    assert marked[::-1] == told
+    return told
+
+
+@pytest.mark.parametrize("pause_ms", [0, 3_600_000])
+@pytest.mark.parametrize("too_late_ms", [0, 1])
+def test_what_is_told_within_a_minute_of_the_next_entry_counts(
+    past: SmallPast, pause_ms: int, too_late_ms: int
+) -> None:
+    """The server may have been down until that entry. One of a new leader has no time."""
+    past.write()
+    past.later_ms = pause_ms
+    past.write(put_row(1, 1))
+    past.later_ms += LOOK_AHEAD_MS - 2000
+    past.write(put_row(1, 1))
+    past.later_ms += too_late_ms
+    past.write(lost(1, 2500), lost(2, 3000))
+    past.later_ms -= 2000
+    past.write(in_step(2, 3000, 4000))  # the clock was put back
+    past.ship((1, 2), (3, 6), (7, 7), (8, 8))
+    assert not_in_step(past, "index:3") == [
+        {"table": "shop.notes", "since": second(3), "until": second(4)},
+        {"table": "shop.orders", "since": second(2.5), "until": None},
+    ] * (not too_late_ms)
+
+
+def test_a_time_counts_and_not_that_of_the_last_entry_before_it(past: SmallPast) -> None:
+    past.write(in_step(1, 3200, 3800))
+    past.ship()
+    gap = {"table": "shop.orders", "since": second(3.2), "until": second(3.8)}
+    assert [not_in_step(past, to) for to in ("index:3", second(3.5), second(3.8))] == [[], [gap], []]
+
+
+def test_what_was_told_up_to_the_moment_is_not_taken_twice(past: SmallPast) -> None:
+    past.write(in_step(1, 3100, 3200))
+    past.write(in_step(1, 3300, 3400), lost(1, 4000))
+    past.fill(6).ship((1, 4), (5, 6))
+    assert not_in_step(past, "index:5") == [{"table": "shop.orders", "since": second(4), "until": None}]
+
+
+def test_a_comparison_tells_of_the_time_between_its_moments_also_of_a_dropped_table(past: SmallPast) -> None:
+    past.write(in_step(2, 3200, 3400))
+    past.write(drop_table(2))
+    past.write(in_step(1, 5200, 5400))
+    past.ship()
+    notes = {"table": "shop.notes", "since": second(3.2), "until": second(3.4)}
+    orders = {"table": "shop.orders", "since": second(5.2), "until": second(5.4)}
+    for first, last, names, told in (
+        ("index:3", "index:5", [], [notes]),
+        (second(3.5), "index:5", [], []),
+        ("index:3", second(5.3), [], [notes, orders]),
+        ("index:3", second(5.3), ["shop.orders"], [orders]),
+    ):
+        job = {"vault": past.access, "from": first, "to": last, "names": names, "now_ms": 0}
+        assert compare_moments(job, Listener()).get("not_in_step", []) == told
+
+
+def test_damage_behind_the_moment_does_not_keep_it_from_being_restored(past: SmallPast, caplog: Any) -> None:
+    past.write(lost(1, 2500))
+    past.damage(past.fill(5).ship((1, 3), (4, 4), (5, 5))[-1])
+    assert not_in_step(past, "index:3") == [{"table": "shop.orders", "since": second(2.5), "until": None}]
+    assert "known only up to entry 3" in caplog.text
+
+
+def test_without_copies_nothing_behind_the_moment_is_read(tmp_path: Path) -> None:
+    past = SmallPast(tmp_path).fill(3)
+    image = past.image(1)
+    past.ship()
+    scan_ahead_for_gaps(
+        ReplicationGaps(past.state(2)[0]),
+        image,
+        list_contents(past.vault).segments,
+        2,
+        2000,
+        lambda plan: pytest.fail("it is read"),
+    )

@@ -1,0 +1,639 @@
+"""Every version of a document is told, once, with its entry of the log; single documents come back by key."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from rewinddb.backup.recovery.combined_log import DivergedHistory
+from rewinddb.backup.recovery.diff import compare
+from rewinddb.backup.recovery.history import (
+    CHANGED,
+    CREATED,
+    DELETED,
+    DROPPED,
+    EXISTED,
+    HistorySpan,
+    OutsideHistory,
+    combined_spans,
+    document_versions,
+    documents_at,
+    history_spans,
+    merge_local_spans,
+)
+from rewinddb.backup.recovery.image_rows import VaultRows
+from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments
+from rewinddb.backup.recovery.sources import vault_history, vault_source
+from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, scan_to_target, select_tables
+from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint, plan_restore
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import ConfState, Entry, Snapshot
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.model.selection import TableName
+from tests.backup.random_history import History, random_history
+from tests.backup.scripted_history import (
+    HIDDEN,
+    HIDE,
+    SmallPast,
+    delete_row,
+    drop_table,
+    make_table,
+    put_packed,
+    put_row,
+    rename_table,
+    row_of,
+)
+
+
+def spans(vault: Vault) -> list[HistorySpan]:
+    return history_spans(vault_history(vault))
+
+
+@pytest.mark.parametrize("seed", range(30, 33))
+def test_versions_are_those_of_the_model(tmp_path: Path, seed: int) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = random_history(tmp_path, vault, seed, entries=400)
+    known = spans(vault)
+    assert len(known) == 1
+    oldest = known[0].plan.image.log_index
+    names = {name for state in history.states.values() for name in state.by_name()}
+    told = 0
+    for name in sorted(names)[:6]:
+        for number in (0, 7, 13):
+            key = primary_key_bytes(number)
+            found = [
+                (version.log_index, version.table_id, version.row)
+                for version in document_versions(known, TableName(*name), key)
+                if version.change != EXISTED
+            ]
+            by_entry = sorted(found, key=lambda version: version[:2])  # tables that one entry writes come in any order
+            assert by_entry == expected_versions(history, oldest, name, key)
+            assert [version[0] for version in found] == [version[0] for version in by_entry]
+            told += len(found)
+    assert told > 20
+    history.close()
+
+
+def expected_versions(history: History, oldest: int, name: tuple[str, str], key: bytes):
+    bearers: set[int] = set()
+    for index in range(oldest, history.last_index + 1):
+        state = history.states[index]
+        bearers |= {at for at, table in state.tables.items() if (state.databases[table.database], table.name) == name}
+    changes = []
+    for index in range(oldest + 1, history.last_index + 1):
+        before, after = history.states[index - 1].tables, history.states[index].tables
+        for table_id in sorted(bearers):
+            old = before[table_id].rows.get(key) if table_id in before else None
+            new = after[table_id].rows.get(key) if table_id in after else None
+            if old != new:
+                changes.append((index, table_id, new))
+    return changes
+
+
+def place(folder: Path, last_index: int, databases: Any, now_ms: int) -> LocalLogInfo:
+    """A log as a server names it that tells no more than this."""
+    return LocalLogInfo.parse(
+        {"folder": str(folder), "last_index": last_index, "databases": databases, "now_ms": now_ms}
+    )
+
+
+def small_history(folder: Path, vault: Vault) -> History:
+    history = History(folder, random.Random(1))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
+    history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":1}'))
+    history.image(vault)
+    return history
+
+
+def test_the_story_of_one_document(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    anna = ((1, "anna", "10.0.0.7"), (1, "r.table(...).update(...)"))
+    history.write(
+        (PUT_ROW, 1, primary_key_bytes(8), b"{}"), (PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":2}', anna)
+    )
+    history.write((PUT_ROW, 1, primary_key_bytes(8), b'{"id":8}'))
+    history.write((DELETE_ROW, 1, primary_key_bytes(7), (1, 1, 0, 4, 1)))
+    history.write((int(Kind.PUT_SYSTEM), "notes", "a", {}), (PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":3}'))
+    history.write((int(Kind.DROP_TABLE), 1), (int(Kind.DROP_DATABASE), "d"))
+    history.write((int(Kind.CREATE_DATABASE), "e", "other"))
+    history.ship(vault)
+    told = document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(7))
+    assert [(version.log_index, version.change) for version in told] == [
+        (3, EXISTED),
+        (4, CHANGED),
+        (6, DELETED),
+        (7, CREATED),
+        (8, DROPPED),
+    ]
+    assert told[1].as_plain() == {
+        "log_index": 4,
+        "time": "1970-01-01T00:00:04.000Z",
+        "change": "changed",
+        "table": "shop.orders",
+        "row": {"id": 7, "v": 2},
+        "gap": False,
+        "query": "4.1",
+        "user": "anna",
+        "address": "10.0.0.7",
+        "text": "r.table(...).update(...)",
+    }
+    assert [version.query for version in told] == ["", "4.1", "4.1", "", ""]
+    assert document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(70)) == []
+    with pytest.raises(NotFoundAtTarget, match=r"no table shop\.notes"):
+        document_versions(spans(vault), TableName("shop", "notes"), primary_key_bytes(7))
+    history.close()
+
+
+def restore_begins(history: History, name: str, *rows: Effect) -> str:
+    """Writes what a restore into a running server does first; the database in which it gathers."""
+    scratch = f"{SCRATCH_UUID}{name}"
+    history.write(
+        (int(Kind.CREATE_DATABASE), scratch, f"{SCRATCH_NAME}{name}"),
+        (int(Kind.CREATE_TABLE), 9, "t9", scratch, f"0_{name}", "id", {}),
+    )
+    history.write(*rows)
+    return scratch
+
+
+def restore_ends(history: History, scratch: str, name: str, *gone: Effect) -> int:
+    """The entry that names the table."""
+    named = (int(Kind.ALTER_TABLE), 9, {"database": "d", "name": name})
+    return history.write(*gone, named, (int(Kind.DROP_DATABASE), scratch))
+
+
+@pytest.mark.parametrize("is_image_between", [False, True])
+def test_a_document_that_was_restored_is_there_from_when_its_table_was(tmp_path: Path, is_image_between: bool) -> None:
+    """The table that the restored one replaced is gone, but the document is not: its last version says so."""
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    key = primary_key_bytes(7)
+    scratch = restore_begins(history, "orders", (PUT_ROW, 9, key, b'{"id":7,"v":0}'))
+    begin = 3
+    if is_image_between:
+        begin = history.last_index
+        (tmp_path / "later").mkdir()
+        vault = Vault(f"file://{tmp_path}/later")
+        history.image(vault)
+    named = restore_ends(history, scratch, "orders", (int(Kind.DROP_TABLE), 1))
+    history.ship(vault)
+    told = document_versions(spans(vault), TableName("shop", "orders"), key)
+    assert [(version.log_index, version.change, str(version.table)) for version in told] == [
+        (begin, EXISTED, "shop.orders"),
+        (named, DROPPED, "shop.orders"),
+        (named, CREATED, "shop.orders"),
+    ]
+    assert told[-1].row == b'{"id":7,"v":0}'
+    history.close()
+
+
+def test_a_restore_that_is_under_way_is_nobodys_past(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    scratch = restore_begins(history, "copy", (PUT_ROW, 9, primary_key_bytes(7), b'{"id":7}'))
+    under_way = history.last_index
+    named = restore_ends(history, scratch, "copy")
+    history.ship(vault)
+    contents = list_contents(vault)
+    for index, expected in ((under_way, ["shop.orders"]), (named, ["shop.orders", "shop.copy"])):
+        surveyed = scan_to_target(
+            vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
+        )
+        assert [str(surveyed.table_name(table)) for table in select_tables(surveyed, ())] == expected
+        with pytest.raises(NotFoundAtTarget, match="no database restoring_copy"):
+            select_tables(surveyed, [TableName("restoring_copy")])
+    for first, second, expected in ((3, under_way, []), (3, named, [1]), (under_way, named, [1])):
+        found = compare(vault_history(vault), StopPoint(index=first), StopPoint(index=second))
+        assert [table.inserted for table in found.tables] == expected
+        assert all((table.before, str(table.after)) == (None, "shop.copy") for table in found.tables)
+    history.close()
+
+
+def test_what_a_gap_hides_is_said(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    history.write((PUT_ROW, 1, primary_key_bytes(8), b'{"id":8}'))
+    history.ship(vault)
+    history.write((DELETE_ROW, 1, primary_key_bytes(7)))
+    history._shipped = history.last_index
+    history.image(vault)
+    history.write((PUT_ROW, 1, primary_key_bytes(8), b'{"id":8,"v":1}'))
+    history.ship(vault)
+    known = spans(vault)
+    assert len(known) == 2
+    seven = document_versions(known, TableName("shop", "orders"), primary_key_bytes(7))
+    assert [(v.log_index, v.change, v.gap) for v in seven] == [(3, EXISTED, False), (5, DELETED, True)]
+    eight = document_versions(known, TableName("shop", "orders"), primary_key_bytes(8))
+    assert [(v.log_index, v.change, v.gap) for v in eight] == [(4, CREATED, False), (6, CHANGED, True)]
+    history.close()
+
+
+def test_what_is_behind_a_gap_is_known_however_many_images_are_before_it(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    for value in (2, 3):
+        history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":%d}' % value))
+        history.ship(vault)
+        history.image(vault)
+    history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":4}'))
+    history.image(vault)
+    history.close()
+    assert [(span.plan.image.log_index, span.plan.last_index) for span in spans(vault)] == [(3, 5), (6, 6)]
+
+
+def test_since_leaves_out_what_is_before(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = random_history(tmp_path, vault, 40, entries=200)
+    contents = list_contents(vault)
+    newest = max(image.log_index for image in contents.images)
+    [span] = history_spans(vault_history(vault), StopPoint(index=newest + 1))
+    assert span.plan.image.log_index == newest
+    [span] = history_spans(vault_history(vault), StopPoint(index=1))
+    assert span.plan.image.log_index == min(image.log_index for image in contents.images)
+    history.close()
+
+
+def test_a_servers_own_log_goes_on_where_the_vault_ends(tmp_path: Path) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = small_history(tmp_path, vault)
+    history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":2}'))
+    history.ship(vault)
+    history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":3}'))
+    history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":4}'))
+    store = LogStore(tmp_path / "log")
+    store.bootstrap(ConfState(voters=(1,)))
+    store.append([Entry(index, term, data=payload) for index, term, _, payload in history.log], None, None)
+    store.close()
+    own = history_spans(local_history(place(tmp_path / "log", history.last_index - 1, [("d", "shop")], 10_000)))
+    name = TableName("shop", "orders")
+    joined = document_versions(merge_local_spans(spans(vault), own), name, primary_key_bytes(7))
+    assert [(v.log_index, v.change) for v in joined] == [(3, CREATED), (4, CHANGED), (5, CHANGED)]
+    history.image(vault)
+    late = history_spans(vault_history(vault), StopPoint(newest=True))
+    assert [span.plan.image.log_index for span in late] == [6]
+    both = document_versions(merge_local_spans(late, own), name, primary_key_bytes(7))
+    assert [(v.log_index, v.change, v.gap) for v in both] == [
+        (3, CREATED, False),
+        (4, CHANGED, False),
+        (5, CHANGED, False),
+        (6, EXISTED, True),
+    ]
+    alone = document_versions(own, name, primary_key_bytes(7))
+    assert [(v.log_index, v.change) for v in alone] == [(3, CREATED), (4, CHANGED), (5, CHANGED)]
+    history.close()
+
+
+def test_an_own_log_tells_of_databases_that_had_the_same_name_one_after_the_other(tmp_path: Path) -> None:
+    put = (PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}')
+    effects: list[list[Effect]] = [
+        [(int(Kind.CREATE_DATABASE), "old", "test")],
+        [(int(Kind.CREATE_TABLE), 1, "t1", "old", "people", "id", {})],
+        [(int(Kind.DROP_DATABASE), "old")],
+        [(int(Kind.CREATE_DATABASE), "new", "test")],
+        [(int(Kind.CREATE_TABLE), 2, "t2", "new", "people", "id", {})],
+        [put],
+        [(int(Kind.RENAME_DATABASE), "renamed", "shop")],
+    ]
+    store = LogStore(tmp_path, 10, installed=Snapshot(10, 1, ConfState(voters=(1,))))
+    store.append([Entry(at, 1, data=encode(made, at * 1000)) for at, made in enumerate(effects, 11)], None, None)
+    store.close()
+    databases = [("new", "test"), ("renamed", "shop")]
+
+    def tables(moment: int) -> dict[str, list[str]]:
+        known = local_history(place(tmp_path, 17, databases, 20_000))
+        catalog = scan_to_target(known.source(known.plan(StopPoint(index=moment)))).state.catalog
+        return {name: [table.uuid for table in found.tables.values()] for name, found in catalog.databases.items()}
+
+    assert tables(12) == {"test": ["t1"], "shop": []}
+    assert tables(13) == {"shop": []}
+    assert tables(16) == tables(17) == {"test": ["t2"], "shop": []}
+    order = {"log": {"folder": str(tmp_path), "last_index": 17, "databases": databases, "now_ms": 20_000}}
+    order |= {"from": "index:15", "to": "latest", "now_ms": 20_000, "names": [], "most_keys": None}
+    [changed] = compare_moments(order, None)["tables"]
+    assert (changed["after"], changed["inserted"]) == ("test.people", 1)
+
+
+class Renaming(History):
+    """Databases get other names, also such as others had before. staying: those that are not dropped."""
+
+    staying: tuple[str, ...] = ()
+
+    def drop_database(self) -> list[Effect]:
+        dropped = [uuid for uuid in self.model.databases if uuid not in self.staying]
+        if not dropped:
+            return []
+        uuid = self.dice.choice(dropped)
+        gone = [table_id for table_id, table in self.model.tables.items() if table.database == uuid]
+        for table_id in gone:
+            del self.model.tables[table_id]
+        del self.model.databases[uuid]
+        return [*((int(Kind.DROP_TABLE), table_id) for table_id in gone), (int(Kind.DROP_DATABASE), uuid)]
+
+    def step(self) -> None:
+        name, databases = f"db{self.dice.randrange(4)}", self.model.databases
+        if self.dice.random() < 0.15 and databases and name not in databases.values():
+            uuid = self.dice.choice(list(databases))
+            databases[uuid] = name
+            self.write((int(Kind.RENAME_DATABASE), uuid, name))
+        elif self.dice.random() < 0.1:
+            self.write(*self.dice.choice((self.create_database, self.drop_database))())
+        else:
+            super().step()
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_an_own_log_that_begins_late_knows_the_tables_that_were_made_since(tmp_path: Path, seed: int) -> None:
+    """It knows the databases of today, and has to find out which of them there were before."""
+    history = Renaming(tmp_path / "server", random.Random(seed))
+    history.steps(60)
+    old, first = set(history.model.tables), history.last_index
+    history.staying = tuple(history.model.databases)
+    history.steps(200)
+    history.close()
+    store = LogStore(tmp_path / "log", first, installed=Snapshot(first, 1, ConfState(voters=(1,))))
+    store.append([Entry(index, term, data=data) for index, term, _, data in history.log[first:]], None, None)
+    store.close()
+    databases = list(history.model.databases.items())
+    for moment in range(first + 10, history.last_index + 1, 20):
+        known = local_history(place(tmp_path / "log", history.last_index, databases, 1_000_000))
+        catalog, then = (
+            scan_to_target(known.source(known.plan(StopPoint(index=moment)))).state.catalog,
+            history.states[moment],
+        )
+        assert {key: (table.name, table.database) for key, table in catalog.tables.items()} == {
+            key: (table.name, table.database) for key, table in then.tables.items() if key not in old
+        }
+
+
+def late_log(folder: Path) -> dict[str, Any]:
+    """The log of a server that has released its beginning: table 1 is older, table 2 was made since."""
+    store = LogStore(folder, 10, installed=Snapshot(10, 1, ConfState(voters=(1,))))
+    effects = [
+        [(PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}')],
+        [(int(Kind.CREATE_TABLE), 2, "t2", "d", "notes", "id", {})],
+        [(PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}')],
+    ]
+    store.append([Entry(at, 1, data=encode(made, at * 1000)) for at, made in enumerate(effects, 11)], None, None)
+    store.close()
+    return {"folder": str(folder), "last_index": 13, "databases": [("d", "shop")], "now_ms": 20_000}
+
+
+@pytest.mark.parametrize("names", [[], ["shop"], ["shop", "shop.notes"]])
+def test_a_part_of_the_tables_is_not_brought_back_for_all(tmp_path: Path, names: list[str]) -> None:
+    """A log that begins late would give the one table that it knows, and call that the whole server."""
+    asked = {"to": "latest", "image": None, "keys": None, "dry_run": True, "now_ms": 20_000}
+    job = {**asked, "log": late_log(tmp_path / "log")}
+    with pytest.raises(NoBaseImage, match="begins with entry 11"):
+        bring_back({**job, "names": names}, Told())
+    told = Told()
+    bring_back({**job, "names": ["shop.notes"]}, told)
+    assert [table["table"] for table in told.events["surveyed"]["tables"]] == ["notes"]
+
+
+def test_changes_that_a_late_log_cannot_compare_are_counted(tmp_path: Path) -> None:
+    job = {"from": "index:10", "to": "latest", "names": [], "now_ms": 20_000, "log": late_log(tmp_path / "log")}
+    found = compare_moments(job, Told())
+    assert [(table["after"], table["inserted"]) for table in found["tables"]] == [("shop.notes", 1)]
+    assert found["older_tables"] == 1
+
+
+class Told:
+    """In place of the line to a server."""
+
+    def __init__(self) -> None:
+        self.events: dict[str, Any] = {}
+
+    def send_event(self, event: str, **fields: Any) -> None:
+        self.events[event] = fields
+
+
+@pytest.mark.parametrize("seed", range(50, 52))
+def test_single_documents_equal_the_model(tmp_path: Path, seed: int) -> None:
+    vault = Vault(f"file://{tmp_path}/vault")
+    history = random_history(tmp_path, vault, seed, entries=300)
+    contents = list_contents(vault)
+    oldest = min(image.log_index for image in contents.images)
+    keys = [primary_key_bytes(number) for number in range(0, 40, 3)]
+    for index in range(oldest, history.last_index + 1, 19):
+        source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
+        surveyed = scan_to_target(source)
+        for table in select_tables(surveyed, []):
+            rows = history.states[index].tables[table.table_id].rows
+            found = documents_at(source, surveyed, table, keys)
+            assert found == {key: rows.get(key) for key in keys}
+    history.close()
+
+
+@given(
+    st.lists(st.lists(st.integers(0, 300), min_size=1, max_size=6), max_size=12),
+    st.lists(st.integers(0, 300), max_size=4),
+)
+def test_rows_are_found_in_any_blocks(blocks: list[list[int]], wanted: list[int]) -> None:
+    vault = Vault("memory://found")
+    numbers = sorted({number for block in blocks for number in block})
+    parts, at = [], 0
+    for block in blocks:
+        parts.append(numbers[at : at + len(block)])
+        at += len(block)
+    stored = []
+    for place, part in enumerate(part for part in parts if part):
+        keys = [primary_key_bytes(number) for number in part]
+        rows = [b'{"id":%d}' % number for number in part]
+        name = f"images/x/{place}"
+        vault.delete(name)
+        sha256, size = vault.put(name, msgspec.msgpack.encode((keys, rows)))
+        stored.append(ImageBlock(name, len(rows), 0, size, sha256))
+    table = TableImage(1, "t1", "shop", "orders", len(numbers), 0, "", tuple(stored))
+    found = VaultRows(vault, None).find(table, {primary_key_bytes(number) for number in wanted})
+    assert found == {primary_key_bytes(n): b'{"id":%d}' % n for n in wanted if n in numbers}
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> SmallPast:
+    return SmallPast(tmp_path)
+
+
+def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
+    """From where to where the spans go, and whether they are joined; each gives all of its entries, once."""
+    for span in found:
+        indexes = range(span.plan.image.log_index + 1, span.plan.last_index + 1)
+        assert [entry[0] for entry in span.read(span.plan)] == list(indexes)
+    return [(span.plan.image.log_index, span.plan.last_index, span.is_contiguous) for span in found]
+
+
+def test_the_servers_log_fills_what_a_vault_lacks_before_between_and_behind_its_spans(small: SmallPast) -> None:
+    small.fill(16).ship((4, 5), (6, 6), (11, 13))
+    for index in (3, 5, 6, 10):
+        small.image(index)
+    small.image(8, "shop.notes")
+    vault = vault_history(small.vault)
+    assert extent(combined_spans(vault, None)) == [(3, 6, False), (10, 13, False)]
+    for first, last, kept, expected in (
+        (1, 16, [], [(0, 3, False), (3, 10, True), (10, 16, True)]),
+        (3, 9, [], [(2, 3, False), (3, 9, True), (10, 13, False)]),
+        (4, 6, [], [(3, 6, False), (10, 13, False)]),
+        (7, 13, [], [(3, 10, False), (10, 13, True)]),
+        (8, 16, [], [(3, 6, False), (7, 10, False), (10, 16, True)]),
+        (8, 16, [9], [(3, 6, False), (7, 9, False), (9, 10, True), (10, 16, True)]),
+        (14, 16, [], [(3, 6, False), (10, 16, False)]),
+        (15, 16, [], [(3, 6, False), (10, 13, False), (14, 16, False)]),
+    ):
+        assert extent(combined_spans(vault, local_history(small.place(first, last, kept)))) == expected, (
+            first,
+            last,
+            kept,
+        )
+    assert extent(combined_spans(None, local_history(small.place(8, 16, [9])))) == [(7, 9, False), (9, 16, True)]
+
+
+def test_spans_begin_with_the_last_image_before_the_moment_that_matters(small: SmallPast) -> None:
+    small.fill(9).ship()
+    for index in (2, 4, 6):
+        small.image(index)
+    vault, late = vault_history(small.vault), local_history(small.place(8))
+    for index, begin in ((1, 2), (3, 2), (4, 4), (5, 4), (6, 6), (9, 6)):
+        for since in (StopPoint(index=index), StopPoint(time_ms=index * 1000)):
+            assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a late log lacks the tables"
+
+
+def test_a_vault_that_another_server_wrote_into_is_not_put_together_with_the_log(small: SmallPast) -> None:
+    small.image(1)
+    small.fill(3).ship()
+    server = SmallPast(small.folder).fill(2)
+    server.write(put_row(2, 1))
+    with pytest.raises(DivergedHistory):
+        combined_spans(vault_history(small.vault), local_history(server.place()))
+
+
+def story(found: list[HistorySpan], number: int, table: str = "orders") -> list[tuple[int, str, bool]]:
+    told = document_versions(found, TableName("shop", table), primary_key_bytes(number))
+    return [(version.log_index, version.change, version.gap) for version in told]
+
+
+def test_a_gap_is_told_with_the_first_version_behind_it(small: SmallPast) -> None:
+    """Entry 4 is lost, and there is an image of it."""
+    small.write(*(put_row(1, number) for number in range(1, 6)), put_row(2, 1))
+    small.write(delete_row(1, 4), delete_row(1, 5))
+    small.write(put_row(1, 2, 1), delete_row(1, 3), put_row(1, 5), put_row(1, 6), drop_table(2))
+    for value in (2, 3):
+        small.write(*(put_row(1, number, value) for number in range(1, 7)))
+    small.image(2)
+    small.image(4)
+    small.ship((3, 3), (5, 6))
+    found, stood, deleted, last = spans(small.vault), (2, EXISTED, False), (3, DELETED, False), (6, CHANGED, False)
+    assert [story(found, number) for number in range(1, 7)] == [
+        [stood, (5, CHANGED, True), last],
+        [stood, (4, EXISTED, True), (5, CHANGED, False), last],
+        [stood, (4, DELETED, True), (5, CREATED, False), last],
+        [stood, deleted, (5, CREATED, True), last],
+        [stood, deleted, (4, EXISTED, True), (5, CHANGED, False), last],
+        [(4, EXISTED, False), (5, CHANGED, False), last],
+    ]
+    assert story(found, 1, "notes") == [stood, (4, DROPPED, True)]
+
+
+def test_a_late_log_behind_a_gap_goes_on_with_the_tables_and_rows_that_were_known(small: SmallPast) -> None:
+    """Entry 3 is lost. Whether a row was there that is not known from before, only the log's marks tell."""
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1)))
+    small.write(put_row(1, 5), put_row(1, 6))
+    effects = [put_row(1, 4), put_row(1, 5, 1), delete_row(1, 6), put_row(1, 1), put_row(1, 2, 1)]
+    small.by(WritingQuery("anna", "", "replace"), *effects, new=1)
+    small.write(drop_table(2), make_table(7, "new"))
+    small.write(put_row(1, 6), put_row(7, 1))
+    found, stood = combined_spans(vault_history(small.vault), local_history(small.place(4))), (2, EXISTED, False)
+    assert [story(found, number) for number in range(1, 7)] == [
+        [stood],
+        [stood, (4, CHANGED, True)],
+        [stood],
+        [(4, CREATED, False)],
+        [(4, CHANGED, False)],
+        [(4, DELETED, False), (6, CREATED, False)],
+    ]
+    assert [story(found, number, "notes") for number in (1, 2)] == [[stood, (5, DROPPED, True)], []]
+    assert story(found, 1, "new") == [(6, CREATED, False)]
+
+
+def test_an_image_behind_a_late_log_tells_what_that_could_not_and_no_more(small: SmallPast) -> None:
+    """Entry 3 is lost; the server's log has 4 and 5, and a checkpoint of 4."""
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
+    small.write(put_row(1, 2, 1), delete_row(1, 3))
+    small.write(put_row(2, 1))
+    small.write(put_row(1, 1, 2), put_row(1, 2, 2))
+    found, stood = (
+        combined_spans(vault_history(small.vault), local_history(small.place(4, checkpoints=[4]))),
+        (2, EXISTED, False),
+    )
+    assert [story(found, number) for number in (1, 2, 3)] == [
+        [stood, (5, CHANGED, False)],
+        [stood, (4, EXISTED, True), (5, CHANGED, False)],
+        [stood, (4, DELETED, True)],
+    ]
+
+
+def test_a_table_that_is_not_found_may_be_older_than_what_is_known(small: SmallPast) -> None:
+    small.fill(4).image(2)
+    vault, whole, late = vault_history(small.vault), local_history(small.place()), local_history(small.place(3))
+    for found, kind, is_late in (
+        (combined_spans(None, whole), NotFoundAtTarget, False),
+        (combined_spans(vault, whole), NotFoundAtTarget, False),
+        (combined_spans(vault, None), OutsideHistory, False),
+        (combined_spans(None, late), OutsideHistory, True),
+        (combined_spans(vault, local_history(small.place(2))), OutsideHistory, True),
+    ):
+        with pytest.raises(NotFoundAtTarget, match=r"no table shop\.never") as caught:
+            story(found, 1, "never")
+        assert (type(caught.value), "does not tell of older tables" in caught.value.message) == (kind, is_late)
+    assert story([], 1) == []
+
+
+def test_a_version_is_what_an_entry_comes_to_under_the_name_of_that_time(small: SmallPast) -> None:
+    small.image(1)
+    small.write(put_packed(1, 0, 1, 2))
+    small.write(put_row(1, 1, 1), put_row(1, 1, 0))
+    small.write(rename_table(1, "old"))
+    small.write(put_row(1, 1, 1), put_row(1, 1, 2), put_row(2, 1))
+    small.write(put_packed(1, 0, 2))
+    small.write(HIDE, make_table(8, "0_orders", HIDDEN), put_row(8, 1))
+    small.write(drop_table(8))
+    small.by(WritingQuery("anna", "", "last"), put_row(1, 1, 3), (int(Kind.DROP_DATABASE), "d"))
+    small.ship()
+    for name in ("orders", "old"):
+        told = document_versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
+        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.query) for one in told] == [
+            (2, 2000, CREATED, "orders", row_of(1), ""),
+            (5, 5000, CHANGED, "old", row_of(1, 2), ""),
+            (9, 9000, DROPPED, "old", None, ""),
+        ]
+
+
+def test_documents_are_those_of_their_table_whatever_others_have_under_the_keys(small: SmallPast) -> None:
+    small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1, 7), put_row(2, 4, 7)))
+    small.write(delete_row(1, 2), put_row(1, 9), delete_row(2, 1), put_row(2, 3, 7), (int(Kind.ALTER_TABLE), 1, {}))
+    small.write(put_packed(1, 5))
+    small.write()
+    small.ship()
+    surveyed, keys = scan_to_target(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
+    found = documents_at(source, surveyed, surveyed.state.catalog.tables[1], keys)
+    assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
+
+
+def test_a_table_whose_database_went_in_a_gap_is_not_known_behind_it(small: SmallPast) -> None:
+    small.image(small.write(put_row(1, 1)))
+    small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"), (int(Kind.CREATE_DATABASE), "e", "shop"))
+    small.write(make_table(7, "orders", "e"), put_row(7, 1))
+    found = combined_spans(vault_history(small.vault), local_history(small.place(4)))
+    assert story(found, 1) == [(2, EXISTED, False), (4, CREATED, True)]

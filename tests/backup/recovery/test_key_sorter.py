@@ -1,0 +1,27 @@
+"""Versions of rows come back by table and key in the order in which they came, in limited memory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery import key_sorter
+from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter
+
+
+@pytest.mark.parametrize(("key_bytes", "row_bytes"), [(1, 0), (1000, 0), (1, 1000)])
+def test_a_part_is_written_whenever_keys_and_rows_fill_the_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_bytes: int, row_bytes: int
+) -> None:
+    monkeypatch.setattr(key_sorter, "FRAME_ITEMS", 2)
+    sorter = KeySorter(tmp_path, 5 * (ITEM_BYTES + key_bytes + row_bytes) - 10)
+    added = [
+        (2 - at % 2, b"%d" % (9 - at % 3) * key_bytes, bytes((99 - at,)) * row_bytes or None, at % 5 < 2)
+        for at in range(23)
+    ]
+    for count, (table, key, row, is_target) in enumerate(added, 1):
+        sorter.add((table, key, count, row, table, is_target))
+        assert len(list(tmp_path.iterdir())) == count // 5
+    found = [(table_id, key, item[3], item[5]) for table_id, key, items in sorter.rows() for item in items]
+    assert found == sorted(added, key=lambda version: version[:2])

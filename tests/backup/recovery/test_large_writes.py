@@ -1,0 +1,223 @@
+"""Queries that changed or deleted many rows are found among all others, and told once."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from rewinddb.backup.recovery import large_writes
+from rewinddb.backup.recovery.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark, with_mark
+from tests.backup.scripted_history import HIDDEN, HIDE, make_table
+
+HOUR_MS = 3_600_000
+
+
+class Log:
+    """What a server's log says, read as it comes. looks: after so many entries another reader goes on."""
+
+    def __init__(self, looks: int = 1000) -> None:
+        self.known = LargeWrites()
+        self.catalog = Catalog()
+        for effect in (
+            (int(Kind.CREATE_DATABASE), "d", "shop"),
+            (int(Kind.CREATE_TABLE), 1, "t1", "d", "items", "id", {}),
+            (int(Kind.CREATE_TABLE), 2, "t2", "d", "orders", "id", {}),
+        ):
+            self.catalog.apply(effect)
+        self._marks = OriginMarks()
+        self._reader = LargeWriteDetector(self.known)
+        self._looks = looks
+        self.log_index = 0
+
+    def write(self, query: WritingQuery, time_ms: int, puts: int = 0, deletes: int = 0, new: int = 0, table: int = 1):
+        """One entry of the log."""
+        self.log_index += 1
+        effects = [(PUT_ROW, table, b"%d" % at, b"{}") for at in range(puts)]
+        effects += [(DELETE_ROW, table, b"%d" % at) for at in range(deletes)]
+        effects[0] = with_mark(effects[0], self._marks.mark(query, new))
+        query.began(self.log_index, 0)
+        self._reader.read(self.log_index, time_ms, effects, self.catalog)
+        if self.log_index % self._looks == 0:
+            kept = msgspec.msgpack.encode(self.known)
+            self.known = msgspec.msgpack.decode(kept, type=LargeWrites)
+            self._reader = LargeWriteDetector(self.known)
+
+    def begin(self, query: WritingQuery, effect: tuple[Any, ...]) -> None:
+        """A query that changes the catalog first."""
+        self.log_index += 1
+        self._reader.read(self.log_index, 0, [catalog_mark(query), effect], self.catalog)
+        query.began(self.log_index, 0)
+
+    def told(self, from_ms: int = 0, to_ms: int = 10 * DAY_MS):
+        return self.known.within(from_ms, to_ms)
+
+
+@pytest.mark.parametrize("looks", [1, 2, 7, 1000])
+def test_the_one_mistake_among_single_writes(looks):
+    log = Log(looks)
+    mistake = WritingQuery("anna", "10.0.0.7", "r.table(…).filter(…).update(…)")
+    for minute in range(60):
+        for _ in range(5):
+            log.write(WritingQuery("app", "10.0.0.1", "r.table(…).get(…).update(…)"), minute * 60_000, puts=1)
+        if 20 <= minute < 25:
+            log.write(mistake, minute * 60_000, puts=460)
+    [told] = log.told()
+    assert told == {
+        "query": "106",
+        "time": "1970-01-01T00:20:00.000Z",
+        "user": "anna",
+        "address": "10.0.0.7",
+        "text": "r.table(…).filter(…).update(…)",
+        "tables": ["shop.items"],
+        "inserted": 0,
+        "changed": 2300,
+        "deleted": 0,
+        "times": 1,
+    }
+    assert log.told(from_ms=21 * 60_000) == log.told(to_ms=20 * 60_000) == []
+
+
+@pytest.mark.parametrize("looks", [1, 1000])
+def test_a_query_that_writes_row_by_row(looks):
+    log = Log(looks)
+    slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
+    for at in range(30):
+        log.write(slow, at, deletes=1, table=1 + at % 2)
+    [told] = log.told()
+    assert (told["deleted"], told["tables"]) == (30, ["shop.orders", "shop.items"])
+
+
+def test_a_query_that_begins_with_something_else_than_a_row():
+    log = Log()
+    undo = WritingQuery("anna", "", "undo 5")
+    log.begin(undo, (int(Kind.PUT_SYSTEM), "undos", "u", {}))
+    log.write(undo, 0, puts=50)
+    assert [told["changed"] for told in log.told()] == [50]
+
+
+def test_new_rows_are_no_accident():
+    log = Log()
+    log.write(WritingQuery("anna", "", "import"), 0, puts=5000, new=5000)
+    log.write(WritingQuery("anna", "", "import again"), 0, puts=5000, new=5000 - MIN_ROWS)
+    assert [(told["inserted"], told["changed"]) for told in log.told()] == [(5000 - MIN_ROWS, MIN_ROWS)]
+
+
+def test_a_job_of_every_hour_is_told_once_a_day_by_its_largest_run():
+    log = Log(looks=5)
+    for hour in range(48):
+        log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
+        if hour == 30:
+            log.write(WritingQuery("anna", "", "mistake"), hour * HOUR_MS, puts=100)
+    assert [(told["user"], told["deleted"], told["times"]) for told in log.told()] == [
+        ("cron", 1023, 24),
+        ("cron", 1023, 24),
+        ("anna", 0, 1),
+    ]
+
+
+def test_the_largest_of_a_day_are_kept():
+    log = Log()
+    for number in range(3 * MAX_PER_DAY):
+        log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
+    rows = [told["changed"] for told in log.told()]
+    assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
+
+
+def test_queries_that_are_over_are_not_kept(monkeypatch):
+    """A log may tell of millions."""
+    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 10)
+    log, lasting = Log(), WritingQuery("anna", "10.0.0.1", "row by row")
+    for number in range(500):
+        log.write(WritingQuery("bob", "10.0.0.2", f"query {number}"), number, puts=2)
+        log.write(lasting, number, puts=1)
+    assert len(log.known.running) < 30
+    assert str(lasting.entry) in log.known.running
+
+
+def test_nothing_is_made_up_of_a_log_that_tells_no_queries():
+    log = Log()
+    reader = LargeWriteDetector(log.known)
+    for log_index in range(1, 5):
+        reader.read(log_index, 0, [(PUT_ROW, 1, b"%d" % at, b"{}") for at in range(500)], log.catalog)
+    assert log.told() == []
+
+
+def brief(log: Log, *times: int) -> list[tuple[Any, ...]]:
+    return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.told(*times)]
+
+
+def test_a_query_is_large_from_so_many_changed_and_deleted_rows_on():
+    log = Log()
+    for number, (puts, deletes) in enumerate(((10, MIN_ROWS - 11), (10, MIN_ROWS - 10), (0, MIN_ROWS + 1))):
+        log.write(WritingQuery("anna", "", f"form {number}"), 0, puts, deletes)
+    assert brief(log) == [("3", 0, MIN_ROWS + 1, 1), ("2", 10, MIN_ROWS - 10, 1)]
+
+
+def test_a_time_has_the_queries_that_began_in_it(monkeypatch):
+    log, times = Log(), [DAY_MS - 1, DAY_MS, 2 * DAY_MS - 1, 2 * DAY_MS, 5 * DAY_MS]
+    for number, time_ms in enumerate(times):
+        query = WritingQuery("anna", "", f"form {number}")
+        log.write(query, time_ms, puts=10)
+        log.write(query, time_ms + DAY_MS, puts=20 - number)
+    for from_ms in times:
+        for to_ms in (*times, *(time_ms + 1 for time_ms in times)):
+            rows = [30 - number for number, time_ms in enumerate(times) if from_ms <= time_ms < to_ms]
+            assert [one["changed"] for one in log.told(from_ms, to_ms)] == rows
+    monkeypatch.setattr(large_writes, "MAX_REPORTED", 2)
+    assert [one["changed"] for one in log.told()] == [30, 29]
+
+
+@pytest.mark.parametrize("looks", [1, 1000])
+def test_queries_of_one_user_and_text_count_once_each_and_the_largest_stands_for_them(looks):
+    log = Log(looks)
+    first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
+    for query, rows, told in (
+        (first, MIN_ROWS, ("1", MIN_ROWS, 0, 1)),
+        (first, 10, ("1", MIN_ROWS + 10, 0, 1)),
+        (later, MIN_ROWS, ("1", MIN_ROWS + 10, 0, 2)),
+        (later, 10, ("1", MIN_ROWS + 10, 0, 2)),
+        (later, 1, ("3", MIN_ROWS + 11, 0, 2)),
+    ):
+        log.write(query, 0, puts=rows)
+        assert brief(log) == [told]
+    log.write(WritingQuery("anna", "a", "clean"), 0, puts=MIN_ROWS)
+    assert [(one["user"], one["times"]) for one in log.told()] == [("cron", 2), ("anna", 1)]
+
+
+def test_rows_of_a_restore_under_way_and_of_unknown_tables_do_not_count():
+    log, query = Log(), WritingQuery("anna", "", "all over")
+    for effect in (HIDE, make_table(8, "0_items", HIDDEN)):
+        log.catalog.apply(effect)
+    effects = [(DELETE_ROW, table_id, b"%d" % at) for at in range(MIN_ROWS) for table_id in (8, 9, 2)]
+    effects += [(int(Kind.ALTER_TABLE), 1, {"durability": "soft"})]
+    LargeWriteDetector(log.known).read(1, 0, [catalog_mark(query), *effects], log.catalog)
+    assert [(one["tables"], one["changed"], one["deleted"]) for one in log.told()] == [(["shop.orders"], 0, MIN_ROWS)]
+
+
+def test_nothing_is_kept_of_single_writes_and_others_are_kept_as_long_as_they_may_go_on(monkeypatch):
+    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 4)
+    log, kept = Log(), []
+    for index in range(1, 13):
+        log.write(WritingQuery("app", "", "update"), 0, puts=2 if index in (4, 5) else 1)
+        kept.append("".join(log.known.running))
+    assert kept == ["", "", "", "4", "45", "45", "45", "5", "5", "5", "5", ""]
+
+
+def test_a_query_that_is_passed_over_at_first_counts_one_row_for_that():
+    log, query = Log(), WritingQuery("anna", "", "growing")
+    log.write(query, 0, deletes=1)
+    log.write(WritingQuery("app", "", "update"), 0, puts=1)
+    log.write(query, 0, deletes=MIN_ROWS)
+    assert brief(log) == [("1", 0, MIN_ROWS + 1, 1)]
+
+
+def test_a_large_query_is_found_behind_others_in_its_entry():
+    log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
+    single, large = (with_mark(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
+    LargeWriteDetector(log.known).read(1, 0, [row, single, large, *[row] * MIN_ROWS], log.catalog)
+    assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]

@@ -1,0 +1,135 @@
+"""A server's own log and checkpoints look like a vault, and are only read as far as the server says."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery.checkpoints import (
+    Checkpoint,
+    list_checkpoints,
+    parse_checkpoint_name,
+    rename_for_deletion,
+)
+from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.vaults.manifest import OWN_LOG
+from rewinddb.backup.vaults.plan import IdleMark, StopPoint
+from rewinddb.model.clock_steps import ClockStep
+from rewinddb.model.effect import Kind
+from tests.backup.random_history import CLUSTER
+from tests.backup.scripted_history import SmallPast, drop_table, make_table, open_in, put_row
+
+
+@pytest.fixture
+def past(tmp_path: Path) -> SmallPast:
+    """Entries 4 and 8 are of new leaders and 5 changes the members, so that they have no time."""
+    past = SmallPast(tmp_path).fill(3)
+    past.raft_term = 2
+    past.write()
+    past.write_members()
+    past.fill(7)
+    past.raft_term = 5
+    past.write()
+    return past
+
+
+def test_a_place_is_what_the_job_says() -> None:
+    older, newer = Checkpoint(9, 1, 9000), Checkpoint(16, 2, 16_000)
+    plain = {"folder": "log", "first_index": 3, "last_index": 20, "terms": [[3, 1], [12, 2]], "now_ms": 7}
+    plain |= {"databases": [["d", "shop"]]}
+    least = LocalLogInfo(Path("log"), 3, 20, ((3, 1), (12, 2)), 7, (("d", "shop"),))
+    assert LocalLogInfo.parse(plain) == least
+    plain |= {"cluster_id": "c", "clock_steps": [{"first_index": 1, "doubted_index": 2, "last_index": 3, "by_ms": 4}]}
+    plain |= {"checkpoints": {"folder": "kept", "names": [newer.name, "log", older.name]}}
+    kept = {"checkpoints_folder": Path("kept"), "checkpoints": (older, newer)}
+    assert LocalLogInfo.parse(plain) == replace(least, cluster_id="c", clock_steps=(ClockStep(1, 2, 3, 4),), **kept)
+
+
+def test_a_log_that_is_looked_through_ends_where_its_files_do_or_before(past: SmallPast) -> None:
+    for told, last in ((6, 6), (99, 8)):
+        place = LocalLogInfo.parse({**past.own_log(4), "last_index": told})
+        assert (place.first_index, place.last_index) == (4, last)
+
+
+def test_checkpoints_are_known_by_the_names_of_their_folders(tmp_path: Path) -> None:
+    assert list_checkpoints(tmp_path / "none") == []
+    kept = [Checkpoint(index, 1 << 40, 1_700_000_000_000 - index) for index in (2, 10, 300)]
+    for name in (*(one.name for one in kept), "log", "new", f"gone-{kept[0].name}", f"{kept[0].name}.old"):
+        (tmp_path / name).mkdir()
+    assert list_checkpoints(tmp_path) == kept
+    assert parse_checkpoint_name("000000000000001f-00000002-0000000003e8") == Checkpoint(31, 2, 1000)
+
+
+def test_single_entries_and_terms_are_known_within_the_log(past: SmallPast) -> None:
+    log = LocalLog(past.place(4, 7))
+    assert [log.term(index) for index in range(2, 9)] == [None, 1, 2, 2, 2, 2, None]
+    assert [log.entry(index) for index in range(3, 9)] == [
+        None,
+        (4, 2, 0, b""),
+        (5, 2, 0, b""),
+        (6, 2, 6000, past.log[5][3]),
+        (7, 2, 7000, past.log[6][3]),
+        None,
+    ]
+    assert open_in(past.folder) == []
+
+
+def test_a_part_has_the_times_of_its_entries_that_have_one(past: SmallPast) -> None:
+    log = LocalLog(past.place())
+    for part in ((2, 3, 2000, 3000), (4, 8, 6000, 7000), (3, 5, 3000, 3000), (6, 6, 6000, 6000), (4, 5, 0, 0)):
+        assert log.segment(*part[:2]) == LocalSegment(*part)
+    assert [LocalLog(past.place(first)).first_time_ms() for first in (1, 4, 8)] == [1000, 6000, 0]
+
+
+def test_the_log_is_read_up_to_the_first_entry_that_is_too_late(past: SmallPast) -> None:
+    known = local_history(past.place())
+    whole = known.plan(StopPoint(newest=True))
+    for until_ms, last in ((None, 8), (2999, 2), (3000, 5), (6000, 6)):
+        assert [entry[0] for entry in known.read(replace(whole, until_ms=until_ms))] == list(range(1, last + 1))
+
+
+def test_checkpoints_are_the_images_and_the_log_between_them_the_slices(past: SmallPast) -> None:
+    three, six, eight = Checkpoint(3, 1, 3000), Checkpoint(6, 2, 6000), Checkpoint(8, 5, 7000)
+    for first, kept, beginning, segments in (
+        (1, (), (0, 0), [(1, 8, 0, 7500)]),
+        (4, (), (3, 6000), [(4, 8, 0, 7500)]),
+        (8, (), (7, 0), [(8, 8, 0, 7500)]),
+        (3, (three, six), (2, 3000), [(3, 3, 0, 3000), (4, 6, 3000, 6000), (7, 8, 6000, 7500)]),
+        (4, (three, six), None, [(4, 6, 3000, 6000), (7, 8, 6000, 7500)]),
+        (6, (three, eight), None, [(6, 8, 3000, 7000)]),
+    ):
+        contents = local_history(replace(past.place(first), checkpoints=kept)).contents
+        images = [(one.name, one.log_index, one.time_ms) for one in kept]
+        assert [(one.image, one.log_index, one.time_ms) for one in contents.images] == (
+            images if beginning is None else [(OWN_LOG, *beginning), *images]
+        )
+        assert all(one.raft_term == past.log[one.log_index - 1][1] for one in contents.images if one.log_index)
+        assert {one.cluster_id for one in contents.images} == {CLUSTER}
+        assert contents.segments == tuple(LocalSegment(*part) for part in segments)
+        assert contents.marks == (IdleMark(8, 7500),) and contents.has_all_clock_steps
+    behind = replace(past.place(7), checkpoints=(six,), now_ms=5000)
+    assert local_history(behind).contents.segments == (LocalSegment(7, 8, 6000, 6000),), "the clock was put back"
+    damaged = local_history(replace(past.place(4), checkpoints=(three, six)), without=[three.name])
+    assert [one.image for one in damaged.contents.images] == [OWN_LOG, six.name]
+
+
+def test_only_a_log_that_begins_late_begins_with_the_databases_of_today(past: SmallPast) -> None:
+    assert local_history(past.place(1)).contents.images[0].catalog == ()
+    assert local_history(past.place(2)).contents.images[0].catalog == ((Kind.CREATE_DATABASE, "d", "shop"),)
+
+
+def test_a_checkpoint_tells_its_tables_and_is_not_deleted_while_it_may_be_read(past: SmallPast) -> None:
+    index = past.write(make_table(7, "gone"), drop_table(7), put_row(1, 2))
+    known = local_history(past.place(index, checkpoints=[index]))
+    folder = past.folder / "checkpoints" / past.checkpoint(index).name
+    image = known.plan(StopPoint(newest=True)).image
+    assert [(one.table_id, one.uuid, one.database, one.name, one.rows) for one in image.tables] == [
+        (1, "t1", "shop", "orders", 2),
+        (2, "t2", "shop", "notes", 0),
+    ]
+    assert image.next_id == 8
+    assert rename_for_deletion(folder, "gone") is None
+    source = known.source(known.plan(StopPoint(newest=True)))
+    assert source.is_own and source.is_trusted

@@ -1,0 +1,103 @@
+"""Where a part of a plan is damaged, people are told what will do instead, and only what will."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery.restore_plan import (
+    MAX_SHOWN,
+    DamagedImage,
+    RestorePlan,
+    plan_from_vault,
+    reporting_damaged_images,
+    retry_with_older_image,
+    suggesting_workarounds,
+)
+from rewinddb.backup.vaults.plan import NoBaseImage
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.model.errors import RewindError, UnfitArchive
+from tests.backup.scripted_history import SmallPast, second, unheard
+
+
+@pytest.fixture
+def past(tmp_path: Path) -> SmallPast:
+    return SmallPast(tmp_path).fill(MAX_SHOWN + 4)
+
+
+def plan(past: SmallPast, to: str = "latest", base: str | None = None, *wanted: str) -> RestorePlan:
+    return plan_from_vault(past.vault, parse_recovery_target(to, 0), base, wanted)
+
+
+def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
+    """The image that is said to be damaged, and the hint."""
+    with pytest.raises(RewindError) as caught, suggesting_workarounds(planned):
+        raise error
+    assert caught.value.message == error.message
+    return getattr(caught.value, "image", None), caught.value.hint
+
+
+@pytest.mark.parametrize("kind", [UnfitArchive, VaultUnavailable])
+def test_the_other_image_is_the_newest_older_one_that_has_as_much_and_leads_there(past: SmallPast, kind: type) -> None:
+    def other(image: str, *wanted: str) -> tuple[str | None, str]:
+        found, hint = hinted(plan(past, "latest", None, *wanted), kind(f"images/{image}/t1/0 is damaged."))
+        return found, hint.rpartition("--image ")[2]
+
+    past.image(1)
+    past.image(5, "shop.orders")
+    past.image(6)
+    past.ship((7, 12))
+    assert other("image-6") == (None, ""), "the log does not lead from the first to it"
+    past.ship((3, 6))
+    for index in (2, 3):
+        past.image(index)
+    assert other("image-6") == ("image-6", "image-3).")
+    assert other("image-3") == (None, ""), "it is not a part of the plan"
+    past.image(7, "shop.orders")
+    past.image(8, "shop.notes")
+    past.image(9, "shop.orders")
+    assert other("image-9", "shop.orders") == ("image-9", "image-7).")
+
+
+def test_a_damaged_slice_leaves_the_entries_before_it(past: SmallPast) -> None:
+    past.image(2)
+    names = past.ship((1, 4), (5, 9), (10, 12))
+    for name, index in zip(names, (2, 4, 9), strict=True):
+        hint = f"The log before it can be restored: `--to index:{index}`."
+        assert hinted(plan(past), VaultUnavailable(f"{name} is gone.")) == (None, hint)
+    assert hinted(plan(past), UnfitArchive("Something else.", "Its hint.")) == (None, "Its hint.")
+
+
+def test_damage_that_is_of_no_image_is_not_tried_again(past: SmallPast) -> None:
+    plans = []
+
+    def work(planned: None) -> None:
+        assert len(plans) == 1
+        raise DamagedImage("Nobody knows of which.")
+
+    with pytest.raises(DamagedImage):
+        retry_with_older_image(plans.append, work, unheard)
+    for message, image in (("images/a/t1/0 is gone.", "a"), ("log/0001 is gone.", None)):
+        with pytest.raises(RewindError) as caught, reporting_damaged_images():
+            raise VaultUnavailable(message, "Look.")
+        assert (str(caught.value), caught.value.as_plain().get("image")) == (f"{message} Look.", image)
+
+
+def test_a_few_slices_are_listed_and_more_are_summed_up(past: SmallPast) -> None:
+    past.image(2)
+    past.ship(*((index, index) for index in range(3, past.last_index + 1)))
+    last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the wanted time"
+    assert len(plan(past, f"index:{last}").describe()) == 2 + MAX_SHOWN
+    assert plan(past, second(last + 1)).describe()[1:] == [
+        "install image image-2 (log index 2, 1 rows)",
+        f"replay {MAX_SHOWN + 1} slices of the log: entries 3 to {last + 1}",
+        stop,
+    ]
+
+
+def test_without_damage_a_moment_before_all_images_keeps_its_hint(past: SmallPast) -> None:
+    past.image(2)
+    with pytest.raises(NoBaseImage, match=r"after the wanted moment\. `rewinddb backups`"):
+        plan(past, "index:1")

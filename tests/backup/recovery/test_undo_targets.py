@@ -1,0 +1,135 @@
+"""Just the queries that are meant are found in the log, with each of their rows, and people are told whose they are."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rewinddb.backup.recovery import undo_targets
+from rewinddb.backup.recovery.history import history_spans
+from rewinddb.backup.recovery.sources import vault_history
+from rewinddb.backup.recovery.undo_targets import NotInLog, TouchedKeys, UndoFilter, UndoTargets, write_position
+from rewinddb.model.clock_steps import SkewedRange
+from rewinddb.model.effect import Kind
+from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
+from tests.backup.scripted_history import Listener, SmallPast, delete_row, drop_table, put_row, second, unheard
+
+ANNA, BOB, ANNA_AT_HOME = ("anna", "10.0.0.1"), ("bob", "10.0.0.1"), ("anna", "10.0.0.2")
+
+
+@pytest.fixture
+def past(tmp_path: Path) -> SmallPast:
+    """Query 2 goes on in entry 5, and 7 is another one of its origin. Nobody is known for entry 6."""
+    past, long = SmallPast(tmp_path), WritingQuery(*ANNA, "update")
+    past.image(1)
+    past.by(long, put_row(1, 1), delete_row(2, 1))
+    past.by(WritingQuery(*BOB, "update"), put_row(1, 2))
+    past.by(WritingQuery(*ANNA_AT_HOME, "delete"), delete_row(1, 3))
+    past.by(long, put_row(1, 4))
+    past.write(put_row(1, 5))
+    past.by(WritingQuery(*ANNA, "update"), put_row(2, 6))
+    past.ship()
+    return past
+
+
+def meant(past: SmallPast, *names: str, wrong: Any = (), progress: Any = unheard, **who: Any) -> UndoTargets:
+    found = UndoTargets(UndoFilter(tuple(map(QueryId.parse, names)), **who), wrong)
+    found.read(history_spans(vault_history(past.vault)), past.last_index, progress)
+    return found
+
+
+def brief(found: UndoTargets) -> list[tuple[Any, ...]]:
+    return [(one["query"], one["queries"], one["rows"]) for one in found.as_plain()["queries"]]
+
+
+def test_a_user_an_address_and_two_times_mean_what_fits_all_of_them(past: SmallPast) -> None:
+    for who, entries, told in (
+        ({}, [2, 2, 3, 4, 5, 7], [("2", 2, 4), ("3", 1, 1), ("4", 1, 1)]),
+        ({"user": "anna"}, [2, 2, 4, 5, 7], [("2", 2, 4), ("4", 1, 1)]),
+        ({"address": "10.0.0.1"}, [2, 2, 3, 5, 7], [("2", 2, 4), ("3", 1, 1)]),
+        ({"user": "anna", "address": "10.0.0.2"}, [4], [("4", 1, 1)]),
+        ({"user": ""}, [], []),
+        ({"from_ms": 3000, "to_ms": 5000}, [3, 4, 5], [("3", 1, 1), ("4", 1, 1), ("2", 1, 1)]),
+        ({"from_ms": 3001, "to_ms": 4999}, [4], [("4", 1, 1)]),
+    ):
+        found = meant(past, **{"to_ms": 9000, **who})
+        places = [write_position(index, entries[:at].count(index)) for at, index in enumerate(entries)]
+        assert (list(found.positions), brief(found)) == (places, told), who
+
+
+def test_all_that_is_told(past: SmallPast) -> None:
+    def query(name: str, last: int, user: str, queries: int, rows: int) -> dict[str, Any]:
+        times = {"time": second(int(name[0])), "until": second(last)}
+        who = {"user": user, "address": "10.0.0.1", "text": "update"}
+        return {"query": name, **times, **who, "queries": queries, "rows": rows}
+
+    def table(uuid: str, name: str, rows: int) -> dict[str, Any]:
+        return {"uuid": uuid, "database": "d", "name": name, "primary_key": "id", "rows": rows}
+
+    assert meant(past, "3", "2..7").as_plain() == {
+        "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
+        "more_queries": 0,
+        "unattributed": [],
+        "tables": {1: table("t1", "shop.orders", 3), 2: table("t2", "shop.notes", 2)},
+        "changes": 5,
+    }
+
+
+def test_times_are_those_that_the_log_knows_by_now(past: SmallPast) -> None:
+    [told] = meant(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).as_plain()["queries"]
+    assert (told["query"], told["time"], told["until"]) == ("3", second(63), second(63))
+
+
+def test_queries_that_are_not_described_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(undo_targets, "MAX_SUMMARIES", 1)
+    told = meant(past, to_ms=9000).as_plain()
+    assert (len(told["queries"]), told["more_queries"]) == (1, 2)
+    monkeypatch.setattr(undo_targets, "MAX_LISTED", 2)
+    told = meant(past, "2", "3", "4", "7").as_plain()
+    assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
+
+
+def test_the_log_is_looked_at_from_a_chapter_before_the_oldest_query_on(
+    past: SmallPast, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Entry 2 describes anna, and the others refer to that."""
+    monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 5)
+    assert meant(past, "7", owner="anna").positions
+    monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 1)
+    assert brief(meant(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
+    monkeypatch.setattr(undo_targets, "PROGRESS_EVERY", 2)
+    line = Listener()
+    assert meant(past, "3", progress=line.step, owner="bob").positions
+    assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
+
+
+def test_places_count_the_rows_of_an_entry_whoever_wrote_them(past: SmallPast) -> None:
+    anna, bob = (past.marks.mark(WritingQuery(*who, "update"), 0) for who in (ANNA, BOB))
+    note = (int(Kind.PUT_SYSTEM), "notes", "a", {})
+    past.write(put_row(1, 1), put_row(1, 2), (*put_row(1, 3), bob), note, (*put_row(1, 4), anna), note, put_row(1, 5))
+    past.ship((8, 8))
+    assert list(meant(past, "8.4").positions) == [write_position(8, 3), write_position(8, 4)]
+    assert list(meant(past, "8.2..8").positions) == [write_position(8, 2)]
+    assert write_position(8, 1_000_000) < write_position(9, 0)
+
+
+def test_each_name_has_to_have_written_rows(past: SmallPast) -> None:
+    bob = past.marks.mark(WritingQuery(*BOB, "update"), 0)
+    past.write((*put_row(1, 1), bob), catalog_mark(WritingQuery(*ANNA, "drop")), drop_table(2))
+    past.ship((8, 8))
+    for names, why in (
+        (["8", "5"], "^The log knows of no query 5"),
+        (["5..7"], r"knows of no query 5\.\.7"),
+        (["8", "8.1"], r"^Query 8\.1 did not write rows"),
+    ):
+        with pytest.raises(NotInLog, match=why):
+            meant(past, *names)
+
+
+def test_few_rows_are_taken_for_touched_that_were_not() -> None:
+    touched, keys = TouchedKeys(), [b"%d" % number for number in range(200)]
+    for key in keys[:100]:
+        touched.add(key)
+    assert all(map(touched.may_contain, keys[:100])) and sum(map(touched.may_contain, keys[100:])) < 10

@@ -1,0 +1,80 @@
+"""Whatever `writes` is asked for, an undo of a line's ID targets exactly the writes that the line counts."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from rewinddb.backup.recovery import write_groups, write_search
+from rewinddb.backup.recovery.history import history_spans
+from rewinddb.backup.recovery.sources import vault_history
+from rewinddb.backup.recovery.undo_targets import UndoFilter, UndoTargets, write_position
+from rewinddb.backup.recovery.write_search import WriteSearch, WritesFilter
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.selection import TableName
+from tests.backup.scripted_history import Listener, SmallPast, put_row, unheard
+
+ENTRIES = 40
+
+
+def write_history(past: SmallPast, rng: random.Random) -> dict[int, tuple[int, int, int, str]]:
+    """Queries of two users that share entries, pause and resume. Returns position -> (time, table, row, user)."""
+    writes, running = {}, []
+    for _ in range(ENTRIES):
+        past.later_ms += rng.choice([0] * 9 + [70_000])
+        log_index, effects, found = past.last_index + 1, [], []
+        is_shared = rng.random() < 0.7
+        for _ in range(rng.randint(1, 3) if is_shared else 1):
+            if running and rng.random() < 0.3:
+                query = running.pop(rng.randrange(len(running)))
+            else:
+                query = WritingQuery(rng.choice(["anna", "anna", "bob"]), "::1", "update")
+            rows = [(rng.randint(1, 2), rng.randint(1, 3)) for _ in range(1 if is_shared else 3)]
+            mark = past.marks.mark(query, 0)
+            query.began(log_index, len(effects))
+            effects += [(*put_row(*rows[0]), mark), *(put_row(*row) for row in rows[1:])]
+            found += [(*row, query) for row in rows]
+        past.write(*effects)
+        running += dict.fromkeys(query for *_, query in found if rng.random() < 0.3)
+        for at, (table_id, row, query) in enumerate(found):
+            writes[write_position(log_index, at)] = (past.times[-1], table_id, row, query.client[0])
+    return writes
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_id_stands_for_the_writes_on_its_line(tmp_path, monkeypatch, seed):
+    rng, past = random.Random(seed), SmallPast(tmp_path)
+    monkeypatch.setattr(write_search, "LOOK_AHEAD_ENTRIES", rng.choice([3, ENTRIES]))
+    monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
+    past.image(1)
+    writes = write_history(past, rng)
+    past.ship()
+    spans, times = history_spans(vault_history(past.vault)), sorted(write[0] for write in writes.values())
+    for table, key in ((None, None), (1, None), (1, 2)):
+        low, high = rng.choice([0, *rng.sample(times[:30], 1)]), rng.choice([times[-1], *rng.sample(times[30:], 1)])
+        wanted = WritesFilter(
+            low,
+            high,
+            [TableName("shop", "orders")] if table else (),
+            key=key and primary_key_bytes(key),
+            is_each=rng.random() < 0.2,
+            limit=rng.choice([3, 1000, 1000]),
+        )
+        listing = WriteSearch(wanted)
+        listing.read(spans, Listener())
+        found, targeted = listing.as_plain(), []
+        for line in found["writes"]:
+            targets = UndoTargets(UndoFilter((QueryId.parse(line["query"]),)), ())
+            targets.read(spans, past.last_index, unheard)
+            assert len(targets.places) == line["changed"], line
+            assert {writes[place][3] for place in targets.places} == {line["user"]}
+            targeted += targets.places
+        shown = [
+            place
+            for place, (time_ms, table_id, row, _) in writes.items()
+            if low <= time_ms <= high and table in (None, table_id) and key in (None, row)
+        ]
+        assert len(set(targeted)) == len(targeted) and set(targeted) <= set(shown)
+        assert found["more"] or sorted(targeted) == shown

@@ -1,0 +1,27 @@
+"""The checkpoints of a server as its settings and its data folder have them."""
+
+from datetime import datetime
+from types import SimpleNamespace
+
+from rewinddb.backup.service.checkpoints.checkpoint_wiring import wire_checkpoints
+from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.conf.settings import Checkpoints as CheckpointSettings
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import ConfState
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.storage.machine import Machine
+from tests.memory_engine import MemoryEngine
+
+
+def test_a_new_server_can_go_back_to_when_its_data_began(tmp_path):
+    data = DataDirectory(tmp_path / "data")
+    folder = CheckpointDirectory(data)
+    store = LogStore(data.log, 0, older=folder)
+    store.bootstrap(ConfState(voters=(1,)))
+    began_ms = 1000 * int(datetime.fromisoformat(data.identity.created).timestamp())
+    time = SimpleNamespace(retention_ms=lambda: began_ms + 7_000_000)
+    settings = CheckpointSettings(disk_percent=5, keep_ms=3_000_000)
+    checkpoints = wire_checkpoints(settings, data, folder, Machine(MemoryEngine()), store, time)
+    assert (checkpoints.since_ms, checkpoints.desired_since_ms) == (began_ms, began_ms + 4_000_000)
+    store.close()
+    data.close()

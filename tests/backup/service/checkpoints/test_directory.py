@@ -1,0 +1,209 @@
+"""The files of checkpoints and of the log behind them: kept durably, or not at all."""
+
+import os
+import stat
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb import os_calls
+from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
+from rewinddb.wal.segment import segment_name
+from tests.backup.service.checkpoints.kit import KeptServer
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = KeptServer(tmp_path / "data")
+    made.create_table()
+    yield made
+    made.end()
+
+
+def write_much(server):
+    for key in range(300):
+        server.put(key)
+
+
+def names_in(folder):
+    return {path.name for path in folder.iterdir()}
+
+
+def test_what_is_kept_outlives_a_power_cut(server, monkeypatch):
+    """Each folder has the names, and each small file the text, that it had when it was last synced."""
+    synced, sync = {}, os_calls.sync_file
+
+    def watched(handle):
+        sync(handle)
+        is_folder = stat.S_ISDIR(os.fstat(handle).st_mode)
+        synced[os.fstat(handle).st_ino] = (
+            names_in(Path(f"/proc/self/fd/{handle}")) if is_folder else os.pread(handle, 1 << 20, 0)
+        )
+
+    monkeypatch.setattr(os_calls, "sync_file", watched)
+    checkpoints, log = server.path / "checkpoints", server.path / "checkpoints" / "log"
+    write_much(server)
+    server.release_log()
+    for kept in ([0], [0, 301]):
+        assert len(list(log.iterdir())) > 2 and server.kept == kept
+        assert synced[(log / "terms").stat().st_ino] == (log / "terms").read_bytes()
+        assert "checkpoints" in synced[server.path.stat().st_ino]
+        for folder in (log, checkpoints):
+            assert synced[folder.stat().st_ino] == names_in(folder)
+        server.pass_time(3700)
+
+
+def test_a_file_of_the_log_that_cannot_be_kept_is_deleted_by_the_log(server):
+    (server.path / "checkpoints").mkdir()
+    (server.path / "checkpoints" / "log").write_text("in the way")
+    write_much(server)
+    server.release_log()
+    server.settle()
+    assert [path.name for path in (server.path / "log").glob("0*")] == [server.store.segments[-1].path.name]
+    server.pass_time(3700)
+    assert server.kept == [301]
+    (server.path / "checkpoints" / "log").unlink()
+
+
+@pytest.mark.parametrize("text", ["", "[5]", "[[1, null]]"])
+def test_without_its_terms_the_kept_log_is_not_read(server, text):
+    """Whose entries they are is not known then: the past begins with the log that the server itself has."""
+    write_much(server)
+    server.release_log()
+    server.pass_time(3700)
+    first = server.store.first_index()
+    server.put(1)
+    server.end()
+    (server.path / "checkpoints" / "log" / "terms").write_text(text)
+    server.start()
+    assert first > 100 and server.kept == [301]
+
+
+def test_a_file_that_the_engine_deletes_meanwhile_is_not_counted(server, monkeypatch):
+    server.put(*range(500))
+    server.pass_time(3700)
+    [checkpoint] = server.folder.checkpoints()
+    listed = os.scandir
+
+    def scandir(folder):
+        entries = list(listed(folder))
+        if folder == server.rows:
+            (folder / "999999.sst").touch()
+            entries[:0] = [entry for entry in listed(folder) if entry.name == "999999.sst"]
+            (folder / "999999.sst").unlink()
+        return nullcontext(entries)
+
+    monkeypatch.setattr(os, "scandir", scandir)
+    assert server.folder.measure([checkpoint]).size < 100_000
+
+
+# -- with files that only stand for rows and log
+
+
+@pytest.fixture
+def data(tmp_path):
+    (tmp_path / "rows").mkdir()
+    (tmp_path / "rows" / "CURRENT").touch()
+    return SimpleNamespace(path=tmp_path, rows=tmp_path / "rows")
+
+
+def take_checkpoint(folder, data, log_index, *names):
+    """Of rows that are in these files now."""
+    for path in data.rows.glob("*.sst"):
+        if path.name not in names:
+            path.unlink()
+    new = folder.begin()
+    new.mkdir()
+    for name in names:
+        if not (data.rows / name).exists():
+            (data.rows / name).write_bytes(os.urandom(8192))
+        os.link(data.rows / name, new / name)
+    folder.add(Checkpoint(log_index, 1, 0))
+    return Checkpoint(log_index, 1, 0)
+
+
+def release(folder, data, number, first_index):
+    """Whether a file of the log is taken over. It has as many bytes as its first entry says."""
+    path = data.path / segment_name(number, first_index)
+    path.write_bytes(b"x" * first_index)
+    is_taken = folder.take(SimpleNamespace(number=number, first_index=first_index, end=first_index, path=path))
+    assert path.exists() != is_taken
+    return is_taken
+
+
+def test_each_file_that_the_rows_have_no_more_counts_once_and_the_log_behind_the_oldest(data):
+    """After a start, too."""
+    folder = CheckpointDirectory(data)
+    folder.retains_log = True
+    for number, first_index in enumerate((1, 10, 100), 1):
+        assert release(folder, data, number, first_index)
+    first = take_checkpoint(folder, data, 8, "a.sst", "b.sst")
+    second = take_checkpoint(folder, data, 9, "b.sst", "c.sst", "d.sst")
+    third = take_checkpoint(folder, data, 500, "d.sst")
+    size = (data.rows / "d.sst").stat().st_blocks * 512
+    for known in (folder, CheckpointDirectory(data)):
+        assert known.checkpoints() == [first, second, third] and known.log_files() == folder.log_files()
+        assert [known.measure(some) for some in ([], [first], [second], [third], [third, second, first])] == [
+            CheckpointUsage(0, 0, 0),
+            CheckpointUsage(2 * size, 111, 2),
+            CheckpointUsage(2 * size, 110, 3),
+            CheckpointUsage(0, 100, 1),
+            CheckpointUsage(3 * size, 111, 6),
+        ]
+
+
+def test_nothing_stays_on_the_disk_of_what_is_let_go_or_was_half_made(data):
+    folder = CheckpointDirectory(data)
+    (folder.begin() / "left").mkdir(parents=True)
+    first, second = (take_checkpoint(folder, data, log_index, "a.sst") for log_index in (5, 6))
+    assert names_in(folder.path / first.name) == {"a.sst"} and folder.remove(first)
+    assert names_in(folder.path) == {second.name} and folder.checkpoints() == [second]
+    assert stat.S_IMODE(folder.path.stat().st_mode) == 0o700
+    folder.retains_log = True
+    for number, first_index in enumerate((1, 10, 20), 1):
+        release(folder, data, number, first_index)
+    for log_index, left in ((8, [1, 10, 20]), (9, [10, 20]), (50, [20]), (None, [])):
+        folder.release_log(log_index)
+        assert [file.first_index for file in folder.log_files()] == left
+        assert set((folder.path / "log").glob("*.wal")) == {file.path for file in folder.log_files()}
+
+
+@pytest.mark.parametrize(("retains_log", "number", "is_taken"), [(True, 4, True), (True, 3, False), (False, 4, False)])
+def test_only_files_behind_those_with_another_history_are_taken_over(data, retains_log, number, is_taken):
+    folder = CheckpointDirectory(data)
+    folder.retains_log, folder.refused_number = retains_log, 3
+    assert release(folder, data, number, 10) == is_taken == bool(folder.log_files())
+
+
+@pytest.mark.parametrize(
+    ("noted", "terms"),
+    [
+        ([(5, 2), (9, 4)], [(1, 1), (5, 2), (9, 4)]),
+        ([(7, 2)], [(1, 1), (5, 2)]),
+        ([(5, 6)], [(1, 1), (5, 6)]),
+        ([(8, 3)], [(1, 1), (5, 2), (8, 3)]),
+        ([(0, 0), (1, 7)], [(0, 0), (1, 7)]),
+    ],
+)
+def test_newer_word_of_terms_holds_from_its_first_entry_on(data, noted, terms):
+    folder = CheckpointDirectory(data)
+    folder.record_terms([(1, 1), (5, 2), (8, 3)])
+    folder.record_terms(noted)
+    assert folder.terms == terms
+
+
+def test_terms_are_stored_with_each_file_if_they_have_changed(data):
+    folder = CheckpointDirectory(data)
+    folder.retains_log = True
+    folder.record_terms([(1, 1), (5, 2), (8, 3)])
+    files = []
+    for number, (log_index, first) in enumerate(((0, 1), (4, 1), (5, 5), (9, 8)), 1):
+        folder.discard_terms(log_index)
+        release(folder, data, number, number)
+        assert CheckpointDirectory(data).terms == folder.terms and folder.terms[0][0] == first
+        files.append((folder.path / "log" / "terms").stat().st_ino)
+    assert files[0] == files[1] != files[2]

@@ -1,0 +1,533 @@
+"""Checkpoints of a server with real rows and a real log."""
+
+import errno
+import os
+
+import pytest
+from twisted.internet.defer import Deferred, maybeDeferred
+
+from rewinddb.backup.recovery.checkpoints import lock_checkpoint
+from rewinddb.backup.service.checkpoints import policy
+from rewinddb.backup.service.checkpoints.manager import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
+from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from tests.backup.service.checkpoints.kit import DAY_MS, GIB, KeptServer
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = KeptServer(tmp_path / "data")
+    made.create_table()
+    yield made
+    made.end()
+
+
+def next_file(server):
+    """The log goes on in another file, with an entry of another leader; gives that one."""
+    server.store.roll()
+    server.settle()
+    return server.put(1)
+
+
+def an_hour(server):
+    """Until a checkpoint is taken, and no longer."""
+    server.pass_time(3600, every_s=3600)
+
+
+def test_a_new_server_needs_no_checkpoint_to_go_back_to_its_beginning(server):
+    assert server.kept == [0]
+
+
+def test_there_is_one_each_hour_in_which_something_was_written(server):
+    for hour in range(3):
+        last = server.put(hour)
+        server.pass_time(3600, every_s=60)
+    server.pass_time(7200, every_s=60)
+    assert server.kept[-1] == last
+    assert server.kept[0] == 0
+    assert len(server.kept) == 4
+
+
+def test_there_are_no_more_where_something_is_written_all_the_time(server):
+    for minute in range(180):
+        server.put(minute)
+        server.pass_time(60)
+    assert len(server.kept) == 4
+
+
+def test_one_has_the_time_of_its_last_entry(server):
+    """Else the moments between that and the checkpoint would seem to be before it."""
+    server.put(1)
+    written_ms = server.now_ms
+    server.pass_time(3700)
+    assert server.checkpoints.available[-1].time_ms == written_ms
+
+
+def test_one_is_made_at_a_time_however_long_it_takes(server, monkeypatch):
+    begun, in_thread = [], server.in_thread
+
+    def slowly(call, *arguments):
+        begun.append((Deferred(), call, arguments))
+        return begun[-1][0]
+
+    monkeypatch.setattr(server, "in_thread", slowly)
+    server.put(1)
+    server.pass_time(3700)
+    assert len(begun) == 1
+    server.put(2)
+    server.pass_time(7200)
+    assert len(begun) == 1
+    monkeypatch.setattr(server, "in_thread", in_thread)
+    done, call, arguments = begun[0]
+    done.callback(call(*arguments))
+    server.pass_time(60)
+    assert server.kept == [0, 3]
+
+
+def test_one_is_taken_early_after_much_log_over_several_files(server, monkeypatch):
+    monkeypatch.setattr(policy, "TARGET_REPLAY_S", 200_000 * policy.REPLAY_BYTE_S)
+    for _ in range(4):
+        server.put(*range(100))
+    assert len(server.store.segments) > 2
+    server.pass_time(60)
+    server.put(1)
+    server.pass_time(60)
+    assert server.kept == [0, 5]
+
+
+def test_what_the_newest_file_has_by_now_counts_too(server, monkeypatch):
+    monkeypatch.setattr(policy, "TARGET_REPLAY_S", 20_000 * policy.REPLAY_BYTE_S)
+    server.put(1)
+    server.pass_time(60)
+    server.put(*range(10))
+    server.pass_time(60)
+    assert server.kept == [0]
+    server.put(*range(20))
+    server.pass_time(60)
+    assert server.kept == [0, 4] and len(server.store.segments) == 1
+
+
+def test_one_holds_all_rows_of_its_moment(server):
+    server.put(1, 2, value=1)
+    server.pass_time(3700)
+    server.put(1, value=2)
+    checkpoint = server.checkpoints.available[-1]
+    with CheckpointReader(server.folder.path / checkpoint.name) as image:
+        assert image.applied_index == checkpoint.log_index == 2
+        [block] = image.blocks(1)
+        assert len(block.rows) == 2
+        assert all(b'"value":1' in row for row in block.rows)
+
+
+def test_one_takes_no_space_as_long_as_its_rows_are_those_of_now(server):
+    server.put(*range(2000), value=1)
+    server.pass_time(3700)
+    [path] = [server.folder.path / one.name for one in server.checkpoints.available if one.log_index]
+    size = sum(file.stat().st_blocks * 512 for file in path.iterdir())
+    assert size > 100_000 > server.folder.measure(server.checkpoints.available).size
+
+
+def test_the_log_behind_the_oldest_one_is_kept_when_the_server_needs_it_no_more(server):
+    for key in range(300):
+        server.put(key)
+    server.release_log()
+    assert server.store.first_index() > 100
+    server.pass_time(3700)
+    assert server.kept == [0, 301]
+    server.again()
+    assert server.kept == [0, 301]
+
+
+def test_what_is_older_than_it_may_be_goes_with_its_log(server):
+    for hour in range(30):
+        server.put(*range(50), value=hour)
+        server.pass_time(3600, every_s=1200)
+    server.release_log()
+    server.pass_time(60)
+    oldest, following = server.checkpoints.available[:2]
+    assert oldest.time_ms <= server.now_ms - DAY_MS < following.time_ms
+    assert server.folder.log_files()[0].first_index <= oldest.log_index + 1 < server.folder.log_files()[1].first_index
+
+
+def test_a_leap_of_the_clock_deletes_nothing(server):
+    for hour in range(4):
+        server.put(hour)
+        server.pass_time(3600, every_s=1200)
+    before = server.kept
+    server.now_ms += 90 * DAY_MS
+    server.ahead_ms = 90 * DAY_MS
+    server.started_ms += 90 * DAY_MS  # a monotonic clock does not leap
+    server.pass_time(120)
+    assert server.kept == before
+
+
+def test_a_full_disk_takes_them_all_before_anything_else(server):
+    for hour in range(5):
+        server.put(*range(300), value=hour)
+        server.pass_time(3600)
+    server.machine.engine._db.compact_range(None, None)  # so that they are copies
+    held = server.folder.measure(server.checkpoints.available).size
+    assert held > 300_000
+    server.free_bytes = 0
+    server.pass_time(10)
+    assert server.kept == [0]  # the log begins there all the same, and is not theirs
+    assert server.folder.checkpoints() == []
+    server.put(1)
+    server.pass_time(7200)
+    assert server.folder.checkpoints() == []
+    server.free_bytes = 50 * GIB
+    server.pass_time(3600)
+    assert len(server.folder.checkpoints()) == 1
+
+
+def test_where_files_cannot_be_linked_there_are_none(server, monkeypatch, caplog):
+    """The engine would copy all rows, and the server would wait for that."""
+
+    def link(*_):
+        raise OSError(errno.EXDEV, "Invalid cross-device link")
+
+    server.put(1)
+    with monkeypatch.context() as patches:
+        patches.setattr(os, "link", link)
+        server.pass_time(3700)
+        assert server.folder.checkpoints() == []
+        assert "cannot be linked" in caplog.text
+    server.pass_time(3700)
+    assert len(server.folder.checkpoints()) == 1
+
+
+def test_one_that_is_read_stays_until_it_was_read(server):
+    """With the log behind it."""
+    server.put(1)
+    server.pass_time(3700)
+    [checkpoint] = server.folder.checkpoints()
+    for key in range(200):
+        server.put(key)
+    server.release_log()
+    files = server.folder.log_files()
+    assert len(files) > 1
+    server.free_bytes = 0
+    reading = lock_checkpoint(server.folder.path / checkpoint.name)
+    server.pass_time(10)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([checkpoint], files)
+    os.close(reading)
+    server.pass_time(10)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
+
+
+def test_reclaim_deletes_even_a_checkpoint_that_is_being_read(server):
+    next_file(server)
+    an_hour(server)
+    next_file(server)
+    server.release_log()
+    [checkpoint] = server.folder.checkpoints()
+    reading = lock_checkpoint(server.folder.path / checkpoint.name)
+    assert server.checkpoints.reclaim()
+    os.close(reading)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
+    assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim()
+
+
+def test_log_over_the_share_is_deleted_within_a_second_even_while_a_checkpoint_is_being_taken(server):
+    server.disk_bytes = 1 << 20
+    server.put(1)
+    server.in_thread = lambda call, *arguments: Deferred()
+    an_hour(server)
+    server.in_thread = maybeDeferred
+    for _ in range(4):
+        server.put(*range(100))
+    server.release_log()
+    assert sum(file.size for file in server.folder.log_files()) > server.disk_bytes // 5
+    server.pass_time(1, every_s=1)
+    assert sum(file.size for file in server.folder.log_files()) <= server.disk_bytes // 5
+
+
+def test_after_a_snapshot_of_another_server_those_before_go(server):
+    server.put(1)
+    server.pass_time(3700)
+    assert server.kept == [0, 2]
+    server.install_snapshot(500)
+    assert server.kept == []
+    server.pass_time(60)
+    assert server.kept == [500]
+    server.put(1)
+    server.again()
+    assert server.kept == [500]
+
+
+def test_none_is_taken_between_another_servers_rows_and_the_log_behind_them(server, caplog):
+    server.put(1)
+    server.install_snapshot(500, between=lambda: server.pass_time(3700))
+    assert server.folder.checkpoints() == [] and "ERROR" not in caplog.text
+    server.pass_time(60)
+    assert server.kept == [500]
+
+
+@pytest.mark.parametrize(("part", "other"), [("-00000001-", "-00000005-"), ("0002-", "0009-")])
+def test_one_that_the_log_does_not_know_is_of_another_history(server, part, other):
+    """Its entry has another term, or is behind the newest one."""
+    server.put(1)
+    server.pass_time(3700)
+    name = server.checkpoints.available[-1].name
+    assert part in name
+    server.end()
+    folder = server.path / "checkpoints"
+    (folder / name).rename(folder / name.replace(part, other))
+    server.start()
+    assert server.kept == [0]
+    server.pass_time(40)
+    assert server.folder.checkpoints() == []
+
+
+def test_one_right_before_the_log_is_known_by_its_term_too(server):
+    server.put(1)
+    server.pass_time(3700)
+    [_, last] = server.checkpoints.available
+    server.store.roll()
+    server.settle()
+    server.put(2)
+    server.release_log()
+    assert server.store.first_index() == last.log_index + 1
+    server.again()
+    assert last.log_index in server.kept
+    server.end()
+    folder = server.path / "checkpoints"
+    (folder / last.name).rename(folder / last.name.replace("-00000001-", "-00000005-"))
+    server.start()
+    assert last.log_index not in server.kept
+
+
+def test_what_was_half_made_is_removed_at_the_start(server):
+    server.end()
+    for name in ("new", "gone-12345678"):
+        (server.path / "checkpoints" / name).mkdir(parents=True)
+        (server.path / "checkpoints" / name / "000012.sst").write_bytes(b"x")
+    server.start()
+    assert list((server.path / "checkpoints").iterdir()) == []
+
+
+def test_there_are_none_if_the_setting_says_so(tmp_path):
+    server = KeptServer(tmp_path / "data", CheckpointLimits(0, DAY_MS))
+    server.create_table()
+    server.pass_time(7200)
+    assert server.folder.checkpoints() == []
+    assert (server.checkpoints.oldest, server.checkpoints.since_ms) == (None, None)
+    next_file(server)
+    server.release_log()
+    assert server.store.first_index() > 1 and server.folder.log_files() == ()
+    server.end()
+
+
+@pytest.mark.parametrize(
+    ("limits", "began", "wanted"),
+    [
+        (CheckpointLimits(20, 9 * DAY_MS), 30, 1),
+        (CheckpointLimits(20, DAY_MS // 4), 30, 0.25),
+        (CheckpointLimits(20, 9 * DAY_MS), 0.5, 0.5),
+        (CheckpointLimits(0, DAY_MS), 30, None),
+    ],
+)
+def test_they_should_lead_back_a_day_where_data_and_settings_do(server, limits, began, wanted):
+    """All in days ago."""
+    server.began_ms = server.now_ms - int(began * DAY_MS)
+    server.end()
+    server.start(limits)
+    assert server.checkpoints.desired_since_ms == (None if wanted is None else server.now_ms - int(wanted * DAY_MS))
+
+
+def test_the_rows_of_now_can_be_linked_into_a_folder(server):
+    server.put(1, 2)
+    linked = []
+    server.checkpoints.link_rows(server.path / "branch").addCallback(linked.append)
+    assert linked[0].log_index == server.machine.applied_index
+    with CheckpointReader(server.path / "branch") as image:
+        assert image.count(1) == 2
+
+
+def test_rows_that_cannot_be_linked_are_not_copied(server, monkeypatch):
+    """The engine would copy all of them, and the server would wait for that."""
+
+    def link(source, target):
+        raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+
+    monkeypatch.setattr(os, "link", link)
+    failed = []
+    server.checkpoints.link_rows(server.path / "branch").addErrback(failed.append)
+    assert "cannot be linked" in failed[0].getErrorMessage()
+    assert not (server.path / "branch").exists()
+
+
+def told_terms(server):
+    """The term of each entry that a child process is told it can read."""
+    told = server.checkpoints.as_plain()
+    entries = range(told["first_index"], server.store.last_index() + 1)
+    return {index: max(run for run in told["terms"] if run[0] <= index)[1] for index in entries}
+
+
+def test_a_child_process_is_told_all_that_is_kept_up_to_the_newest_entry(server):
+    """Also of files that the log has released, whether or not the server was started again since they were begun."""
+    terms = {1: 1}
+    for step in (server.again, server.release_log, server.again, lambda: an_hour(server), server.release_log):
+        index = next_file(server)
+        terms[index] = server.raft_term
+        assert told_terms(server) == terms
+        step()
+        assert told_terms(server) == terms
+    server.pass_time(MEASURE_INTERVAL_S)
+    assert server.kept == [0, 5] and server.store.first_index() == 6 and told_terms(server) == terms
+    [checkpoint] = server.folder.checkpoints()
+    assert server.checkpoints.as_plain()["checkpoints"] == {
+        "folder": str(server.path / "checkpoints"),
+        "names": [checkpoint.name],
+    }
+
+
+def test_the_past_begins_with_the_oldest_one_that_stays(server):
+    """The log and the terms before it go, and those behind it stay."""
+    server.began_ms = server.now_ms - 5
+    server.again()
+    assert server.checkpoints.since_ms == server.began_ms
+    terms, times = {}, {}
+    for _ in range(4):
+        index = next_file(server)
+        terms[index], times[index] = server.raft_term, server.now_ms
+        an_hour(server)
+    next_file(server)
+    server.release_log()
+    server.ahead_ms = server.now_ms - (times[3] + DAY_MS)  # entry 3 is just old enough
+    server.pass_time(MEASURE_INTERVAL_S, every_s=MEASURE_INTERVAL_S)
+    assert server.kept == [one.log_index for one in server.folder.checkpoints()] == [3, 4, 5]
+    assert (server.checkpoints.oldest.log_index, server.checkpoints.since_ms) == (3, times[3])
+    assert [file.first_index for file in server.folder.log_files()] == [4, 5]
+    assert told_terms(server) == {4: terms[4], 5: terms[5], 6: terms[5] + 1}
+    assert server.checkpoints.as_plain()["terms"][0] == (3, terms[3])
+
+
+def test_the_work_since_one_in_the_middle_of_a_file_counts_from_there(server, monkeypatch):
+    monkeypatch.setattr(policy, "REPLAY_ENTRY_S", 0)
+    monkeypatch.setattr(policy, "TARGET_REPLAY_S", 20_000 * policy.REPLAY_BYTE_S)
+    for entries, kept in ((4, [0, 5]), (2, [0, 5]), (4, [0, 5, 11])):
+        for _ in range(entries):
+            server.put(*range(5))
+        server.pass_time(60)
+        assert server.kept == kept and len(server.store.segments) == 1
+
+
+@pytest.mark.parametrize(("disk_gib", "left_gib"), [(20, 1), (1000, 4)])
+def test_a_twentieth_of_the_disk_is_left_to_others_but_no_more_than_4_gib(server, disk_gib, left_gib):
+    """Neither rows nor log are kept without that, and what was kept goes within a second."""
+    server.disk_bytes, server.free_bytes = disk_gib * GIB, left_gib * GIB + (1 << 20)
+    next_file(server)
+    an_hour(server)
+    server.release_log()
+    server.pass_time(MEASURE_INTERVAL_S, every_s=MEASURE_INTERVAL_S)
+    assert server.kept == [0, 2] and len(server.folder.log_files()) == 1
+    server.free_bytes -= 10 << 20
+    server.pass_time(1, every_s=1)
+    assert (server.kept, server.folder.checkpoints(), server.folder.log_files()) == ([], [], ())
+    assert (server.checkpoints.oldest, server.checkpoints.since_ms) == (None, None)
+    next_file(server)
+    server.release_log()
+    an_hour(server)
+    assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
+
+
+def test_no_log_is_taken_over_while_the_disk_is_short(server):
+    server.free_bytes = 0
+    server.pass_time(1, every_s=1)
+    next_file(server)
+    server.release_log()
+    assert server.kept == [0] and server.store.first_index() == 2 and server.folder.log_files() == ()
+
+
+@pytest.mark.parametrize("limit", ["share", "free space"])
+def test_only_so_many_go_that_the_others_fit(server, limit):
+    for _ in range(4):
+        server.put(*range(50))
+        next_file(server)
+        an_hour(server)
+    server.release_log()
+    held = server.folder.measure(server.checkpoints.available).size
+    if limit == "share":
+        server.disk_bytes = 5 * (held - 1)
+    else:
+        server.free_bytes = 4 * GIB - 1
+    server.pass_time(MEASURE_INTERVAL_S, every_s=MEASURE_INTERVAL_S)
+    assert held / 2 < server.folder.measure(server.checkpoints.available).size < held
+    assert server.kept[-1] == server.machine.applied_index
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_what_they_take_is_measured_only_now_and_then(server, is_full):
+    """It looks at each file. On a full disk, too, once there is nothing to let go."""
+    if is_full:
+        server.free_bytes = 0
+        server.install_snapshot(500)
+        server.pass_time(1, every_s=1)
+    calls = []
+    server.in_thread = lambda call, *arguments: calls.append(call) or maybeDeferred(call, *arguments)
+    server.pass_time(3 * MEASURE_INTERVAL_S, every_s=1)
+    assert len(calls) == 3
+
+
+@pytest.mark.parametrize(
+    ("error", "rest_s", "told"),
+    [(Overloaded("it is behind"), policy.MIN_INTERVAL_S, []), (RewindError("it broke"), RETRY_S, ["it broke"])],
+)
+def test_one_that_cannot_be_taken_is_tried_again_after_a_rest(server, monkeypatch, caplog, error, rest_s, told):
+    """An engine that is behind is no failure."""
+
+    def checkpoint(folder):
+        raise error
+
+    monkeypatch.setattr(policy, "TARGET_REPLAY_S", 0)
+    with monkeypatch.context() as patches:
+        patches.setattr(server.machine, "checkpoint", checkpoint)
+        server.pass_time(policy.MIN_INTERVAL_S, every_s=1)
+    errors = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+    assert errors == [f"checkpoints cannot be kept: {why}" for why in told]
+    server.pass_time(rest_s - 2, every_s=2)
+    assert server.kept == [0]
+    server.pass_time(3, every_s=1)
+    assert server.kept == [0, 1]
+
+
+def test_what_fails_since_the_server_stops_is_no_error(server, caplog):
+    under_way = Deferred()
+    server.in_thread = lambda call, *arguments: under_way
+    an_hour(server)
+    server.checkpoints.stop()
+    under_way.errback(RewindError("the rows are closed"))
+    assert "ERROR" not in caplog.text
+
+
+def test_after_a_snapshot_the_past_begins_anew_at_once(server):
+    """No entry tells of its time. The file of the log that has both histories is not kept."""
+    an_hour(server)
+    server.pass_time(1, every_s=1)
+    assert server.kept == [0, 1]
+    next_file(server)
+    server.install_snapshot(500)
+    server.pass_time(2, every_s=1)
+    assert [one.log_index for one in server.folder.checkpoints()] == server.kept == [500]
+    assert server.checkpoints.since_ms == server.now_ms - 1000
+    server.put(1)
+    assert told_terms(server) == {501: server.raft_term}
+    for _ in range(2):
+        next_file(server)
+    server.release_log()
+    assert [file.first_index for file in server.folder.log_files()] == [502]
+
+
+def test_one_that_was_under_way_when_a_snapshot_came_is_not_kept(server):
+    under_way = []
+    server.in_thread = lambda call: under_way.append((Deferred(), call())) or under_way[0][0]
+    an_hour(server)
+    server.in_thread = maybeDeferred
+    server.install_snapshot(500)
+    [(done, log_index)] = under_way
+    done.callback(log_index)
+    assert server.folder.checkpoints() == []
+    server.pass_time(RETRY_S + 20)
+    assert [path.name for path in server.folder.path.iterdir()] == [server.checkpoints.oldest.name]
+    assert server.kept == [500]

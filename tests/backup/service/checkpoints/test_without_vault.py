@@ -1,0 +1,109 @@
+"""A server without a vault goes back in time by itself."""
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.vaults.recovery_target import format_time
+from tests.backup.service.fake_server import SYSTEM, FakeServer
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    made = FakeServer(tmp_path, monkeypatch, disk_percent=20)
+    yield made
+    made.stop()
+
+
+def pass_hours(world, hours):
+    """Time passes while the server looks after its checkpoints."""
+    for _ in range(hours):
+        world.now_ms += HOUR_MS
+        world.clock.advance(3600)
+        world.checkpoints.tick()
+
+
+def release_log(world):
+    """The server's own log begins behind the newest entry, as after many writes."""
+    store = world.log.store
+    store.roll()
+    world.ask(r.table("t").insert({"id": "later"}))
+    world.engine.flush()
+    store.release_before(store.last_index())
+    assert store.first_index() > 1
+
+
+@pytest.fixture
+def then(world):
+    """Ten rows whose prices a wrong update took, in a server whose own log begins later. The time before it."""
+    world.ask(r.table_create("t"))
+    world.ask(r.table("t").insert([{"id": at, "price": at} for at in range(10)]))
+    world.ask(r.table("t").index_create("price"))
+    pass_hours(world, 2)
+    world.ask(r.table("t").get(3).update({"price": 33}))
+    world.now_ms += 60_000
+    then = format_time(world.now_ms)
+    world.now_ms += 60_000
+    world.ask(r.table("t").update({"price": 0}))
+    release_log(world)
+    return then
+
+
+PRICES = [0, 1, 2, 33, *range(4, 10)]
+
+
+def test_a_table_comes_back_as_it_was(world, then):
+    row = world.do("restores", to=then, table="test.t", replace=True)
+    assert row["state"] == "successful", row
+    assert [row["price"] for row in world.rows("t")] == PRICES
+    assert row["plan"]["image"] == world.checkpoints.available[1].name
+    assert row["warnings"] == []
+
+
+def test_single_documents_come_back(world, then):
+    row = world.do("restores", to=then, table="test.t", keys=[3, 5, 77])
+    assert row["state"] == "successful", row
+    assert row["not_there"] == [77]
+    assert [row.get("price") for row in world.rows("t")][:7] == [0, 0, 0, 33, 0, 5, 0]
+
+
+def test_a_dropped_table_comes_back(world, then):
+    world.ask(r.table_drop("t"))
+    assert world.do("restores", undrop="test.t")["state"] == "successful"
+    assert len(world.rows("t")) == 11
+
+
+def test_the_versions_of_a_document_are_known(world, then):
+    found = world.ask(SYSTEM.table("history").get(["test", "t", 3]))
+    assert [(one["change"], one["row"]["price"]) for one in found["versions"]] == [
+        ("created", 3),
+        ("changed", 33),
+        ("changed", 0),
+    ]
+
+
+def test_what_changed_is_known(world, then):
+    [found] = world.ask(SYSTEM.table("differences").get([then, "latest"]))["tables"]
+    assert (found["after"], found["changed"], found["inserted"]) == ("test.t", 9, 1)
+
+
+def test_what_happened_is_known(world, then):
+    found = world.ask(SYSTEM.table("activity").get([format_time(world.now_ms - 4 * HOUR_MS), "latest"]))
+    assert sum(found["written"]) == 21
+    assert found["is_complete"]
+
+
+def test_it_is_an_alarm_if_the_past_is_short_until_a_day_has_gone_by(world):
+    world.ask(r.table_create("t"))
+    pass_hours(world, 30)
+    assert world.service.issues() == []
+    world.ask(r.table("t").insert({"id": 1}))
+    world.checkpoints.replaced()  # by the rows of another server, which has another past
+    [issue] = world.service.issues()
+    assert (issue.kind, issue.description[:26]) == ("past_short", "Nothing can be taken back:")
+    pass_hours(world, 5)
+    [issue] = world.service.issues()
+    assert "the last 5 hours can be taken back" in issue.description
+    pass_hours(world, 20)
+    assert world.service.issues() == []

@@ -1,0 +1,207 @@
+"""Servers of one cluster with backups: small worlds with the same log, joined as `assemble` joins real ones.
+
+One rule: only the network is stood in for, and the copying of the log. Real cores decide who leads, and what the
+servers tell each other goes through the real `Cluster`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from rewinddb.backup.service.images import image_wiring
+from rewinddb.backup.service.images.image_wiring import wire_images
+from rewinddb.consensus.core import RaftCore
+from rewinddb.consensus.messages import NO_MEMBER
+from rewinddb.server.alerts import alert_wiring
+from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
+from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.monitoring.issues import IssueRegistry
+from rewinddb.storage.machine import Machine
+from tests.backup.service.fake_server import STEP_S, THREAD_WAIT_S, DiskLog, FakeServer
+from tests.consensus.single_member import PLAIN, SingleMember
+
+FREE_BYTES, LOW_BYTES = 1 << 30, 1 << 20
+
+
+class SharedLog(DiskLog):
+    """What the leader proposes is on all members at once."""
+
+    def __init__(self, machine: Machine, store: Any, core: RaftCore) -> None:
+        super().__init__(machine, store)
+        self.core = core
+        self.followers: list[SharedLog] = []
+
+    silent_ms = 0
+
+    @property
+    def can_serve(self) -> bool:  # type: ignore[override]
+        return self.core.is_leader
+
+    @property
+    def is_leader(self) -> bool:
+        return self.core.is_leader
+
+    @property
+    def leader_id(self) -> int | None:
+        return self.core.leader_id or None
+
+    @property
+    def raft_term(self) -> int:
+        return max(self.core.raft_term, 1)
+
+    def propose(self, payload: bytes) -> tuple[int, int]:
+        for follower in self.followers:
+            DiskLog.propose(follower, payload)
+        return super().propose(payload)
+
+
+class FakeLinks:
+    """What a member sends arrives in the next turn (the port `FakeLinks` of server/cluster)."""
+
+    def __init__(self, members: FakeCluster, member_id: int) -> None:
+        self._members = members
+        self._member_id = member_id
+
+    def send_query(self, member: int, payload: bytes) -> bool:
+        if self._members.is_cut:
+            return False
+        self._members.sent.append((self._member_id, member, payload))
+        return True
+
+    def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
+        """All are linked from the start."""
+
+    def is_linked(self, member: int) -> bool:
+        return not self._members.is_cut
+
+    def snapshot_progress(self, member: int) -> tuple[int, int] | None:
+        return None
+
+
+class FakeMember(FakeServer):
+    """One of the servers. Time passes for all of them."""
+
+    log: SharedLog
+    free_bytes = FREE_BYTES
+    indexes_waiting = 0
+
+    def __init__(self, members: FakeCluster, member: Member, path: Path, monkeypatch: Any) -> None:
+        self._members = members
+        learners = [at for at, other in members.documents.items() if other.name in members.learners]
+        voters = [at for at in members.documents if at not in learners]
+        self.raft = SingleMember(voters, config=PLAIN, learners=learners, member_id=member.member_id)
+        folder = DataDirectory(path / member.name)
+        folder.join(member.cluster_id, member.member_id, member.name, b"secret", {})
+        super().__init__(path, monkeypatch, folder, lambda machine, store: SharedLog(machine, store, self.raft.core))
+        me = LocalMember(member.cluster_id, member.member_id, member.server_id, member.name, member.address, "1.0", {})
+        self.cluster = Cluster(
+            me,
+            self.log,  # type: ignore[arg-type]
+            self.data,
+            self.machine.catalog,
+            FakeLinks(members, member.member_id),
+            None,  # type: ignore[arg-type]
+            self.fibers,
+            self.clock,
+            self.clock,  # type: ignore[arg-type]
+            dict,
+            lambda: self.free_bytes,
+            LOW_BYTES,
+            lambda: self.indexes_waiting,
+            self.propose,
+            lambda error: None,
+        )
+        monkeypatch.setattr(image_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
+        monkeypatch.setattr(alert_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
+        self.images = wire_images(self.service, self.cluster, self.clock)
+        self.shared_status = SharedStatus(self.cluster, self.clock.seconds)
+        self.service.connect(self.cluster, self.shared_status)
+        self.issues = IssueRegistry()
+        self.issues.add(lambda catalog, form: self.service.issues())
+        self.tell_alarms = alert_wiring.wire_alerts(
+            self.system,
+            self.issues,
+            self.machine.catalog,
+            self.service.records,
+            self.cluster,
+            self.shared_status,
+            lambda call, *arguments: self.launcher.said.put(lambda: call(*arguments)),
+            folder,
+            AlertDelays(begin_after_s=30, end_after_s=60),
+        )
+
+    def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
+        self._members.turn(wait_s, step_s)
+
+    def tick(self) -> None:
+        """Once per second."""
+        self.cluster.every_second()
+        self.shared_status.tick()
+        self.images.tick()
+        self.tell_alarms()
+
+
+class FakeCluster:
+    """The first one leads at first. learners: those that never lead."""
+
+    def __init__(self, path: Path, monkeypatch: Any, *names: str, learners: Sequence[str] = ()) -> None:
+        self.learners = learners
+        self.is_cut = False
+        self.sent: list[tuple[int, int, bytes]] = []
+        self.tenths = 0
+        self.documents = {
+            at: Member(at, "c1", f"server-{name}", name, f"{name}:29015", version="1.0", features=FEATURES)
+            for at, name in enumerate(names, 1)
+        }
+        self.worlds = {at: FakeMember(self, member, path, monkeypatch) for at, member in self.documents.items()}
+        self.let_lead(names[0])
+        for member in self.documents.values():
+            self.leader.apply(member.effect())
+
+    @property
+    def leader(self) -> FakeMember:
+        """The one that leads; the first one if nobody does."""
+        worlds = list(self.worlds.values())
+        return next((world for world in worlds if world.log.is_leader), worlds[0])
+
+    def named(self, name: str) -> FakeMember:
+        return next(world for at, world in self.worlds.items() if self.documents[at].name == name)
+
+    def let_lead(self, name: str) -> None:
+        """Elects a member."""
+        elected = self.named(name)
+        elected.raft.core.campaign()
+        while messages := [message for world in self.worlds.values() for message in world.raft.take()]:
+            for message in messages:
+                self.worlds[message.to].raft.core.step(message)
+        for world in self.worlds.values():
+            world.log.followers = []
+        elected.log.followers = [world.log for world in self.worlds.values() if world is not elected]
+
+    def retire(self) -> None:
+        """Nobody leads any more."""
+        for world in self.worlds.values():
+            world.raft.core.become_follower(world.raft.core.raft_term + 1, NO_MEMBER)
+            world.log.followers = []
+
+    def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
+        """A moment passes on all members, and what they have sent arrives."""
+        before, self.tenths = self.tenths, self.tenths + round(10 * step_s)
+        for world in self.worlds.values():
+            FakeServer.turn(world, wait_s / len(self.worlds), step_s)
+            if self.tenths // 10 > before // 10:
+                world.tick()
+        sent, self.sent = self.sent, []
+        for sender, member, payload in sent:
+            self.worlds[member].cluster.on_message(sender, payload)
+
+    def stop(self) -> None:
+        for world in self.worlds.values():
+            world.images.stop()
+            world.stop()

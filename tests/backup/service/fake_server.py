@@ -1,0 +1,381 @@
+"""A small world with backups: one server's real log, rows, tables, fibers and backup service, without network.
+
+One rule: only processes are stood in for. What a child process would do runs in a thread, by the same functions, and
+hears and says the same JSON.
+
+    world.ask(SYSTEM.table("vaults").insert({"name": "main", "url": world.url("vault")}))
+    world.until(lambda: world.vault()["state"] == "ok")
+    world.do("backups")                         # a job, waited for; its row, or the error as a text
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Mapping
+from importlib import import_module
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from types import SimpleNamespace
+from typing import Any
+
+from rethinkdb import r
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+
+from rewinddb.app.worker import JOBS
+from rewinddb.backup.service import service, wiring
+from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.checkpoints.manager import CheckpointClocks, CheckpointLimits, CheckpointManager
+from rewinddb.backup.service.tables import backup_tables
+from rewinddb.conf.settings import Backup
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import ConfState, Entry, HardState
+from rewinddb.model.effect import Effect, encode
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.index_functions import index_function
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.log_time import newest_timestamp_ms
+from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+from tests.reql.conftest import InstantLog, SmallWorld
+
+SYSTEM = r.db("rethinkdb")
+MAX_ITERATIONS = 3000  # of some hundredths of a second: what takes longer does not come
+THREAD_WAIT_S = 0.01
+STEP_S = 0.1  # what passes for the server in a turn
+
+
+class WorkerKilled(BaseException):
+    """The child was killed."""
+
+
+class FakePipe:
+    """What a job's function is given (the port `ServerPipe`)."""
+
+    def __init__(self, worker: ThreadWorker) -> None:
+        self._worker = worker
+        self.orders: SimpleQueue[Any] = SimpleQueue()
+
+    def send_event(self, event: str, **fields: Any) -> None:
+        if not self._worker.is_killed:
+            self._worker.say({"event": event, **fields})
+        elif threading.current_thread() is self._worker.thread:  # others that a job has started end by themselves
+            raise WorkerKilled
+
+    def progress(self, what: str, rows: int, size: int) -> None:
+        self.send_event("progress", what=what, rows=rows, bytes=size)
+
+    def step(self, what: str, done: int, total: int) -> None:
+        self.send_event("progress", what=what, phase=what, rows=0, bytes=0, percent=100 * done / max(total, 1))
+
+    def next_command(self, timeout_s: float) -> Any:
+        try:
+            order = self.orders.get(timeout=timeout_s)
+        except Empty:
+            order = None
+        if self._worker.is_killed:
+            raise WorkerKilled
+        return order
+
+    def latest_command(self, timeout_s: float) -> Any:
+        newest = self.next_command(timeout_s)
+        while True:
+            try:
+                newest = self.orders.get_nowait()
+            except Empty:
+                return newest
+
+
+class ThreadWorker:
+    """A job in a thread."""
+
+    def __init__(self, launcher: ThreadLauncher, job: Mapping[str, Any], hear: Callable[[Any], None]) -> None:
+        self.job = json.loads(json.dumps(job))
+        self.done: Deferred[Any] = Deferred()
+        self.last_output_s = launcher.seconds()
+        self.is_killed = False
+        self.is_over = False
+        self.line = FakePipe(self)
+        self._launcher = launcher
+        self._hear = hear
+        self.thread = threading.Thread(target=self._run, daemon=True)
+
+    def send(self, order: Mapping[str, Any]) -> None:
+        self.line.orders.put(json.loads(json.dumps(order)))
+
+    def kill(self, why: str, is_of_source: bool = False) -> None:
+        self.is_killed = True
+        self.line.orders.put(None)
+        self.end(lambda: self.done.errback(WorkerFailed(why, is_of_source=is_of_source)))
+
+    def say(self, event: Any) -> None:
+        text = json.dumps(event)
+        self._launcher.said.put(lambda: self._heard(json.loads(text)))
+
+    def answer(self, outcome: Any) -> None:
+        """Ends one that hangs, with a result or a ChildFailed."""
+        self.end(lambda: self.done.errback(outcome) if isinstance(outcome, Exception) else self.done.callback(outcome))
+
+    def _heard(self, event: Any) -> None:
+        self.last_output_s = self._launcher.seconds()
+        if not self.is_killed:
+            self._hear(event)
+
+    def end(self, tell: Callable[[], object]) -> None:
+        if not self.is_over:
+            self.is_over = True
+            tell()
+
+    def _run(self) -> None:
+        kind = self.job["job"]
+        names = {kind, f"{kind} {(self.job.get('vault') or {}).get('name')}"}
+        try:
+            while names & self._launcher.hanging:
+                self.line.next_command(60)
+            result = json.dumps(getattr(import_module(JOBS[kind]), kind)(self.job, self.line))
+        except WorkerKilled:
+            return
+        except Exception as error:
+            told = error if isinstance(error, RewindError) else RewindError(f"{type(error).__name__}: {error}")
+            failure = WorkerFailed(**told.as_plain())
+            self._launcher.said.put(lambda: self.end(lambda: self.done.errback(failure)))
+        else:
+            self._launcher.said.put(lambda: self.end(lambda: self.done.callback(json.loads(result))))
+
+
+class ThreadLauncher:
+    """In the place of `server.backups.launcher.ThreadLauncher`."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.seconds, self.call_later = clock.seconds, clock.callLater
+        self.said: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self.hanging: set[str] = set()  # kinds of jobs that do nothing until they are killed, or "ship main"
+        self.started: list[ThreadWorker] = []
+
+    def start(self, job: Mapping[str, Any], hear: Callable[[Any], None]) -> ThreadWorker:
+        worker = ThreadWorker(self, job, hear)
+        self.started.append(worker)
+        worker.thread.start()
+        return worker
+
+    def stop(self) -> None:
+        for worker in self.started:
+            worker.done.addErrback(lambda failure: None)
+            worker.kill("The server was stopped.")
+        for worker in self.started:
+            worker.thread.join(20)
+
+    def of(self, job: str) -> list[ThreadWorker]:
+        return [worker for worker in self.started if worker.job["job"] == job]
+
+
+class DiskLog(InstantLog):
+    """A log of one server on disk, as the shipping reads it; what is proposed is synced and applied at once."""
+
+    def __init__(self, machine: Machine, store: LogStore) -> None:
+        super().__init__(machine)
+        self.store = store
+
+    raft_term = 1
+
+    @property
+    def last_index(self) -> int:
+        return self.applied_index
+
+    def propose(self, payload: bytes) -> tuple[int, int]:
+        index, synced = self.applied_index + 1, threading.Event()
+        self.store.append([Entry(index, self.raft_term, data=payload)], HardState(self.raft_term, 1, index), synced.set)
+        assert synced.wait(20)
+        self.store.mark_synced()
+        return super().propose(payload)
+
+
+class FakeServer(SmallWorld):
+    """One server. Its database is `test`, as in all small worlds.
+
+    disk_percent: how much of the disk checkpoints may take; 0: the past is in vaults, and in the log.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        monkeypatch: Any,
+        folder: DataDirectory | None = None,
+        make_log: Callable[[Machine, LogStore], DiskLog] = DiskLog,
+        disk_percent: int = 0,
+        takes_vaults: bool = True,
+    ) -> None:
+        """path: for vaults, and for the data where no folder is given. takes_vaults: the setting `backup.enabled`."""
+        self.path = path
+        self._turns = 0
+        self._proposals: list[tuple[bytes, Deferred[None]]] = []
+        self.clock = Clock()
+        self.clock.advance(1000)
+        self.folder = folder or DataDirectory(path / "data")
+        self.engine = RocksEngine(self.folder.rows, RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20))
+        machine = Machine(self.engine, index_function)
+        kept = CheckpointDirectory(self.folder)
+        store = LogStore(self.folder.log, machine.applied_index, older=kept)
+        for entry in store.entries(machine.applied_index + 1, store.last_index() + 1, 1 << 30):
+            machine.apply([(entry.index, entry.data)])
+        if not store.last_index():
+            store.bootstrap(ConfState(voters=(1,)))
+        self.now_ms = 1_700_000_000_000
+        self.room_for_log = 1 << 40  # bytes on the disk
+        written = lambda: self.now_ms  # noqa: E731
+        super().__init__(machine, make_log(machine, store), FiberPool(self.clock), written)
+        self.data.past = store
+        self.launcher = ThreadLauncher(self.clock)
+        in_thread = lambda call, *arguments: succeed(call(*arguments))  # noqa: E731
+        monkeypatch.setattr(wiring, "WorkerLauncher", lambda loop, seconds: self.launcher)
+        monkeypatch.setattr(wiring, "deferToThread", in_thread)
+        monkeypatch.setattr(service, "deferToThread", in_thread)
+        self.checkpoints = CheckpointManager(
+            kept,
+            machine,
+            store,
+            CheckpointClocks(self.clock.seconds, lambda: self.now_ms, lambda index: newest_timestamp_ms(store, index)),
+            CheckpointLimits(disk_percent, 86_400_000),
+            lambda: (1 << 40, 1 << 40),
+            in_thread,
+        )
+        self.service = wiring.create_backup_service(
+            Backup(),
+            self.folder,
+            self.log,  # type: ignore[arg-type]
+            store,
+            machine,
+            self._propose_late,
+            lambda: None,
+            None,  # type: ignore[arg-type]
+            self.clock,
+            "1.0",
+            self.data,
+            self.fibers,
+            SimpleNamespace(  # type: ignore[arg-type]
+                now_ms=lambda: self.now_ms, retention_ms=lambda: self.now_ms, check=lambda time_ms: None
+            ),
+            self.checkpoints,
+            lambda: self.room_for_log,
+        )
+        for table in backup_tables(self.service, takes_vaults):
+            self.system.add(table)
+
+    def propose(self, effects: list[Effect]) -> None:
+        """Applies effects at once, to set up a test."""
+        self.apply_proposals()
+        self.log.propose(encode(effects, self.now_ms))
+
+    def _propose_late(self, effects: list[Effect]) -> Deferred[None]:
+        """The service's own changes. As with a real log they are applied later: in the next turn, or at a query."""
+        self._proposals.append((encode(effects, self.now_ms), Deferred()))
+        return self._proposals[-1][1]
+
+    def apply_proposals(self) -> None:
+        """Applies the proposals in flight, including those that were waiting for them."""
+        while self._proposals:
+            payload, applied = self._proposals.pop(0)
+            try:
+                self.log.propose(payload)
+            except RewindError as error:
+                applied.errback(error)
+            else:
+                applied.callback(None)
+
+    # -- time
+
+    def before_iteration(self, turn: int) -> None:
+        """For tests that look at what lasts only a moment."""
+
+    def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
+        """Lets everybody do something: the threads, then the server, for which a moment passes."""
+        self._turns += 1
+        self.apply_proposals()
+        self.before_iteration(self._turns)
+        try:
+            self.launcher.said.get(timeout=wait_s)()
+            while True:
+                self.launcher.said.get_nowait()()
+        except Empty:
+            pass
+        self.clock.advance(step_s)
+        self.now_ms += round(1000 * step_s)
+        self.machine.build_step()
+        self.checkpoints.tick()
+        self.service.tick()
+
+    def pass_time(self, seconds: float) -> None:
+        """So many seconds, with little time for threads."""
+        for _ in range(round(seconds)):
+            self.turn(0.001, 1.0)
+
+    def until(self, ask: Callable[[], Any]) -> Any:
+        """Lets time pass until the answer is true, and gives it."""
+        for _ in range(MAX_ITERATIONS):
+            if answer := ask():
+                return answer
+            self.turn()
+        raise AssertionError("what was waited for did not happen")
+
+    # -- what a driver does
+
+    def ask(self, query: Any, user: str = "admin", **options: Any) -> Any:
+        """What a query comes to, in a fiber of its own; its errors are raised. options: of `run` in a driver."""
+
+        def run() -> Any:
+            self.user = user
+            return SmallWorld.run(self, query, **options)
+
+        outcome: list[tuple[bool, Any]] = []
+        self.apply_proposals()
+        done = self.fibers.run_task(run)
+        done.addCallbacks(lambda value: outcome.append((True, value)), lambda why: outcome.append((False, why.value)))
+        self.until(lambda: outcome)
+        self.apply_proposals()
+        [(is_done, value)] = outcome
+        if not is_done:
+            raise value
+        return value
+
+    def do(self, jobs: str, /, **row: Any) -> Any:
+        """The finished row of a job, or its error as a text."""
+        said = self.ask(SYSTEM.table(jobs).insert({**row, "wait": True}, return_changes="always"))
+        return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
+
+    def url(self, name: str) -> str:
+        return f"file://{self.path}/{name}"
+
+    def add_vault(self, name: str = "main", **fields: Any) -> None:
+        """A vault that the log flows into."""
+        said = self.ask(SYSTEM.table("vaults").insert({"name": name, "url": self.url(name), **fields}))
+        assert said["inserted"] == 1, said
+        self.until(lambda: self.vault(name)["state"] == "ok")
+
+    def vault(self, name: str = "main") -> Any:
+        return self.ask(SYSTEM.table("vaults").filter({"name": name}).nth(0))
+
+    def shipped(self, name: str = "main") -> None:
+        """Waits until a vault has the whole log."""
+        last = self.log.applied_index
+        self.until(lambda: (self.vault(name)["shipped_index"] or 0) >= last)
+
+    def rows(self, table: str) -> Any:
+        try:
+            return self.ask(r.db("test").table(table).order_by(index="id").coerce_to("array"))
+        except ReqlError as error:
+            return error.message
+
+    def stop_children(self) -> None:
+        self.service.stop()
+        self.launcher.stop()
+
+    def stop(self) -> None:
+        """As the server stops; the folder can be opened again."""
+        self.stop_children()
+        self.log.store.close()
+        self.engine.close()
+        self.folder.close()

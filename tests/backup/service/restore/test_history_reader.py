@@ -1,0 +1,296 @@
+"""Questions about the past go to the vaults, the best one first, and then to the server's own log."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
+
+from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
+from rewinddb.backup.service.untyped_rows import VAULTS, vault_document
+from rewinddb.backup.vaults.plan import LogEndsEarly
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import BadSetting
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.launcher import WorkerFailed
+
+
+class Shipping:
+    display_state = "ok"
+
+    def __init__(self, shipped_index):
+        self.shipped_index = shipped_index
+
+
+class Server:
+    """Children that answer as told, per vault, and what is known of the vaults and the log."""
+
+    folder = "/log"
+    cluster_id = "c"
+    archivable_index = 8
+    first_index = 9
+
+    def __init__(self):
+        self.catalog = Catalog()
+        self.answers = {}
+        self.asked = []
+        self.now_s = 0.0
+        self.statuses = {"near": Shipping(3), "far": Shipping(8)}
+        for name in (*self.statuses, "new"):
+            document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
+            self.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
+        records = SystemDocuments(lambda: self.catalog, None, lambda: True, lambda: 5, lambda: None, DeferredLock())
+        self.oldest = None
+        self.check_time = lambda time_ms: None
+        self.past = HistoryReader(
+            lambda: self.catalog,
+            records,
+            self,
+            self,
+            self,
+            self,
+            self,
+            Path("/data"),
+            lambda time_ms: self.check_time(time_ms),
+        )
+
+    def as_plain(self):
+        return {"first_index": 1, "terms": [[0, 0]], "checkpoints": {"folder": "/kept", "names": []}}
+
+    def seconds(self):
+        return self.now_s
+
+    def sleep(self, seconds):
+        """Time passes, and the log is shipped."""
+        self.now_s += seconds
+        self.statuses["far"].shipped_index += 1
+        return succeed(None)
+
+    def start(self, job, on_event):
+        vault = job.get("vault")
+        name = vault["name"] if vault else "log"
+        self.asked.append((name, job))
+        self.done = self.answers.get(name, fail(WorkerFailed(f"{name} is gone", is_of_source=True)))
+        return self
+
+
+@pytest.fixture
+def server():
+    return Server()
+
+
+def ask_both(server):
+    """What comes of the two questions: their results, or the failures' texts."""
+    found = []
+    for question in (
+        lambda: server.past.versions("a.b", 1),
+        lambda: server.past.differences("index:1", "latest", [], None),
+    ):
+        question().addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
+    return found
+
+
+def test_the_vault_with_most_of_the_log_is_asked(server):
+    server.answers["far"] = succeed({"rows": 1})
+    assert server.past.versions("a.b", 1).result == {"rows": 1}
+    [(name, job)] = server.asked
+    assert name == "far" and job["log"]["folder"] == "/log"
+
+
+def test_a_vault_that_fails_is_followed_by_the_next_one(server):
+    server.answers["far"] = fail(WorkerFailed("it is damaged", is_of_source=True))
+    server.answers["near"] = succeed({"rows": 2})
+    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 2}
+    assert [name for name, _ in server.asked] == ["far", "near"]
+
+
+def test_a_question_that_no_source_can_answer_is_asked_once(server):
+    server.answers["far"] = fail(WorkerFailed("there was no such table"))
+    assert ask_both(server) == ["there was no such table"] * 2
+    assert [name for name, _ in server.asked] == ["far", "far"]
+
+
+def test_a_vault_with_a_damaged_image_is_asked_for_the_one_before_it(server):
+    answers = iter([fail(WorkerFailed("damaged", is_of_source=True, image=image)) for image in ("i3", "i2")])
+    server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
+    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
+    assert [(name, job["without"]) for name, job in server.asked] == [
+        ("far", []),
+        ("far", ["i3"]),
+        ("far", ["i3", "i2"]),
+    ]
+
+
+def test_a_log_that_was_released_while_it_was_read_is_read_again(server):
+    answers = iter([fail(WorkerFailed("gone", kind="LogMoved", is_of_source=True)) for _ in range(3)])
+    server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
+    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
+    assert [name for name, _ in server.asked] == ["far", "far", "near", "near"]
+
+
+class Answers:
+    """One that is made when it is asked for."""
+
+    def __init__(self, answer):
+        self.answer = answer
+
+    def get(self, name, default):
+        return self.answer(name)
+
+
+def test_the_own_log_is_the_last_that_is_asked_alone(server):
+    server.answers["log"] = succeed({"rows": 3})
+    assert server.past.versions("a.b", 1).result == {"rows": 3}
+    assert [name for name, _ in server.asked] == ["far", "near", "new", "log"]
+    server.asked.clear()
+    server.answers["log"] = succeed({"rows": 3})
+    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 3}
+    assert [name for name, _ in server.asked] == ["far", "near", "new", "log"]
+    assert all(job["log"]["last_index"] == 8 for _, job in server.asked), "each vault may lack the newest entries"
+
+
+def test_a_vault_that_works_gets_the_time_to_have_the_present(server):
+    server.archivable_index = 12
+    server.answers["far"] = succeed({"rows": 4})
+    assert server.past.differences("index:1", "now", [], 5).result == {"rows": 4}
+    [(name, job)] = server.asked
+    assert (name, job["from"], job["to"], job["log"]["last_index"]) == ("far", "index:1", "now", 12)
+    assert server.statuses["far"].shipped_index == 12
+
+
+@pytest.mark.parametrize("state", ["paused", "unavailable", "refused"])
+def test_nobody_waits_for_a_vault_that_gets_nothing(server, state):
+    server.archivable_index = 12
+    for status in server.statuses.values():
+        status.display_state = state
+    server.answers["far"] = succeed({"rows": 4})
+    assert server.past.differences("index:1", "now", [], 5).result == {"rows": 4}
+    assert server.now_s == 0
+
+
+@pytest.mark.parametrize(("ahead_ms", "waited_s"), [(0, 0), (1, 0.001), (1500, 1.5)])
+def test_a_moment_that_is_just_ahead_is_waited_for(server, ahead_ms, waited_s):
+    """`r.now()` is rounded to a millisecond that may not have come, and clocks of clients may be ahead."""
+    server.answers["far"] = succeed({"rows": 6})
+    at = f"1970-01-01T00:00:{(5 + ahead_ms) // 1000:02}.{(5 + ahead_ms) % 1000:03}Z"
+    assert server.past.run_job({"job": "survey_moment", "to": at}).result == {"rows": 6}
+    assert server.now_s == pytest.approx(waited_s)
+    [(_, job)] = server.asked
+    assert job["now_ms"] == 5 + round(waited_s * 1000)
+
+
+def test_if_nobody_can_tell_the_best_vaults_failure_is_told(server):
+    assert ask_both(server) == ["far is gone", "far is gone"]
+
+
+def test_a_moment_that_is_far_ahead_is_refused(server):
+    failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:09Z"}).result
+    assert isinstance(failed.value, LogEndsEarly) and "yet to come" in str(failed.value) and not server.asked
+
+
+def test_a_time_that_the_clock_has_shown_twice_is_refused(server):
+    def check(time_ms):
+        raise BadSetting(f"{time_ms} came twice")
+
+    server.check_time = check
+    failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:00.004Z"}).result
+    assert str(failed.value) == "4 came twice"
+
+
+def test_no_other_source_stands_in_for_a_chosen_vault_that_was_removed(server):
+    with pytest.raises(BadSetting, match="Vault `old` does not exist any more"):
+        sources(server, ["latest"], "old")
+
+
+def sources(server, moments, vault=None):
+    """By name the fields of each, the best first."""
+    found = []
+    ensureDeferred(server.past.sources(moments, vault)).addBoth(found.append)
+    return dict(found[0]) if isinstance(found[0], list) else found[0].raiseException()
+
+
+@pytest.mark.parametrize(
+    ("moments", "is_first"),
+    [
+        (["latest"], True),
+        (["before-drop:a.b"], True),
+        (["index:4"], True),
+        (["index:3"], False),
+        (["1970-01-01T00:00:00.002Z"], True),
+        (["1970-01-01T00:00:00.001Z"], False),
+        (["image:19700101T000000Z-5-abcd"], False),
+        (["index:3", "latest"], False),
+        ([], False),
+    ],
+)
+def test_this_server_is_asked_first_for_moments_that_its_checkpoints_lead_to(server, moments, is_first):
+    server.oldest = SimpleNamespace(log_index=4, time_ms=2)
+    vaults = ["vault far", "vault near", "vault new"]
+    assert list(sources(server, moments)) == (["this server", *vaults] if is_first else [*vaults, "this server"])
+
+
+@pytest.mark.parametrize(
+    ("moments", "oldest", "shipped"),
+    [
+        (["index:10"], None, 10),
+        (["index:99"], None, 12),
+        (["index:9", "index:11"], None, 11),
+        (["before-drop:a.b"], None, 12),
+        (["1970-01-01T00:00:00.002Z"], None, 8),
+        (["image:19700101T000000Z-5-abcd"], None, 8),
+        ([], None, 8),
+        (["latest"], SimpleNamespace(log_index=0, time_ms=0), 8),
+    ],
+)
+def test_a_vault_is_waited_for_until_it_has_what_is_needed_of_it(server, moments, oldest, shipped):
+    server.archivable_index, server.oldest = 12, oldest
+    sources(server, moments)
+    assert server.statuses["far"].shipped_index == shipped
+
+
+def test_a_chosen_vault_is_the_only_source_and_is_waited_for_only_so_long(server):
+    server.oldest = SimpleNamespace(log_index=0, time_ms=0)
+    [(name, source)] = sources(server, ["latest"], "near").items()
+    assert (name, source["vault"]["url"], source["is_chosen"]) == ("vault near", "file:///near", True)
+    assert server.now_s == pytest.approx(ARCHIVE_WAIT_S, abs=0.1)
+    assert not any(source["is_chosen"] for source in sources(server, ["latest"]).values())
+
+
+def test_each_question_reaches_its_child_as_it_was_asked(server):
+    server.answers = Answers(lambda name: succeed({}))
+    past = server.past
+    for ask, order in (
+        (lambda: past.versions("a.b", 1), {"job": "find_versions", "table": "a.b", "key": 1}),
+        (
+            lambda: past.differences("index:1", "latest", ("a",), 7, 3, True),
+            {
+                "job": "compare_moments",
+                "from": "index:1",
+                "to": "latest",
+                "names": ["a"],
+                "most_keys": 7,
+                "skip": 3,
+                "rows": True,
+            },
+        ),
+        (
+            lambda: past.activity(1, 2, 3),
+            {"job": "find_activity", "from_ms": 1, "to_ms": 2, "step_ms": 3, "file": "/activity"},
+        ),
+    ):
+        ask()
+        assert server.asked[-1][1].items() >= {**order, "cluster_id": "c", "now_ms": 5, "without": []}.items()
+
+
+def test_of_several_moments_the_latest_is_waited_for_or_refused(server):
+    early = "1970-01-01T00:00:00.001Z"
+    assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"]["now_ms"] == 1005
+    assert server.now_s == 1
+    with pytest.raises(LogEndsEarly, match=r"^1970-01-01T00:00:09\.000Z is yet to come"):
+        sources(server, [early, "1970-01-01T00:00:09Z"])
+
+
+def test_a_vault_that_has_said_nothing_yet_comes_behind_those_that_have(server):
+    server.statuses["near"].shipped_index = None
+    assert list(sources(server, ["latest"])) == ["vault far", "vault near", "vault new", "this server"]

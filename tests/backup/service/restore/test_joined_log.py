@@ -1,0 +1,110 @@
+"""Restores from a vault that lacks a part of the log, which the server still has."""
+
+import shutil
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.vaults.recovery_target import format_time
+from tests.backup.service.fake_server import SYSTEM, FakeServer
+
+
+class Moments:
+    """A table that changes, and what it held at each moment."""
+
+    def __init__(self, world):
+        self.world = world
+        self.known = []  # (index of the log, time, rows)
+
+    def change(self, query):
+        self.world.ask(query)
+        rows = self.world.rows("t")
+        self.known.append((self.world.machine.applied_index, self.world.now_ms, rows))
+        self.world.pass_time(2)
+
+    def check(self):
+        """All of them come back from the vault, by entry and by time."""
+        for at, (index, time_ms, rows) in enumerate(self.known):
+            for word, to in (("index", f"index:{index}"), ("time", format_time(time_ms + 500))):
+                name = f"{word}{at}"
+                asked = {"vault": "main", "to": to, "table": "test.t", "as": {"test.t": f"test.{name}"}}
+                row = self.world.do("restores", **asked)
+                assert not isinstance(row, str), row
+                assert self.world.rows(name) == rows, (to, row["plan"])
+
+
+@pytest.fixture
+def moments(world):
+    """Three of them are in the image and the log of a vault."""
+    moments = Moments(world)
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    moments.change(r.table("t").insert([{"id": at} for at in range(5)]))
+    assert world.do("backups")["state"] == "successful"
+    moments.known.clear()
+    moments.change(r.table("t").insert({"id": "early"}))
+    world.shipped()
+    moments.change(r.table("t").get(1).update({"n": 1}))
+    world.shipped()
+    moments.change(r.table("t").get(1).update({"n": 2}))
+    world.shipped()
+    return moments
+
+
+def segments(world):
+    return sorted((world.path / "main" / "log").rglob("*-*"))
+
+
+@pytest.mark.slow
+def test_the_newest_entries_are_the_servers(moments):
+    world = moments.world
+    world.ask(SYSTEM.table("vaults").update({"pause": True}))
+    moments.change(r.table("t").insert({"id": "late"}))
+    moments.change(r.table("t").delete())
+    moments.change(r.table("t").insert({"id": "newest"}))
+    moments.check()
+
+
+def test_a_slice_that_was_lost_or_damaged_is_the_servers(moments):
+    world = moments.world
+    found = segments(world)
+    assert len(found) > 3, found
+    world.ask(SYSTEM.table("vaults").update({"pause": True}))
+    found[-2].unlink()
+    moments.check()
+
+
+def test_a_damaged_slice_is_the_servers(moments):
+    world = moments.world
+    world.ask(SYSTEM.table("vaults").update({"pause": True}))
+    found = segments(world)
+    found[-2].write_bytes(found[-2].read_bytes()[:-1] + b"x")
+    moments.check()
+
+
+def test_entries_of_two_histories_are_never_mixed(tmp_path, monkeypatch):
+    """A copy of the server has written into the vault: what both have in common is not the newest moment."""
+    original = FakeServer(tmp_path, monkeypatch)
+    original.ask(r.table_create("t"))
+    original.add_vault()
+    backup = original.do("backups")
+    assert not isinstance(backup, str), backup
+    original.shipped()
+    original.stop()
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    copied = FakeServer(tmp_path, monkeypatch)
+    copied.until(lambda: copied.vault()["state"] == "ok")
+    copied.ask(r.table("t").insert([{"id": "of the copy"}]))
+    copied.shipped()
+    diverged_at = copied.log.applied_index
+    copied.stop()
+    shutil.rmtree(tmp_path / "data")
+    (tmp_path / "copy").rename(tmp_path / "data")
+    original = FakeServer(tmp_path, monkeypatch)
+    original.launcher.hanging.add("ship")  # which would put the vault right
+    for at in range(30):
+        original.ask(r.table("t").insert({"id": at}))
+    assert original.log.applied_index > diverged_at
+    refused = original.do("restores", vault="main", to="latest", table="test.t", **{"as": {"test.t": "test.u"}})
+    assert "another one wrote into it" in refused, refused
+    original.stop()

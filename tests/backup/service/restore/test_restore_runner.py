@@ -1,0 +1,393 @@
+"""A restore holds up compactions while rows come, and never longer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
+from twisted.internet.task import Clock
+
+from rewinddb.backup.recovery.chunk_transfer import send_chunks
+from rewinddb.backup.recovery.row_chunks import RowChunk
+from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, restore_log_event
+from rewinddb.backup.service.restore.row_receiver import RestorePorts
+from rewinddb.backup.service.service import Sleeper
+from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, vault_document
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.packed_rows import encode_rows, pack_rows
+from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
+from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.launcher import WorkerFailed
+
+TABLE = {
+    "table_id": 7,
+    "uuid": "u7",
+    "db": "shop",
+    "db_uuid": "d7",
+    "table": "orders",
+    "primary_key": "id",
+    "options": {},
+    "write_hook": None,
+    "indexes": [],
+}
+RESULT = {"log_index": 5, "time_ms": 1000, "tables": []}
+
+
+class Job:
+    cancelled = ""
+    on_cancel = None
+
+    def __init__(self, **asked: Any) -> None:
+        affixes = dict.fromkeys(("db_prefix", "db_suffix", "table_prefix", "table_suffix"), "")
+        self.row: dict[str, Any] = {
+            "to": "latest",
+            "image": None,
+            "databases": [],
+            "tables": ["shop.orders"],
+            "as": {},
+            **affixes,
+            "keys": None,
+            "replace": False,
+            "dry_run": False,
+            "percent": 0,
+            "vault": {"url": "file:///v"},
+            "requested_by": "admin",
+            **asked,
+        }
+
+    def update(self, **fields: Any) -> None:
+        self.row = {**self.row, **fields}
+
+    def progress(self, percent: float, rows: int, size: int) -> None:
+        self.update(percent=percent, rows=rows, bytes=size)
+
+    def disable_cancel(self) -> None:
+        if self.cancelled:
+            raise RewindError(self.cancelled)
+
+
+class Server:
+    """Children, fibers and compactions, as they are asked for."""
+
+    def __init__(self, folder: Path) -> None:
+        self.clock = Clock()
+        self.seconds, self.call_later = self.clock.seconds, self.clock.callLater
+        self.last_output_s = 0.0
+        self.catalog = Catalog()
+        self.tasks = 0
+        self.are_paused = False
+        self.asked: list[str] = []
+        self.writing: Deferred[Any] = Deferred()
+        self.done: Deferred[Any] = Deferred()
+        self.statuses = {"v1": SimpleNamespace(shipped_index=9, shown_state="ok")}
+        self.cluster_id = "c"
+        self.archivable_index = 0
+        self.folder = "/log"
+        self.oldest = None
+        self.leads = True
+        records = SystemDocuments(
+            lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None, DeferredLock()
+        )
+        ports = RestorePorts(self, self, self, self, Sleeper(self.clock), 60.0)
+        self.work = RestoreRunner(ports, records, self, self, self, self.in_thread, folder, lambda time_ms: None)
+
+    def as_plain(self) -> dict[str, Any]:
+        return {}
+
+    async def in_thread(self, work, *arguments):
+        work(*arguments)
+
+    def start(self, job, on_event):
+        self.hears = on_event
+        self.job = job
+        self.last_output_s = self.seconds()
+        self.done = Deferred()
+        return self
+
+    def kill(self, why, is_of_source=False):
+        self.killed = why
+        if is_of_source:
+            self.done.errback(WorkerFailed(why, is_of_source=is_of_source))
+
+    def send(self, order):
+        self.asked.append(order)
+
+    def wait_for(self, begin, timeout_s=None):
+        """The fiber stops here, and the test goes on."""
+        begin(lambda *_: None)
+        raise WaitTimeout
+
+    def run_task(self, work):
+        self.tasks += 1
+        self.written = getattr(work, "__self__", None)
+        return self.writing
+
+    def pause(self):
+        self.are_paused = True
+        self.asked.append("hold")
+
+    def resume(self):
+        self.are_paused = False
+        self.asked.append("let go")
+
+    def begin(self, **asked: Any) -> list[Any]:
+        ended: list[Any] = []
+        self.running = Job(**asked)
+        running = ensureDeferred(self.work.restore(self.running))
+        running.addCallbacks(ended.append, lambda failure: ended.append(failure.value))
+        return ended
+
+    def end(self) -> None:
+        """What still runs fails."""
+        for one in (self.writing, self.done):
+            if not one.called:
+                one.errback(WorkerFailed("the test is over"))
+
+    def survey(self) -> None:
+        self.hears({"event": "surveyed", "plan": {}, "lines": [], "tables": [TABLE]})
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Iterator[Server]:
+    server = Server(tmp_path / "backup")
+    yield server
+    server.end()
+
+
+def test_compactions_wait_from_the_first_row_to_the_last(server: Server) -> None:
+    ended = server.begin()
+    assert not server.are_paused
+    server.survey()
+    assert server.are_paused
+    server.done.callback(RESULT)
+    assert not server.are_paused and not ended
+    server.writing.callback((3, 30))
+    assert ended[0]["rows"] == 3
+
+
+def test_they_go_on_when_many_rows_are_written(server: Server) -> None:
+    server.begin()
+    server.survey()
+    server.hears({"event": "counted", "rows": 20})
+    server.written._on_rows(10, COMPACTION_PAUSE_BYTES)
+    assert server.are_paused
+    server.written._on_rows(20, COMPACTION_PAUSE_BYTES + 1)
+    assert not server.are_paused
+
+
+def test_they_go_on_when_the_child_fails(server: Server) -> None:
+    ended = server.begin()
+    server.survey()
+    server.done.errback(WorkerFailed("a block is damaged"))
+    assert not ended, "the fiber takes back what it wrote"
+    with pytest.raises(WorkerFailed) as caught:
+        server.written._take()
+    server.writing.errback(caught.value)
+    assert not server.are_paused
+    assert isinstance(ended[0], RewindError) and "damaged" in str(ended[0])
+
+
+def test_they_go_on_when_rows_cannot_be_written(server: Server) -> None:
+    ended = server.begin()
+    server.survey()
+    server.writing.errback(RewindError("the disk is full"))
+    server.done.errback(WorkerFailed(server.killed))
+    assert not server.are_paused
+    assert "disk is full" in str(ended[0])
+
+
+def test_a_child_hears_which_images_this_cluster_took(server: Server) -> None:
+    taken = {"vault": "main", "image": "i1", "manifest_sha256": "m1"}
+    others = [{**taken, "vault": "far"}, {**taken, "image": "i2", "manifest_sha256": None}]
+    earlier = {"vault": "main", "image": "i3"}  # of a version that did not note it
+    document = vault_document("main", {"id": "v1", "url": "file:///v"}, 0)
+    server.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v1", document))
+    server.catalog.apply((int(Kind.PUT_SYSTEM), BACKUPS, "b1", {"images": [taken, *others, earlier]}))
+    server.begin(vault=None)
+    assert server.job["own_images"] == {"i1": "m1"}
+    server.done.callback(RESULT)
+    server.begin(vault={"url": "file:///v"})
+    assert "own_images" not in server.job, "of a vault that is not this cluster's nothing is known"
+
+
+def test_what_writes_no_rows_holds_nothing(server: Server) -> None:
+    ended = server.begin(dry_run=True)
+    server.survey()
+    server.done.callback(RESULT)
+    assert (server.job["job"], server.job["from"], server.job["to"]) == ("compare_moments", "index:5", "latest")
+    server.done.callback({"tables": []})
+    assert "hold" not in server.asked and ended[0]["phase"] == "planned"
+    assert [told["table"] for told in ended[0]["effects"]] == ["shop.orders"]
+
+
+def add_vaults(server: Server) -> None:
+    """v1, which has most of the log, and v2."""
+    for name, shipped in (("v1", 9), ("v2", 5)):
+        document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
+        server.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
+        server.statuses[name] = SimpleNamespace(shipped_index=shipped, shown_state="ok")
+
+
+def test_a_vault_that_is_damaged_is_followed_by_the_next_one(server: Server) -> None:
+    add_vaults(server)
+    ended = server.begin(vault=None)
+    assert server.job["vault"]["name"] == "v1"
+    server.done.errback(WorkerFailed("a block is damaged", is_of_source=True))
+    assert server.job["vault"]["name"] == "v2"
+    server.survey()
+    server.done.callback(RESULT)
+    server.writing.callback((3, 30))
+    assert ended[0]["rows"] == 3
+
+
+def test_a_vault_that_hangs_is_followed_by_the_next_one(server: Server) -> None:
+    add_vaults(server)
+    server.begin(vault=None)
+    server.clock.pump([1.0] * 60)
+    assert server.job["vault"]["name"] == "v1"
+    server.last_output_s = 30.0
+    server.clock.pump([1.0] * 30)
+    assert server.job["vault"]["name"] == "v1"
+    server.clock.pump([1.0] * 2)
+    assert "seems to hang" in server.killed and server.job["vault"]["name"] == "v2"
+
+
+def test_a_child_that_waits_for_the_server_does_not_hang(server: Server) -> None:
+    server.begin()
+    server.survey()
+    server.clock.pump([1.0] * 200)  # rows are written all the time
+    assert not hasattr(server, "killed")
+
+
+def test_time_in_which_a_child_waited_for_the_server_is_not_its_own(server: Server) -> None:
+    """The first rows take long to write; for the next ones the child has its time."""
+    server.begin()
+    server.survey()
+    line = SimpleNamespace(send_event=lambda event, **fields: server.hears({"event": event, **fields}))
+    keys, rows = [b"a"], [b"{}"]
+    chunk = RowChunk(7, pack_rows(keys, rows), encode_rows(keys, rows), 1, 2)
+    send_chunks(line, Path(server.job["scratch"]), [chunk])
+    server.clock.pump([1.0] * 200)
+    assert server.written._take().rows == rows
+    with pytest.raises(WaitTimeout):
+        server.written._take()
+    server.clock.pump([1.0] * 59)
+    assert not hasattr(server, "killed")
+    server.clock.pump([1.0] * 3)
+    assert "seems to hang" in server.killed and {"taken": 1} in server.asked
+
+
+def test_an_image_is_looked_for_in_the_vaults_alone(server: Server) -> None:
+    """The server's own checkpoints would give the moment, and prove nothing of the image."""
+    add_vaults(server)
+    server.oldest = SimpleNamespace(log_index=0, time_ms=0)
+    ended = server.begin(vault=None, image="i1")
+    for name in ("v1", "v2"):
+        assert (server.job["vault"]["name"], server.job["image"]) == (name, "i1")
+        server.done.errback(WorkerFailed(f"{name} lacks it", is_of_source=True))
+    assert str(ended[0]) == "v1 lacks it"
+
+
+DOCUMENTS = [{"key": 1, "row": '{"id":1}'}, {"key": 2, "row": None}]
+
+
+def test_a_dry_run_of_single_documents_counts_only_these(server: Server) -> None:
+    ended = server.begin(keys=[1, 2], dry_run=True)
+    server.survey()
+    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    counts = {"rows": 1, "inserted": 1, "changed": 0, "deleted": 0}
+    assert ended[0]["effects"] == [{"table": "shop.orders", "from": "shop.orders", **counts}]
+    assert not hasattr(server, "written")
+
+
+def test_single_documents_that_cannot_be_written_fail_the_restore(server: Server) -> None:
+    ended = server.begin(keys=[1, 2])
+    server.survey()
+    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    server.writing.errback(ReqlOpFailedError("The disk is full."))
+    assert (type(ended[0]), str(ended[0])) == (RewindError, "The disk is full.")
+
+
+def test_the_row_of_a_restore_from_its_first_source_to_its_end(server: Server) -> None:
+    add_vaults(server)
+    ended = server.begin(vault=None, databases=["logs"], history="h")
+    server.done.errback(WorkerFailed("a block is damaged", is_of_source=True))
+    assert server.running.row["phase"] == "reading from vault v2"
+    asked = {"job": "bring_back", "to": "latest", "names": ["logs", "shop.orders"], "history": "h", "dry_run": False}
+    assert server.job.items() >= asked.items()
+    scratch = Path(server.job["scratch"])
+    scratch.mkdir()
+    server.survey()
+    shown = []
+    for step in (
+        lambda: server.hears({"event": "progress", "what": "slices of the log 0/0"}),
+        lambda: server.hears({"event": "progress", "what": "slices of the log 1/2"}),
+        lambda: server.hears({"event": "counted", "rows": 20}),
+        lambda: server.written._on_rows(5, 50),
+        lambda: server.written._on_rows(25, 250),
+    ):
+        step()
+        shown.append(tuple(server.running.row[name] for name in ("percent", "rows", "bytes")))
+    assert shown == [(0, 0, 0), (20, 0, 0), (20, 0, 0), (40, 5, 50), (100, 25, 250)]
+    server.written.opened = ["ann may read it"]
+    server.done.callback(RESULT)
+    server.writing.callback((25, 250))
+    assert not scratch.exists()
+    assert ended == [
+        {
+            "log_index": 5,
+            "moment": "1970-01-01T00:00:01.000Z",
+            "plan": {},
+            "restored": ["shop.orders"],
+            "warnings": ["vault v1 could not be used: a block is damaged"],
+            "phase": None,
+            "rows": 25,
+            "bytes": 250,
+            "opened": ["ann may read it"],
+        }
+    ]
+
+
+def test_single_documents_are_looked_for_in_silence_and_those_that_were_not_there_are_named(server: Server) -> None:
+    ended = server.begin(keys=[1, 2])
+    server.clock.pump([1.0] * 100)
+    server.survey()
+    server.done.callback({**RESULT, "time_ms": 0, "documents": DOCUMENTS})
+    server.writing.callback(["ann may read it"])
+    told = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
+    assert ended[0].items() >= told.items() and "hold" not in server.asked
+
+
+@pytest.mark.parametrize(
+    ("state", "dry_run", "message"),
+    [
+        ("successful", False, "restore successful: n: 5 rows in 2 s"),
+        ("successful", True, "restore planned: n"),
+        ("failed", True, "restore failed: n: why"),
+    ],
+)
+def test_what_the_log_of_backups_says_of_a_restore(state, dry_run, message) -> None:
+    same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
+    told = restore_log_event({**same, "id": "r", "state": state, "dry_run": dry_run})
+    assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
+
+
+def test_what_its_own_restore_left_when_it_lost_the_lead_is_swept_once_when_a_server_leads_again(
+    server: Server,
+) -> None:
+    server.work.tick()
+    server.begin()
+    server.survey()
+    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch_uuid, "restoring_1"))
+    server.end()
+    server.writing, server.tasks = Deferred(), 0
+    for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):
+        server.work.tick()
+        assert server.tasks == sweeps

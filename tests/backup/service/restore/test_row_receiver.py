@@ -1,0 +1,137 @@
+"""Pieces are taken in their order, each once; what the child failed with comes after them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.task import Clock
+
+from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.service.restore.row_receiver import STALL_CHECK_S, ChunkQueue, RestorePorts, RowReceiver
+from rewinddb.backup.service.restore.writing import ReceivedChunk
+from rewinddb.model.errors import RewindError
+from rewinddb.model.packed_rows import encode_rows, pack_rows
+from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.server.jobs.untyped_queue import Job
+
+
+class Script:
+    """Fibers whose every wait lets the next thing happen."""
+
+    def __init__(self, *events: Callable[[], None]) -> None:
+        self.events = list(events)
+
+    def wait_for(self, begin, timeout_s=None):
+        told = []
+        begin(told.append)
+        while not told:
+            self.events.pop(0)()
+
+
+def piece(number: int) -> ReceivedChunk:
+    rows = [b"row of %d" % number] * (number + 1)
+    keys = [b"%d" % at for at in range(number + 1)]
+    return ReceivedChunk(7, pack_rows(keys, rows), keys, rows, 10 * number)
+
+
+def put(folder: Path, number: int) -> dict[str, object]:
+    """As backup/recovery/chunk_transfer does; something longer was there before."""
+    _, packed, keys, rows, row_bytes = piece(number)
+    plain = encode_rows(keys, rows)
+    chunk_file(folder, number).write_bytes(packed + plain + b"of a piece before")
+    sizes = {"bytes": row_bytes, "packed": len(packed), "plain": len(plain)}
+    return {"event": "chunk", "number": number, "table_id": 7, **sizes}
+
+
+def test_pieces_and_the_end(tmp_path: Path) -> None:
+    counts: list[int] = []
+    script = Script(lambda: arrivals.arrived(put(tmp_path, 2)), lambda: arrivals.ended())
+    arrivals = ChunkQueue(tmp_path, script, counts.append)
+    arrivals.arrived(put(tmp_path, 0))
+    arrivals.arrived(put(tmp_path, 1))
+    taken = [arrivals.next_chunk() for _ in range(3)]
+    assert taken == [piece(number) for number in range(3)]
+    assert counts == [1, 2, 3]
+    assert arrivals.next_chunk() is None and arrivals.next_chunk() is None
+    assert not script.events
+
+
+def test_an_error_comes_when_all_that_arrived_is_taken(tmp_path: Path) -> None:
+    arrivals = ChunkQueue(tmp_path, Script(), lambda count: None)
+    arrivals.arrived(put(tmp_path, 0))
+    arrivals.ended(RewindError("a block is damaged"))
+    assert arrivals.next_chunk() == piece(0)
+    for _ in range(2):
+        with pytest.raises(RewindError, match="damaged"):
+            arrivals.next_chunk()
+
+
+def test_a_file_that_is_too_short_is_refused(tmp_path: Path) -> None:
+    counts: list[int] = []
+    arrivals = ChunkQueue(tmp_path, Script(), counts.append)
+    arrivals.arrived(put(tmp_path, 3))
+    file = chunk_file(tmp_path, 3)
+    file.write_bytes(file.read_bytes()[: -len(b"of a piece before") - 1])
+    with pytest.raises(RewindError, match="shorter"):
+        arrivals.next_chunk()
+    assert not counts
+
+
+def test_a_piece_is_taken_as_soon_as_it_has_arrived(tmp_path: Path) -> None:
+    """The child waits for that before it hands over more."""
+    arrivals = ChunkQueue(tmp_path, Script(lambda: arrivals.arrived(put(tmp_path, 0))), lambda count: None)
+    assert arrivals.next_chunk() == piece(0) and not arrivals.is_awaited
+
+
+class Reading:
+    """A job's reader, and its child."""
+
+    def __init__(self, folder: Path) -> None:
+        self.clock, self.done, self.last_output_s = Clock(), Deferred(), 0.0
+        self.job = Job({}, None, 0.0)
+        launcher = SimpleNamespace(start=self.start, seconds=self.clock.seconds, call_later=self.clock.callLater)
+        self.reader = RowReceiver(RestorePorts(None, None, launcher, None, None, 60.0), self.job, folder, print)
+        self.surveyed = outcomes(self.reader.survey({}))
+
+    def start(self, order, hear):
+        self.say = hear
+        return self
+
+    def kill(self, why, is_of_source=False):
+        self.done.errback(WorkerFailed(why))
+
+
+def outcomes(work) -> list[object]:
+    """Gets the result, or the text of the error."""
+    found: list[object] = []
+    ensureDeferred(work).addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
+    return found
+
+
+@pytest.mark.parametrize("has_surveyed", [False, True])
+@pytest.mark.parametrize(
+    ("end", "result", "early"),
+    [
+        (
+            lambda it: it.done.callback({"rows": 1}),
+            {"rows": 1},
+            "The child process ended before it had looked at the past.",
+        ),
+        (lambda it: it.done.errback(WorkerFailed("damaged")), "damaged", None),
+        (lambda it: it.job.cancel("enough"), "enough", None),
+        (lambda it: outcomes(it.reader.close()), "Its result is not needed any more.", None),
+    ],
+)
+def test_however_the_child_ends_all_are_told_and_nothing_waits_any_more(tmp_path, has_surveyed, end, result, early):
+    reading, survey = Reading(tmp_path), {"event": "surveyed"}
+    if has_surveyed:
+        reading.say(survey)
+    end(reading)
+    assert reading.surveyed == [survey if has_surveyed else early or result]
+    assert outcomes(reading.reader.result()) == [result] and outcomes(reading.reader.close()) == [None]
+    reading.clock.advance(STALL_CHECK_S)
+    assert (reading.job.on_cancel, reading.clock.getDelayedCalls()) == (None, [])

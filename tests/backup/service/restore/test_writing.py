@@ -1,0 +1,612 @@
+"""Restored tables appear all at once and as they were; what fails on the way leaves the server as it was."""
+
+from __future__ import annotations
+
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.service.restore.request import TableToRestore
+from rewinddb.backup.service.restore.writing import (
+    ReceivedChunk,
+    TableRestore,
+    drop_effects,
+    put_documents,
+    table_options,
+)
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, encode
+from rewinddb.model.errors import BadSetting, NotLeader, Overloaded, RewindError, UnfitArchive
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WritingQuery
+from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.selection import TableName
+from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
+from rewinddb.reql.historical_permissions import (
+    DROPPED_GRANTS,
+    HistoricalTable,
+    has_historical_permission,
+    with_permission_effects,
+)
+from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.permissions import UserGrants, with_scope
+from rewinddb.reql.responses import WaitTimeout
+from rewinddb.storage.catalog_documents import copy_catalog
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+
+SETTINGS = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
+FUNCTION = [69, [[2, [1]], [170, [[10, [1]], "b"]]]]
+UUID = "11111111-2222-4333-8444-555555555555"
+QUERY = WritingQuery("admin", "127.0.0.1", "restore")
+OLD_DB = "99999999-2222-4333-8444-555555555555"
+
+
+class DirectData:
+    """The Data port over a machine, without a log; `fail_at` counts down to a commit that does not happen."""
+
+    def __init__(self, folder: Path) -> None:
+        self.machine = Machine(RocksEngine(folder, SETTINGS), index_function)
+        self.commits = self.waited = self.turns = self.pauses = 0
+        self.kinds: set[int] = set()  # of effects
+        self.fail_at: int | None = None
+        self.index_ready = self.machine.store.index_ready
+
+    @property
+    def catalog(self):
+        return self.machine.catalog
+
+    def commit(self, effects, durability, query=None, made=None):
+        self.commits += 1
+        if self.commits == self.fail_at:
+            raise NotLeader("another server leads")
+        self.kinds.update(effect[0] for effect in effects)
+        index = self.machine.applied_index + 1
+        payload = encode(list(effects), index)
+        if made is not None:
+            self.machine.note_proposed(index, payload, (index, made))
+        self.machine.apply([(index, payload)])
+
+    def commit_later(self, effects, query, made=None):
+        """Done at once; what went wrong is told to who waits for it, as a log tells it."""
+        error = None
+        try:
+            self.commit(effects, "hard", query, made)
+        except NotLeader as failure:
+            error = failure
+
+        def wait():
+            self.waited += 1
+            if error is not None:
+                raise error
+
+        return wait
+
+    def maybe_yield(self):
+        self.turns += 1
+
+    def change_catalog(self, change, query=None):
+        effects, result = change(copy_catalog(self.catalog), count(self.catalog.next_id).__next__)
+        if effects:
+            self.commit(with_permission_effects(self.catalog, effects), "hard")
+        return result
+
+    def wait_for(self, begin, timeout_s=None):
+        self.pauses += 1
+        self.machine.build_step(1.0)
+        raise WaitTimeout
+
+    def rows(self, name: TableName):
+        table = self.catalog.databases[name.database].tables[name.table]
+        return dict(self.machine.store.scan(table.table_id))
+
+
+class Job:
+    def __init__(self) -> None:
+        self.cancelled = ""
+        self.phases: list[str] = []
+
+    def update(self, **fields) -> None:
+        self.phases.append(fields["phase"])
+
+    def disable_cancel(self) -> None:
+        if self.cancelled:
+            raise RewindError(self.cancelled)
+
+
+def some_rows(number: int) -> dict[bytes, bytes]:
+    return {primary_key_bytes(at): b'{"b":%d,"id":%d}' % (at % 5, at) for at in range(number)}
+
+
+@pytest.fixture
+def data(tmp_path: Path):
+    data = DirectData(tmp_path / "rows")
+    data.commit([(int(Kind.CREATE_DATABASE), "d1", "shop")], "hard")
+    yield data
+    data.machine.close()
+
+
+PIECE_ROWS = 600
+
+
+def some_pieces() -> list[ReceivedChunk]:
+    """Tables 7 and 9 of another time."""
+    pieces = []
+    for table_id, number in ((7, 3000), (9, 10)):
+        keys, rows = zip(*some_rows(number).items(), strict=True)
+        for at in range(0, number, PIECE_ROWS):
+            part = list(keys[at : at + PIECE_ROWS]), list(rows[at : at + PIECE_ROWS])
+            pieces.append(ReceivedChunk(table_id, pack_rows(*part), *part, sum(map(len, part[1]))))
+    return pieces
+
+
+class Restoring(TableRestore):
+    """With the pieces of those tables that are targets."""
+
+    def __init__(self, data, targets, replace=False, job=None, on_rows=lambda *_: None, fail_at=None) -> None:
+        wanted = [target.source["table_id"] for target in targets]
+        pieces = iter([piece for piece in some_pieces() if piece.table_id in wanted])
+        taken = count(1)
+
+        def take() -> ReceivedChunk | None:
+            if next(taken) == fail_at:
+                raise UnfitArchive("a block is damaged")
+            return next(pieces, None)
+
+        super().__init__(data, data, targets, take, replace, job or Job(), on_rows, QUERY)
+
+
+def target(table_id: int, name: str, to: str | None = None) -> TableToRestore:
+    database, table = name.split(".")
+    index = {"name": "b", "definition": {"function": FUNCTION, "multi": False, "geo": False}}
+    source = {
+        "table_id": table_id,
+        "uuid": UUID[:-1] + str(table_id),
+        "db": database,
+        "db_uuid": OLD_DB,
+        "table": table,
+        "primary_key": "id",
+        "options": {"durability": "soft", "replicas": 5},
+        "write_hook": {"function": FUNCTION},
+        "indexes": [index],
+    }
+    return TableToRestore(source, TableName(*(to or name).split(".")))
+
+
+def restore(data: DirectData, *targets: TableToRestore, **options):
+    told = []
+    restoring = Restoring(data, targets, on_rows=lambda *done: told.append(done), **options)
+    return restoring.run(), told
+
+
+def test_tables_come_back_as_they_were(data: DirectData) -> None:
+    job = Job()
+    (rows, size), told = restore(data, target(7, "shop.orders"), target(9, "gone.notes"), job=job)
+    assert job.phases == ["rows of shop.orders", "rows of gone.notes", "indexes"]
+    assert rows == 3010 and told[-1] == (rows, size)
+    assert size == sum(piece.row_bytes for piece in some_pieces())
+    assert data.waited == data.turns == 6  # each entry's end, and after each others have a turn
+    assert PUT_ROWS in data.kinds and PUT_ROW not in data.kinds
+    assert data.rows(TableName("shop", "orders")) == some_rows(3000)
+    assert data.rows(TableName("gone", "notes")) == some_rows(10)
+    orders = data.catalog.databases["shop"].tables["orders"]
+    assert (orders.uuid, orders.database) == (UUID[:-1] + "7", "d1")
+    assert orders.options == {"durability": "soft", "write_acks": "majority", "shards": 1}
+    assert orders.write_hook == {"function": FUNCTION}
+    assert data.index_ready(orders.indexes["b"].index_id)
+    assert data.catalog.databases["gone"].uuid == OLD_DB
+    assert scratch_databases(data.catalog) == []
+
+
+def test_rows_are_not_unpacked_where_they_are_at_hand(data: DirectData, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unpack(packed: bytes) -> None:
+        raise AssertionError
+
+    monkeypatch.setattr("rewinddb.model.effect.unpack_rows", unpack)
+    restore(data, target(7, "shop.orders"))
+    assert data.rows(TableName("shop", "orders")) == some_rows(3000)
+
+
+def test_nothing_is_seen_before_the_last_entry(data: DirectData) -> None:
+    restoring = Restoring(data, [target(7, "shop.orders")])
+    seen = []
+    whole = data.commit
+
+    def commit(effects, durability, query=None, made=None):
+        seen.append(sorted(data.catalog.databases["shop"].tables))
+        whole(effects, durability, query, made)
+
+    data.commit = commit
+    restoring.run()
+    assert len(seen) > 5 and set(map(tuple, seen)) == {()}
+    assert sorted(data.catalog.databases["shop"].tables) == ["orders"]
+
+
+def test_a_failure_at_any_commit_leaves_the_server_as_it_was(data: DirectData, tmp_path: Path) -> None:
+    before = data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)
+    tables = [target(7, "shop.orders"), target(9, "gone.notes")]
+    data.commits = 0
+    probe = DirectData(tmp_path / "probe")
+    restore(probe, *tables)
+    total = probe.commits
+    probe.machine.close()
+    assert total > 6
+    for at in (1, 2, 4, total - 1, total):
+        data.commits, data.fail_at = 0, at
+        with pytest.raises(NotLeader):
+            restore(data, *tables)
+        assert (data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)) == before
+        assert data.machine.store.count(7) == 0
+    data.fail_at = None
+    for at in (1, 3, 7):
+        with pytest.raises(UnfitArchive, match="damaged"):
+            restore(data, *tables, fail_at=at)
+        assert (data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)) == before
+    restore(data, *tables)
+    assert data.rows(TableName("shop", "orders")) == some_rows(3000)
+
+
+def test_a_log_that_is_full_is_waited_for(data: DirectData) -> None:
+    whole, refused = data.commit_later, []
+
+    def commit_later(effects, query, made):
+        if len(refused) < 3:
+            refused.append(effects)
+            raise Overloaded("too much waits for the disk")
+        return whole(effects, query, made)
+
+    data.commit_later = commit_later
+    (rows, _), _ = restore(data, target(7, "shop.orders"))
+    assert rows == 3000 and len(refused) == 3
+    assert data.rows(TableName("shop", "orders")) == some_rows(3000)
+
+
+@pytest.mark.parametrize("waits_for", ["the log", "an index"])
+def test_what_waits_for_long_can_be_cancelled(data: DirectData, waits_for: str) -> None:
+    job, looked = Job(), []
+
+    def look() -> None:
+        looked.append(waits_for)
+        assert len(looked) < 10, "it goes on"
+        if len(looked) == 3:
+            job.cancelled = "It was cancelled by admin."
+
+    def full(effects, query, made):
+        look()
+        raise Overloaded("too much waits for the disk")
+
+    if waits_for == "the log":
+        data.commit_later = full
+    else:
+        data.index_ready = lambda index_id: look()
+    with pytest.raises(RewindError, match="cancelled by admin"):
+        restore(data, target(7, "shop.orders"), job=job)
+    assert len(looked) == 3 and data.pauses == 2 and sorted(data.catalog.databases) == ["shop"]
+
+
+@pytest.mark.parametrize(("bytes_allowed", "most"), [(1, 1), (31_000, 3), (1 << 30, 4)])
+def test_no_more_is_under_way_than_the_log_may_hold(
+    data: DirectData, monkeypatch: pytest.MonkeyPatch, bytes_allowed: int, most: int
+) -> None:
+    """Four entries, and not many bytes of rows; one entry may have more."""
+    monkeypatch.setattr("rewinddb.backup.service.restore.writing.MAX_BYTES_IN_FLIGHT", bytes_allowed)
+    seen = []
+    under_way = 0
+    whole = data.commit_later
+
+    def commit_later(effects, query, made):
+        nonlocal under_way
+        wait = whole(effects, query, made)
+        under_way += 1
+        seen.append(under_way)
+
+        def waited():
+            nonlocal under_way
+            under_way -= 1
+            wait()
+
+        return waited
+
+    data.commit_later = commit_later
+    restore(data, target(7, "shop.orders"))
+    assert seen == [min(at, most) for at in range(1, 6)]
+    assert under_way == 0
+
+
+def test_what_a_crash_leaves_is_known_and_dropped(data: DirectData) -> None:
+    def crash(*done) -> None:
+        data.change_catalog = None
+        raise KeyboardInterrupt
+
+    change_catalog = data.change_catalog
+    restoring = Restoring(data, [target(7, "shop.orders")], on_rows=crash)
+    with pytest.raises((KeyboardInterrupt, TypeError)):
+        restoring.run()
+    data.change_catalog = change_catalog
+    [left] = scratch_databases(data.catalog)
+    assert left.uuid == restoring.scratch_uuid
+    data.commit(drop_effects(left), "hard")
+    assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
+
+
+@pytest.mark.parametrize("table_id", [7, 9])
+def test_a_cancelled_restore_ends_soon_and_leaves_nothing(data: DirectData, table_id: int) -> None:
+    """Also after its last rows, with no index to wait for."""
+    job, wanted = Job(), target(table_id, "shop.orders")
+    wanted.source["indexes"] = []
+
+    def on_rows(rows: int, size: int) -> None:
+        assert not job.cancelled
+        job.cancelled = "It was cancelled by admin."
+
+    restoring = Restoring(data, [wanted], job=job, on_rows=on_rows)
+    with pytest.raises(RewindError, match="cancelled by admin"):
+        restoring.run()
+    assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
+
+
+def test_names_that_are_taken_are_replaced_only_when_asked(data: DirectData) -> None:
+    live = "22222222-2222-4333-8444-555555555555"
+    granted = {"tables": {live: {"read": True}, "other": {"read": True}}, "global": {"connect": True}}
+    data.commit([(int(Kind.CREATE_TABLE), 1, live, "d1", "orders", "id", {})], "hard")
+    data.commit([(PUT_ROW, 1, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
+    data.commit([(int(Kind.PUT_SYSTEM), "users", "eve", {"permissions": granted})], "hard")
+    commits = data.commits
+    with pytest.raises(BadSetting, match=r"shop\.orders is there already"):
+        restore(data, target(7, "shop.orders"))
+    assert data.commits == commits
+    assert data.rows(TableName("shop", "orders")) == {primary_key_bytes("mine"): b'{"id":"mine"}'}
+    restore(data, target(7, "shop.orders"), replace=True)
+    assert data.rows(TableName("shop", "orders")) == some_rows(3000)
+    new = data.catalog.databases["shop"].tables["orders"].uuid
+    grants = data.catalog.documents("users")["eve"]["permissions"]
+    assert grants["tables"] == {new: {"read": True}}
+    assert grants["global"] == {"connect": True}
+    assert live not in data.catalog.tables_by_uuid
+
+
+def test_a_table_that_somebody_makes_meanwhile_is_not_replaced_unasked(data: DirectData) -> None:
+    def on_rows(rows: int, size: int) -> None:
+        if "orders" not in data.catalog.databases["shop"].tables:
+            create(data, "shop.orders")
+            data.commit([(PUT_ROW, 50, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
+
+    with pytest.raises(BadSetting, match=r"shop\.orders is there already"):
+        Restoring(data, [target(7, "shop.orders")], on_rows=on_rows).run()
+    assert data.rows(TableName("shop", "orders")) == {primary_key_bytes("mine"): b'{"id":"mine"}'}
+    assert scratch_databases(data.catalog) == []
+
+
+def test_a_copy_under_another_name_has_a_uuid_of_its_own(data: DirectData) -> None:
+    restore(data, target(9, "shop.notes", "shop.copy"))
+    assert data.catalog.databases["shop"].tables["copy"].uuid != UUID[:-1] + "9"
+
+
+@pytest.mark.parametrize(
+    ("to", "source", "keeps_table", "keeps_database"),
+    [
+        ("gone.notes", {}, True, True),
+        ("gone.copy", {}, False, True),
+        ("copy.notes", {}, False, False),
+        ("gone.notes", {"uuid": "short", "db_uuid": "short"}, False, False),
+        ("gone.notes", {"uuid": None, "db_uuid": None}, False, False),
+        ("gone.notes", {"uuid": UUID, "db_uuid": UUID}, False, False),
+    ],
+)
+def test_only_what_comes_back_under_its_name_keeps_its_uuid_if_that_is_one_and_free(
+    data: DirectData, to: str, source: dict, keeps_table: bool, keeps_database: bool
+) -> None:
+    """What was granted goes by UUIDs."""
+    data.commit(
+        [(int(Kind.CREATE_DATABASE), UUID, "renamed"), (int(Kind.CREATE_TABLE), 1, UUID, UUID, "t", "id", {})], "hard"
+    )
+    wanted = target(9, "gone.notes", to)
+    wanted.source.update(source)
+    restore(data, wanted)
+    table = data.catalog.databases[wanted.name.database].tables[wanted.name.table]
+    kept = table.uuid == wanted.source["uuid"], table.database == wanted.source["db_uuid"]
+    assert kept == (keeps_table, keeps_database) and len(table.uuid) == len(table.database) == 36
+
+
+def test_two_databases_never_get_one_uuid(data: DirectData) -> None:
+    restore(data, target(9, "gone.notes"), target(8, "lost.notes"))
+    assert data.catalog.databases["gone"].uuid == OLD_DB != data.catalog.databases["lost"].uuid
+
+
+def rights(data: DirectData, user: str) -> UserGrants:
+    return UserGrants(data.catalog.documents("users")[user]["permissions"])
+
+
+def put_user(data: DirectData, name: str, **permissions) -> None:
+    data.commit([(int(Kind.PUT_SYSTEM), "users", name, {"permissions": permissions})], "hard")
+
+
+def may(data: DirectData, user: str, name: str) -> list[str]:
+    """What a user may do with a table."""
+    database, table = name.split(".")
+    found = data.catalog.databases[database].tables[table]
+    return [right for right in ("read", "write", "config") if rights(data, user).has(right, found.database, found.uuid)]
+
+
+EVERYTHING = {"read": True, "write": True, "config": True}
+
+
+def test_only_admin_reaches_what_is_being_restored(data: DirectData) -> None:
+    put_user(data, "eve", **{"global": EVERYTHING})
+    seen = []
+
+    def on_rows(rows: int, size: int) -> None:
+        [database] = scratch_databases(data.catalog)
+        granted = {"global": EVERYTHING, "databases": {database.uuid: EVERYTHING}}
+        granted["tables"] = {table.uuid: EVERYTHING for table in database.tables.values()}
+        for table in database.tables.values():
+            for held in (rights(data, "eve"), UserGrants(granted)):
+                seen.extend(held.has(right, database.uuid, table.uuid) for right in EVERYTHING)
+                seen.extend(held.has(right, database.uuid) for right in EVERYTHING)
+
+    Restoring(data, [target(7, "shop.orders")], on_rows=on_rows).run()
+    assert set(seen) == {False}
+    assert may(data, "eve", "shop.orders") == ["read", "write", "config"]
+
+
+@pytest.mark.parametrize("place", ["tables", "databases"])
+@pytest.mark.parametrize("to", ["shop.copy", "copies.orders"])
+def test_a_copy_keeps_the_denials_of_its_original(data: DirectData, place: str, to: str) -> None:
+    denied = {"tables": UUID[:-1] + "7", "databases": OLD_DB}[place]
+    put_user(data, "eve", **{"global": EVERYTHING, place: {denied: {"read": False, "config": False}}})
+    put_user(data, "bob", **{"global": EVERYTHING})
+    restore(data, target(7, "gone.orders", to), target(9, "shop.notes"))
+    assert may(data, "eve", to) == ["write"]
+    assert may(data, "bob", to) == ["read", "write", "config"]
+
+
+def test_denials_outlive_that_a_table_is_replaced_and_dropped(data: DirectData) -> None:
+    put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
+    for _ in range(2):
+        restore(data, target(7, "shop.orders"), replace=True)
+        assert may(data, "eve", "shop.orders") == ["write", "config"]
+    data.commit([(int(Kind.DROP_TABLE), data.catalog.databases["shop"].tables["orders"].table_id)], "hard")
+    restore(data, target(7, "shop.orders"))
+    assert may(data, "eve", "shop.orders") == ["write", "config"]
+
+
+def test_what_was_granted_since_on_a_replaced_table_holds(data: DirectData) -> None:
+    put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
+    restore(data, target(7, "shop.orders"))
+    restore(data, target(7, "shop.orders"), replace=True)
+    granted = {data.catalog.databases["shop"].tables["orders"].uuid: {"read": True}, UUID[:-1] + "7": {"read": False}}
+    put_user(data, "eve", **{"global": EVERYTHING, "tables": granted})
+    restore(data, target(7, "shop.orders"), replace=True)
+    assert may(data, "eve", "shop.orders") == ["read", "write", "config"]
+
+
+def grant(data: DirectData, user: str, name: str, **scope: bool) -> None:
+    database, table = name.split(".")
+    target = ("", data.catalog.databases[database].tables[table].uuid)
+    granted = data.catalog.documents("users")[user]["permissions"]
+    put_user(data, user, **with_scope(granted, target, scope))
+
+
+def drop(data: DirectData, name: str) -> None:
+    database, table = name.split(".")
+    table_id = data.catalog.databases[database].tables[table].table_id
+    data.change_catalog(lambda catalog, unused: ([(int(Kind.DROP_TABLE), table_id)], None))
+
+
+def create(data: DirectData, name: str) -> None:
+    effect = (int(Kind.CREATE_TABLE), 50, "33333333-2222-4333-8444-555555555555", "d1", name.split(".")[1], "id", {})
+    data.change_catalog(lambda catalog, unused: ([effect], None))
+
+
+def test_what_was_granted_on_a_dropped_table_comes_back_with_it(data: DirectData) -> None:
+    restore(data, target(7, "shop.orders"))
+    for user in ("eve", "bob", "kim"):
+        put_user(data, user)
+        grant(data, user, "shop.orders", read=True, config=True)
+    drop(data, "shop.orders")
+    assert [data.catalog.documents("users")[user]["permissions"]["tables"] for user in ("eve", "bob")] == [{}, {}]
+    put_user(data, "bob", databases={"d1": {"read": False}})  # after the drop: this ends what was granted before
+    data.change_catalog(lambda catalog, unused: ([(int(Kind.DELETE_SYSTEM), "users", "kim")], None))
+    put_user(data, "kim")  # another user of that name
+    restoring = Restoring(data, [target(7, "shop.orders")])
+    restoring.run()
+    assert [may(data, user, "shop.orders") for user in ("eve", "bob", "kim")] == [["read", "config"], ["config"], []]
+    assert restoring.opened == []
+    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS), "it is not gone any more"
+
+
+def test_what_was_taken_away_since_a_restore_does_not_come_back_with_the_next_one(data: DirectData) -> None:
+    restore(data, target(7, "shop.orders"))
+    put_user(data, "eve")
+    grant(data, "eve", "shop.orders", read=True, write=True)
+    drop(data, "shop.orders")
+    restore(data, target(7, "shop.orders"))
+    assert may(data, "eve", "shop.orders") == ["read", "write"]
+    grant(data, "eve", "shop.orders")
+    assert may(data, "eve", "shop.orders") == []
+    drop(data, "shop.orders")
+    restore(data, target(7, "shop.orders"))
+    assert may(data, "eve", "shop.orders") == []
+
+
+def test_who_was_denied_a_table_is_denied_it_in_the_place_of_a_namesake(data: DirectData) -> None:
+    restore(data, target(7, "shop.orders"))
+    for user in ("pat", "kim"):
+        put_user(data, user)
+    grant(data, "pat", "shop.orders", read=False)
+    drop(data, "shop.orders")
+    create(data, "shop.orders")
+    for user in ("pat", "kim"):
+        grant(data, user, "shop.orders", read=True, write=True)
+    told = "User `kim` may read shop.orders, but not the older table of that name, where its rows come from."
+    assert put_documents(data, target(7, "shop.orders"), [], QUERY) == [told.replace("kim", "pat"), told]
+    restoring = Restoring(data, [target(7, "shop.orders")], replace=True)
+    restoring.run()
+    assert [may(data, user, "shop.orders") for user in ("pat", "kim")] == [["write"], ["read", "write"]]
+    assert restoring.opened == [told]
+
+
+def test_a_denial_after_a_restore_is_one_of_the_older_rows_too(data: DirectData) -> None:
+    restore(data, target(7, "shop.orders"))
+    old = HistoricalTable("d1", "shop", data.catalog.databases["shop"].tables["orders"].uuid, "orders")
+    put_user(data, "eve")
+    grant(data, "eve", "shop.orders", read=True)
+    for _ in range(3):
+        restore(data, target(7, "shop.orders"), replace=True)
+        assert has_historical_permission(data.catalog, "eve", "read", old)
+    grant(data, "eve", "shop.orders", read=False)
+    assert not has_historical_permission(data.catalog, "eve", "read", old)
+    drop(data, "shop.orders")
+    assert not has_historical_permission(data.catalog, "eve", "read", old)
+
+
+def test_who_may_read_a_copy_but_not_its_original_is_told(data: DirectData) -> None:
+    data.commit([(int(Kind.CREATE_DATABASE), OLD_DB, "private"), (int(Kind.CREATE_DATABASE), "d2", "open")], "hard")
+    put_user(data, "eve", databases={"d2": {"read": True}})
+    restoring = Restoring(data, [target(7, "private.orders", "open.orders"), target(9, "private.notes")])
+    restoring.run()
+    told = "User `eve` may read open.orders, but not private.orders, where its rows come from."
+    assert restoring.opened == [told]
+    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [told]
+
+
+def test_nothing_is_told_of_an_original_that_this_server_never_had(data: DirectData) -> None:
+    """It comes from another cluster's vault."""
+    put_user(data, "eve", databases={"d1": {"read": True}})
+    restoring = Restoring(data, [target(9, "foreign.notes", "shop.notes")])
+    restoring.run()
+    assert may(data, "eve", "shop.notes") == ["read"] and restoring.opened == []
+
+
+def test_single_documents(data: DirectData) -> None:
+    data.commit([(int(Kind.CREATE_TABLE), 1, "t", "d1", "orders", "id", {})], "hard")
+    put_documents(data, target(7, "shop.orders"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+    assert data.rows(TableName("shop", "orders")) == {primary_key_bytes(5): b'{"id":5}'}
+    commits = data.commits
+    put_documents(data, target(7, "shop.orders"), [], QUERY)
+    assert data.commits == commits
+    with pytest.raises(BadSetting, match="is not there"):
+        put_documents(data, target(7, "gone.orders"), [], QUERY)
+    with pytest.raises(BadSetting, match="is not there"):
+        put_documents(data, target(7, "shop.gone"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+    data.commit([(int(Kind.CREATE_TABLE), 2, "u", "d1", "named", "name", {})], "hard")
+    with pytest.raises(BadSetting, match="primary key"):
+        put_documents(data, target(7, "shop.named"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+
+
+def test_settings_of_tables_are_taken_only_as_far_as_they_mean_something() -> None:
+    assert table_options({"durability": "soft", "write_acks": "single", "shards": 4, "replicas": 9}) == {
+        "durability": "soft",
+        "write_acks": "single",
+        "shards": 4,
+    }
+    for bad in (
+        {},
+        {"durability": [], "write_acks": 7, "shards": "many"},
+        {"shards": 10**9},
+        {"shards": 0},
+        {"shards": True},
+    ):
+        assert table_options(bad) == {"durability": "hard", "write_acks": "majority", "shards": 1}

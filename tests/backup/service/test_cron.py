@@ -1,0 +1,119 @@
+"""When schedules are due, above all where clocks are changed."""
+
+from bisect import bisect_right
+from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from rewinddb.backup.service.cron import check_cron, next_due_ms
+from rewinddb.model.errors import BadSetting
+
+MINUTE_MS = 60_000
+HOUR_MS = 60 * MINUTE_MS
+BERLIN = "Europe/Berlin"
+BACK = "2026-10-25"  # at 3:00 summer time, 1:00 UTC, the clocks of Berlin show 2:00 again
+FORWARD = "2026-03-29"  # at 2:00 they show 3:00
+
+
+def ms(text):
+    """Milliseconds of a time in UTC."""
+    return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
+
+
+def due(cron, zone, start, end):
+    """All times at which it is due after `start` and until `end`: milliseconds."""
+    times = [next_due_ms(cron, zone, start)]
+    while times[-1] <= end:
+        times.append(next_due_ms(cron, zone, times[-1]))
+        assert times[-1] > times[-2]
+    return times[:-1]
+
+
+def shown(times, zone=BERLIN):
+    """What the clocks show then."""
+    return [datetime.fromtimestamp(time / 1000, ZoneInfo(zone)).strftime("%H:%M%z") for time in times]
+
+
+@pytest.mark.parametrize(
+    ("cron", "day", "expected"),
+    [
+        ("50 2 * * *", BACK, ["02:50+0200"]),
+        ("0 2 * * *", BACK, ["02:00+0200"]),
+        ("0 3 * * *", BACK, ["03:00+0100"]),
+        ("*/30 2 * * *", BACK, ["02:00+0200", "02:30+0200", "02:00+0100", "02:30+0100"]),
+        ("30 * * * *", BACK, ["00:30+0200", "01:30+0200", "02:30+0200", "02:30+0100", "03:30+0100"]),
+        ("0 */2 * * *", BACK, ["00:00+0200", "02:00+0200", "02:00+0100"]),
+        ("50 2 * * *", FORWARD, ["03:00+0200"]),
+        ("0,50 2 * * *", FORWARD, ["03:00+0200"]),
+        ("*/30 2 * * *", FORWARD, ["03:00+0200"]),  # no day goes without
+        ("30 * * * *", FORWARD, ["00:30+0100", "01:30+0100", "03:30+0200"]),
+        ("0 */2 * * *", FORWARD, ["00:00+0100"]),
+    ],
+)
+def test_days_on_which_clocks_are_changed(cron, day, expected):
+    midnight = ms(day) - (2 if day == BACK else 1) * HOUR_MS
+    end = ms(f"{day} 02:59") if day == BACK else ms(f"{day} 01:59")
+    assert shown(due(cron, BERLIN, midnight - 1, end)) == expected
+
+
+def changes(zone):
+    """The noons, in UTC, before the clocks of a zone are changed in 2026."""
+    noons = range(ms("2026-01-01 12:00"), ms("2027-01-01"), 24 * HOUR_MS)
+    offsets = [datetime.fromtimestamp(noon / 1000, ZoneInfo(zone)).utcoffset() for noon in noons]
+    return [noons[day - 1] for day in range(1, len(noons)) if offsets[day] != offsets[day - 1]]
+
+
+@pytest.mark.parametrize("zone", [BERLIN, "America/New_York", "America/Havana", "Australia/Lord_Howe"])
+@pytest.mark.parametrize(
+    "cron", ["30 2 * * *", "0 0 * * *", "45 1 * * *", "*/20 * * * *", "15 * * * *", "0 */2 * * *", "*/10 1 * * 0"]
+)
+def test_whoever_looks_and_whenever_finds_the_same_times(cron, zone):
+    """A server that was down, and a schedule that was made at any minute, go on with the next of them."""
+    assert len(changes(zone)) == 2
+    for noon in changes(zone):
+        times = due(cron, zone, noon, noon + 9 * 24 * HOUR_MS)
+        for after in range(noon, noon + 24 * HOUR_MS, 7 * MINUTE_MS):
+            assert next_due_ms(cron, zone, after) == times[bisect_right(times, after)]
+
+
+def test_a_daily_schedule_runs_each_day_of_a_year_once():
+    for zone in (BERLIN, "America/Havana", "Australia/Lord_Howe"):
+        for cron in ("30 2 * * *", "0 0 * * *", "59 23 * * *"):
+            times = due(cron, zone, ms("2026-01-01 12:00"), ms("2027-01-01 12:00"))
+            days = [datetime.fromtimestamp(time / 1000, ZoneInfo(zone)).date() for time in times]
+            assert len(days) == len(set(days)) == 365
+
+
+def test_what_is_never_due_or_nowhere_is_refused():
+    with pytest.raises(BadSetting, match=r"^'0 0 31 2 \*' is not a cron expression"):
+        next_due_ms("0 0 31 2 *", "UTC", 0)
+    with pytest.raises(BadSetting, match="time zone"):
+        next_due_ms("0 0 * * *", "Europe/Atlantis", 0)
+
+
+@pytest.mark.parametrize(
+    ("cron", "zone", "why"),
+    [
+        ("61 * * * *", "UTC", r"not a cron expression \(Bad minute\)"),
+        ("0 0 */31 * 1#2", "UTC", r"not a cron expression \(it is never due\)"),
+        *(("0 0 * * *", zone, "^There is no time zone") for zone in ("", "/etc", "Europe", "x" * 300)),
+    ],
+)
+def test_a_timetable_is_refused_with_the_reason(cron, zone, why):
+    check_cron("0 0 29 2 *", BERLIN)
+    with pytest.raises(BadSetting, match=why):
+        check_cron(cron, zone)
+
+
+def test_a_skipped_time_is_due_at_the_very_change_and_seconds_may_be_named():
+    for minute in range(0, 60, 7):
+        assert next_due_ms(f"{minute} 2 * * *", BERLIN, ms(FORWARD)) == ms(f"{FORWARD} 01:00")
+    assert due("5 30 * * * *", BERLIN, ms(BACK), ms(f"{BACK} 02:00")) == [
+        ms(f"{BACK} 00:30:05"),
+        ms(f"{BACK} 01:30:05"),
+    ]
+    assert due("*/30 30 2 * * *", BERLIN, ms(BACK), ms(f"{BACK} 02:00")) == [
+        ms(f"{BACK} 00:30"),
+        ms(f"{BACK} 00:30:30"),
+    ]

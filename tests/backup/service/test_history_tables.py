@@ -1,0 +1,167 @@
+"""Questions about the past as rows: versions, differences, activity, and what a vault holds now."""
+
+from types import SimpleNamespace
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service import history_tables
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError
+from tests.backup.service.fake_server import SYSTEM
+
+
+@pytest.fixture
+def source(world):
+    """A document with three versions in a vault, and another one."""
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    world.ask(r.table("t").insert({"id": "a", "n": 1}))
+    assert world.do("backups")["state"] == "successful"
+    world.then = world.log.applied_index
+    world.ask(r.table("t").get("a").update({"n": 2}))
+    world.ask(r.table("t").insert({"id": "b"}))
+    world.ask(r.table("t").get("a").delete())
+    world.shipped()
+    return world
+
+
+def test_the_versions_of_a_document(source):
+    found = source.ask(SYSTEM.table("history").get(["test", "t", "a"]))
+    assert [(version["change"], version["row"]) for version in found["versions"]] == [
+        ("created", {"id": "a", "n": 1}),
+        ("changed", {"id": "a", "n": 2}),
+        ("deleted", None),
+    ]
+    with pytest.raises(ReqlOpFailedError, match=r"no table test\.u"):
+        source.ask(SYSTEM.table("history").get(["test", "u", "a"]))
+    for key in ("a", ["test", "t"], [1, "t", "a"], ["test", 2, "a"]):
+        with pytest.raises(ReqlOpFailedError, match="is asked for with get"):
+            source.ask(SYSTEM.table("history").get(key))
+    with pytest.raises(ReqlOpFailedError, match="Invalid db or db"):
+        source.ask(SYSTEM.table("history").get(["te.st", "t", "a"]))
+
+
+def test_the_differences_of_two_moments(source):
+    ends = [f"index:{source.then}", "latest"]
+    whole = source.ask(SYSTEM.table("differences").get(ends))
+    [table] = whole["tables"]
+    assert (table["after"], table["inserted"], table["deleted"], table["changed"]) == ("test.t", 1, 1, 0)
+    assert whole == source.ask(SYSTEM.table("differences").get([*ends, []])) | {"id": ends}
+    rows = source.ask(SYSTEM.table("differences").get([*ends, ["test.t"], {"rows": True, "skip": 1, "limit": 1}]))
+    assert len(str(rows)) > len(str(whole)) - 200
+    assert source.ask(SYSTEM.table("differences").get([ends[0], r.epoch_time(source.now_ms / 1000)]))["tables"] == [
+        table
+    ]
+    for key in (["latest"], [*ends, "test.t"], [*ends, [1]], [1, 2], [*ends, [], 5], [*ends, [], {}, 6]):
+        with pytest.raises(ReqlOpFailedError, match="is asked for with get"):
+            source.ask(SYSTEM.table("differences").get(key))
+    for page in ({"colour": 1}, {"rows": 1}):
+        with pytest.raises(ReqlOpFailedError, match="A page of `differences` has the fields"):
+            source.ask(SYSTEM.table("differences").get([*ends, [], page]))
+    most = history_tables.MAX_ROWS
+    for page in (
+        {"skip": -1},
+        {"limit": -1},
+        {"skip": 1.5},
+        {"rows": True, "limit": most + 1},
+        {"limit": 5 * most + 1},
+    ):
+        with pytest.raises(ReqlOpFailedError, match="`skip` is a whole number from 0"):
+            source.ask(SYSTEM.table("differences").get([*ends, [], page]))
+    assert source.ask(SYSTEM.table("differences").get([*ends, [], {"limit": 5 * most}]))["tables"] == whole["tables"]
+
+
+def test_the_activity_of_a_span(source):
+    now = source.now_ms // 1000
+    iso = lambda s: r.epoch_time(s).to_iso8601()  # noqa: E731
+    start, end = source.ask(iso(now - 600)), source.ask(iso(now + 1))
+    found = source.ask(SYSTEM.table("activity").get([start, end, 60]))
+    assert found["id"] == [start, end, 60] and len(found) > 1
+    assert source.ask(SYSTEM.table("activity").get([start, "latest"]))["id"] == [start, "latest"]
+    times = [r.epoch_time(now - 600), r.epoch_time(now + 1)]
+    assert source.ask(SYSTEM.table("activity").get([*times, 60])) | {"id": 0} == found | {"id": 0}
+    for key, why in (
+        ([start], "is asked for with get"),
+        ([start, end, 0], "is asked for with get"),
+        ([start, end, 1.5], "is asked for with get"),
+        ([start, 5], "is asked for with get"),
+        ([end, start], "the earlier one first"),
+        ([start, start], "the earlier one first"),
+        (["index:1", end], "is two times"),
+        (["-1h", "latest", 59], "up to 15 minutes"),
+        (["-3000m", "latest", 60], "more than 2000 steps"),
+        (["soon", "latest"], "names no moment"),
+    ):
+        with pytest.raises(ReqlOpFailedError, match=why):
+            source.ask(SYSTEM.table("activity").get(key))
+    assert source.ask(SYSTEM.table("activity").get(["-15m", "latest", 1]))
+
+
+def test_what_a_vault_holds(source):
+    found = source.ask(SYSTEM.table("vault_contents").get("main"))
+    assert (found["id"], found["url"], len(found["images"])) == ("main", source.url("main"), 1)
+    assert source.ask(SYSTEM.table("vault_contents").get("other")) is None
+    assert source.ask(SYSTEM.table("vault_contents").count()) == 0
+
+
+@pytest.mark.parametrize(
+    ("table", "key"),
+    [
+        ("vault_contents", "main"),
+        ("history", ["test", "t", "a"]),
+        ("differences", ["latest", "latest"]),
+        ("activity", ["-1m", "latest"]),
+    ],
+)
+def test_only_admin_asks(source, table, key):
+    source.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
+    source.ask(SYSTEM.table(table).grant("ann", {"read": True}))
+    with pytest.raises(ReqlPermissionError):
+        source.ask(SYSTEM.table(table).get(key), user="ann")
+
+
+def asked(table, key):
+    """What the past is asked for a key, an hour after 1970 began."""
+    echo = lambda *arguments: {"asked": arguments}  # noqa: E731
+    past = SimpleNamespace(versions=echo, differences=echo, activity=echo, writes=None, now_ms=lambda: 3_600_000)
+    [found] = [one for one in history_tables.history_tables(past) if one.name == table]
+    return found.row(SimpleNamespace(fibers=SimpleNamespace(wait=dict)), key, "name")["asked"]
+
+
+@pytest.mark.parametrize(
+    ("table", "key", "question"),
+    [
+        ("history", ["a", "b", [1, "x"]], ("a.b", [1, "x"])),
+        ("differences", ["x", "y"], ("x", "y", [], 1000, 0, False)),
+        ("differences", ["x", "y", ["a"], {"rows": True}], ("x", "y", ["a"], 200, 0, True)),
+        ("differences", ["x", "y", [], {"skip": 7, "limit": 0}], ("x", "y", [], 0, 7, False)),
+        ("activity", ["-10m", "latest"], (3_000_000, 3_600_000, 60_000)),
+        ("activity", ["-10m", "-1m", 5], (3_000_000, 3_540_000, 5_000)),
+    ],
+)
+def test_a_key_is_asked_as_it_is_with_the_defaults_of_what_it_leaves_out(table, key, question):
+    assert asked(table, key) == question
+
+
+@pytest.mark.parametrize(
+    ("table", "key", "why"),
+    [
+        *(
+            (table, key, "is asked for with get")
+            for table in ("history", "differences", "activity")
+            for key in (5, "abc")
+        ),
+        ("history", ["a", "b", {}], "Primary keys must be"),
+        ("history", ["a", "b.c", 1], "Invalid db or db"),
+        ("history", ["a", "b", 1, 2], "is asked for with get"),
+        ("differences", ["x", 5], "is asked for with get"),
+        ("differences", [5, "y"], "is asked for with get"),
+        ("differences", ["x", "y", [], {"limit": 1.5}], "`limit` one from 0 to 1000"),
+        ("differences", ["x", "y", [], {"limit": "5"}], "`limit` one from 0 to 1000"),
+        ("activity", ["-10m", "latest", 60, 1], "is asked for with get"),
+        ("activity", ["-10m", "index:5"], "is two times"),
+    ],
+)
+def test_a_key_that_cannot_be_meant_is_refused_before_the_past_is_asked(table, key, why):
+    with pytest.raises(ReqlError, match=why):
+        asked(table, key)

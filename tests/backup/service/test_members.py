@@ -1,0 +1,146 @@
+"""Backups in a cluster: who does what, what all know, and what happens when another server leads."""
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service.peers import LEASE_TOKEN_PREFIX
+from rewinddb.backup.vaults import archive_job
+from rewinddb.model.effect import Kind
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
+from tests.backup.service.fake_cluster import FakeCluster
+from tests.backup.service.fake_server import SYSTEM
+
+
+@pytest.fixture
+def members(tmp_path, monkeypatch):
+    """A table `t` with 5 rows on two members, and a vault."""
+    members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta")
+    members.leader.ask(r.table_create("t"))
+    members.leader.ask(r.table("t").insert([{"id": at} for at in range(5)]))
+    members.leader.add_vault()
+    members.leader.until(lambda: members.leader.vault()["servers"] == {"beta": "ok"})
+    yield members
+    members.stop()
+
+
+def test_the_member_that_has_less_to_do_takes_the_image(members):
+    leader = members.leader
+    row = leader.do("backups")
+    assert (row["state"], row["server"], row["rows"], row["warnings"]) == ("successful", "beta", 5, [])
+    assert [worker.job["job"] for worker in members.named("beta").launcher.started if worker.job["job"] != "see"] == [
+        "capture"
+    ]
+    assert not list((members.named("beta").folder.path / "backup").iterdir())
+
+
+def test_of_several_members_the_one_that_is_least_busy_takes_the_image(tmp_path, monkeypatch):
+    """Of equals a learner, which has nothing else to do."""
+    members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta", "gamma", learners=["gamma"])
+    leader, beta, gamma = (members.named(name) for name in ("alpha", "beta", "gamma"))
+    leader.ask(r.table_create("t"))
+    leader.add_vault()
+    leader.until(lambda: leader.vault()["servers"] == {"beta": "ok"})  # the one that may lead next
+
+    def taken_by():
+        leader.pass_time(3)  # until the leader has heard how the others are
+        return leader.do("backups")["server"]
+
+    assert taken_by() == "gamma"
+    gamma.indexes_waiting = 1
+    assert taken_by() == "beta"
+    beta.free_bytes = 0
+    assert taken_by() == "gamma"
+    gamma.free_bytes = 0
+    assert taken_by() == "alpha"
+    members.stop()
+
+
+def test_another_leader_goes_on_with_the_vault_at_once(members):
+    """It has heard of the signs that the one before gave there. Else it would wait for 45 seconds."""
+    alpha, beta = members.named("alpha"), members.named("beta")
+    alpha.shipped()
+    alpha.pass_time(1)
+    members.let_lead("beta")
+    beta.ask(r.table("t").insert({"id": 5}))
+    for _ in range(300):
+        beta.turn()
+    assert beta.vault()["gap"] == 0 and beta.vault()["state"] == "ok"
+    assert alpha.launcher.of("ship")[0].is_killed
+    row = beta.do("backups")
+    assert (row["server"], row["rows"]) == ("alpha", 6)
+    members.let_lead("alpha")
+    alpha.ask(r.table("t").delete())
+    assert alpha.do("restores", to=f"index:{row['log_index']}", table="test.t", replace=True)["rows"] == 6
+
+
+def test_a_sign_that_cannot_be_kept_harms_nothing(members, caplog):
+    """It is only for the next leader, which otherwise waits."""
+    leader, beta = members.leader, members.named("beta")
+    kept = beta.folder.path / "writers"
+    names = {path.name for path in kept.iterdir()}
+    with pytest.raises(ValueError, match="no key"):
+        beta.cluster.on_message(1, LEASE_TOKEN_PREFIX + b"../identity writers/1")
+    assert {path.name for path in kept.iterdir()} == names
+    for path in kept.iterdir():
+        path.unlink()
+    kept.rmdir()
+    kept.touch()
+    beta.cluster.on_message(1, LEASE_TOKEN_PREFIX + b"abc writers/1")
+    assert "what member 1 says of a vault cannot be kept" in caplog.text
+    leader.ask(r.table("t").insert({"id": 5}))
+    leader.shipped()
+
+
+def test_a_member_that_cannot_reach_a_vault_is_told_of_everywhere(members):
+    leader, beta = members.leader, members.named("beta")
+    beta.launcher.hanging.add("see")
+    leader.add_vault("far")
+    assert leader.vault("far")["servers"] == {"beta": "checking"}
+    leader.pass_time(70)
+    assert leader.vault("far")["servers"] == {"beta": "It did not answer for 60 seconds."}
+    for member in (leader, beta):
+        [issue] = [issue for issue in member.service.issues() if issue.kind == "backup_vault_not_shared"]
+        assert issue.about == "far beta" and "did not answer for 60 seconds" in issue.description
+        assert not issue.is_critical, "the log gets there now"
+
+
+def test_what_the_leader_knows_of_backups_is_known_on_all_members(members):
+    leader, beta = members.leader, members.named("beta")
+    leader.do("backups")
+    leader.shipped()
+    leader.until(lambda: beta.service.summary() == leader.service.summary())
+    assert beta.service.summary().vaults[0].images == 1
+
+
+def test_an_image_is_taken_here_if_the_other_member_is_lost(members):
+    leader, beta = members.leader, members.named("beta")
+    beta.launcher.hanging.add("capture")
+    leader.ask(SYSTEM.table("backups").insert({"id": "b"}))
+    leader.until(lambda: beta.launcher.of("capture"))
+    members.is_cut = True
+    leader.until(lambda: leader.ask(SYSTEM.table("backups").get("b"))["state"] == "successful")
+    row = leader.ask(SYSTEM.table("backups").get("b"))
+    assert row["server"] == "alpha" and "nothing was heard" in row["warnings"][0]
+    leader.until(lambda: beta.launcher.of("capture")[0].is_killed)
+    assert not list((beta.folder.path / "backup").iterdir())
+
+
+def test_no_backup_where_another_server_writes(members, monkeypatch):
+    leader = members.leader
+    monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.01)
+    [own] = (leader.path / "main" / "writers").iterdir()
+    own.rename(own.with_name(f"{9:08x}-{7:016x}-{1:08x}"))
+    leader.ask(r.table("t").insert({"id": 5}))
+    leader.until(lambda: leader.vault()["state"] == "refused")
+    assert leader.do("backups").startswith("backup failed: in vault main: Another server has taken over")
+    assert leader.launcher.of("capture") == members.named("beta").launcher.of("capture") == []
+
+
+def test_who_leads_again_drops_what_the_leader_between_has_left_of_a_restore(members):
+    alpha, beta = members.named("alpha"), members.named("beta")
+    alpha.pass_time(1)
+    members.let_lead("beta")
+    beta.pass_time(1)
+    beta.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
+    members.let_lead("alpha")
+    alpha.until(lambda: scratch_databases(alpha.machine.catalog) == [])

@@ -1,0 +1,367 @@
+"""What a driver may insert into the tables of backups, change and delete there, and what it is told."""
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service.untyped_rows import job_fields
+from rewinddb.model.effect import Kind, decode
+from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.server.jobs.documents import put_effect
+from tests.backup.service.fake_server import SYSTEM, FakeServer
+
+
+@pytest.fixture
+def quiet(world):
+    """Tables, and two vaults in which nothing happens; jobs stay queued."""
+    world.ask(r.table_create("t"))
+    for name in ("main", "far"):
+        world.ask(SYSTEM.table("vaults").insert({"id": name, "url": world.url(name), "pause": True}))
+    world.service.tick = lambda: None
+    for job_queue in world.service.job_queues.values():
+        job_queue.tick = lambda: None
+    return world
+
+
+def refusal(world, table, /, **row):
+    """Why a row is refused; nothing changes then."""
+    before = world.machine.applied_index
+    said = world.ask(SYSTEM.table(table).insert(row))
+    assert said["errors"] == 1 and world.machine.applied_index == before, said
+    return said["first_error"]
+
+
+@pytest.mark.parametrize(
+    ("table", "row", "why"),
+    [
+        ("backups", {"database": "shp"}, "Database `shp` does not exist"),
+        ("backups", {"tables": ["test.u"]}, "Table `test.u` does not exist"),
+        ("backups", {"tables": ["shp.u"]}, "Database `shp` does not exist"),
+        ("backups", {"tables": ["t"]}, "not of the form DATABASE.TABLE"),
+        ("backups", {"tables": [1]}, "a list of names"),
+        ("backups", {"tables": 1}, "a list of names"),
+        ("backups", {"vault": "fra"}, "Vault `fra` does not exist"),
+        ("backups", {"name": "x" * 201}, "up to 200 characters"),
+        ("backups", {"id": 5}, "The `id` of a row of `backups` is text"),
+        ("backups", {"hold": 1}, "`hold` of a row of `backups` is true or false"),
+        ("backups", {"max_bytes_per_s": -1}, "a whole number from 0"),
+        ("backups", {"max_bytes_per_s": True}, "a whole number from 0"),
+        ("backups", {"colour": 1}, "has no field `colour`; it may have: database, databases, hold"),
+        ("backup_tasks", {}, "needs a `task`: one of verify"),
+        ("backup_tasks", {"task": "dance"}, "`task` of a row of `backup_tasks` is one of verify"),
+        ("backup_tasks", {"task": "verify", "depth": "deep"}, "one of manifest, files, rows"),
+        ("backup_tasks", {"task": "verify", "part": [3, 2]}, "the k-th of n parts"),
+        ("backup_tasks", {"task": "verify", "part": [0, 2]}, "the k-th of n parts"),
+        ("backup_tasks", {"task": "verify", "part": [1]}, "the k-th of n parts"),
+        ("backup_tasks", {"task": "verify", "part": [True, 2]}, "the k-th of n parts"),
+        ("backup_tasks", {"task": "verify", "image": "x"}, "`images` go with the tasks hold, release, delete"),
+        ("backup_tasks", {"task": "hold"}, "`images` go with the tasks hold, release, delete"),
+        ("backup_tasks", {"task": "sync", "vault": "main"}, "from one `vault` to another one"),
+        ("backup_tasks", {"task": "sync", "to": "far"}, "from one `vault` to another one"),
+        ("backup_tasks", {"task": "sync", "vaults": ["main", "far"], "to": "far"}, "from one `vault` to another one"),
+        ("backup_tasks", {"task": "sync", "vault": "far", "to": "far"}, "from one `vault` to another one"),
+        ("backup_tasks", {"task": "sync", "vault": "main", "to": "fra"}, "Vault `fra` does not exist"),
+        ("backup_tasks", {"task": "look", "id": 5}, "The `id` of a row of `backup_tasks` is text"),
+        ("backup_schedules", {"name": "a"}, "needs a `cron` expression"),
+        ("backup_schedules", {"name": "a b", "cron": "0 3 * * *"}, "cannot be a schedule's name"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * *"}, "0 3 \\* \\*"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "timezone": "Mars/Up"}, "Mars/Up"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "table": "test.u"}, "Table `test.u` does not exist"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "vault": "fra"}, "Vault `fra` does not exist"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "to": "fra"}, "Vault `fra` does not exist"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "action": "dance"}, "`action` .* is one of backup"),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "parts": 0}, "a whole number from 1"),
+        ("vaults", {"id": 5, "url": "file:///v"}, "The `id` of a row of `vaults` is text"),
+        ("vaults", {"id": "main2", "name": "main", "url": "file:///v"}, "`main` exists already in `vaults`"),
+        ("vaults", {"id": "v"}, "needs a `name` and a `url`; it has no `url`\\.$"),
+        ("vaults", {"id": "v", "url": "file:///v", "key_file": ""}, "`key_file` is empty"),
+        ("vaults", {"id": "v", "url": "file:///v", "passphrase_file": ""}, "`passphrase_file` is empty"),
+        ("vaults", {"id": "v", "url": "dance://x"}, "no kind of place"),
+        ("vaults", {"id": "v", "url": "s3://me:secret@x"}, "must not hold a password"),
+        *(
+            ("vaults", {"id": "v", "url": "file:///v", "options": options}, "looks like a secret")
+            for options in (
+                {"secret": 1},
+                {"account_key": "x"},
+                {"connection_string": "x"},
+                {"client_kwargs": {"aws_secret_access_key": "x"}},
+                {"s3_additional_kwargs": {"SSECustomerKey": "x"}},
+                {"config_kwargs": {"proxies": {"https": "http://me:word@proxy"}}},
+                {"hops": [{"password": "x"}]},
+            )
+        ),
+        ("vaults", {"id": "v", "url": "s3://b/v?sv=1&sig=x"}, "looks like a secret"),
+        ("vaults", {"id": "v", "url": "file:///v", "level": 20}, "from 0 \\(no compression\\) to 19"),
+        ("vaults", {"id": "v", "url": "file:///v", "retention": 1}, "`retention` is an object"),
+        ("vaults", {"id": "v", "url": "file:///v", "retention": {"keep": 1}}, "no field `keep`"),
+        ("vaults", {"id": "v", "url": "file:///v", "claimed": True}, "has no field `claimed`"),
+        ("restores", {"table": "test.t", "to": "soon"}, "names no moment"),
+        ("restores", {"name": "x" * 201, "to": "latest"}, "up to 200 characters"),
+        ("backup_log", {}, "illegal to write"),
+    ],
+)
+def test_what_is_refused(quiet, table, row, why):
+    import re
+
+    assert re.search(why, refusal(quiet, table, **row))
+
+
+@pytest.mark.parametrize("key", [r.epoch_time(0), [1]])
+@pytest.mark.parametrize(
+    ("table", "row"),
+    [
+        ("vaults", {"name": "v", "url": "file:///v"}),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *"}),
+        ("undos", {"query": "5"}),
+    ],
+)
+def test_keys_are_texts(quiet, table, row, key):
+    assert refusal(quiet, table, id=key, **row) == f"The `id` of a row of `{table}` is text."
+    assert quiet.ask(SYSTEM.table(table).get(key).delete())["skipped"] == 1
+
+
+@pytest.mark.parametrize(
+    ("table", "row", "one", "several"),
+    [
+        ("backups", {}, {"vault": "far"}, {"vaults": ["far"]}),
+        ("backups", {}, {"table": "test.t"}, {"tables": ["test.t"]}),
+        ("backups", {}, {"database": "test"}, {"databases": ["test"]}),
+        ("backup_tasks", {"task": "verify"}, {"vault": "far"}, {"vaults": ["far"]}),
+        ("backup_tasks", {"task": "hold"}, {"image": "i"}, {"images": ["i"]}),
+        ("backup_schedules", {"cron": "0 3 * * *"}, {"vault": "far"}, {"vaults": ["far"]}),
+        ("backup_schedules", {"cron": "0 3 * * *"}, {"table": "test.t"}, {"tables": ["test.t"]}),
+        ("restores", {"to": "latest", "replace": True}, {"table": "test.t"}, {"tables": ["test.t"]}),
+        ("restores", {"to": "latest", "replace": True}, {"database": "test"}, {"databases": ["test"]}),
+    ],
+)
+def test_one_name_may_be_given_alone_or_in_a_list(quiet, table, row, one, several):
+    """A field that nobody knows is refused in each of these tables, since it may be a misspelt one."""
+    rows = SYSTEM.table(table)
+    for key, fields in (("one", one), ("several", several)):
+        said = quiet.ask(rows.insert({"id": key, **row, **fields}))
+        assert said["inserted"] == 1, said
+        shown = quiet.ask(rows.get(key))
+        assert {name: shown[name] for name in several} == several
+    assert f"A row of `{table}` has no field `colour`" in refusal(quiet, table, id="x", **row, **one, colour=1)
+
+
+@pytest.mark.parametrize(
+    ("table", "row", "change"),
+    [
+        ("vaults", {"name": "v", "url": "file:///v", "pause": True}, {"level": 7}),
+        ("backup_schedules", {"name": "s", "cron": "0 3 * * *"}, {"cron": "0 4 * * *"}),
+        ("backups", {"table": "test.t"}, None),
+        ("backup_tasks", {"task": "look"}, None),
+        ("restores", {"table": "test.t", "to": "latest", "replace": True}, None),
+    ],
+)
+def test_a_write_tells_of_a_row_what_the_table_shows(quiet, table, row, change):
+    """Except for what only the table tells, such as the state of a vault."""
+    rows = SYSTEM.table(table)
+
+    def written(query, wanted):
+        [told] = quiet.ask(query)["changes"]
+        shown = quiet.ask(rows.get("one"))
+        assert told["new_val"] == {name: shown[name] for name in told["new_val"]}
+        assert {name: told["new_val"].get(name) for name in wanted} == wanted
+        return told["old_val"]
+
+    named = {name: value for name, value in row.items() if name not in ("table", "to")}
+    assert written(rows.insert({"id": "one", **row}, return_changes=True), named) is None
+    if change:
+        before = quiet.ask(rows.get("one"))
+        assert written(rows.get("one").update(change, return_changes=True), change) == before
+
+
+def test_a_row_of_a_job_as_it_begins(quiet):
+    world = quiet
+    [key] = world.ask(SYSTEM.table("backups").insert({"table": "test.t", "hold": True}))["generated_keys"]
+    row = world.ask(SYSTEM.table("backups").get(key))
+    assert (row["state"], row["vaults"], row["tables"], row["hold"]) == ("queued", ["far", "main"], ["test.t"], True)
+    assert row["name"].startswith("test-t-2023") and row["started"] is None and row["requested_by"] == "admin"
+    assert {row[name] for name in ("percent", "rows", "bytes", "rows_per_s")} == {0}
+    assert world.ask(SYSTEM.table("backups").get(key).update({"hold": False}))["first_error"].startswith(
+        "A row of `backups` is what happened"
+    )
+    for wanted, name in (
+        ({}, "all-"),
+        ({"databases": ["test"]}, "test-"),
+        ({"tables": ["test.t"], "database": "test"}, "several-"),
+    ):
+        [key] = world.ask(SYSTEM.table("backups").insert(wanted))["generated_keys"]
+        assert world.ask(SYSTEM.table("backups").get(key))["name"].startswith(name)
+    [key] = world.ask(SYSTEM.table("backup_tasks").insert({"task": "verify", "vaults": ["main"]}))["generated_keys"]
+    row = world.ask(SYSTEM.table("backup_tasks").get(key))
+    assert (row["depth"], row["part"], row["vaults"], row["dry_run"], row["result"]) == (
+        "files",
+        None,
+        ["main"],
+        False,
+        None,
+    )
+
+
+def test_only_admin_restores(quiet):
+    world = quiet
+    world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
+    world.ask(SYSTEM.table("restores").grant("ann", {"read": True, "write": True}))
+    world.ask(SYSTEM.table("vault_contents").grant("ann", {"read": True}))
+    with pytest.raises(ReqlPermissionError):
+        world.ask(SYSTEM.table("restores").insert({"to": "latest", "table": "test.t"}), user="ann")
+    with pytest.raises(ReqlPermissionError):
+        world.ask(SYSTEM.table("vault_contents").get("main"), user="ann")
+    assert world.ask(SYSTEM.table("restores").count()) == 0
+
+
+def test_a_job_that_is_deleted_is_cancelled(world):
+    """Whether it runs or waits; who waits for it is told."""
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    world.launcher.hanging.add("verify")
+    answers = []
+    for key in ("first", "second"):
+        done = world.fibers.run_task(
+            lambda key=key: (
+                type(world)
+                .__mro__[1]
+                .run(world, SYSTEM.table("backup_tasks").insert({"id": key, "task": "verify", "wait": True}))
+            )
+        )
+        done.addBoth(answers.append)
+    world.until(lambda: world.launcher.of("verify"))
+    assert world.ask(SYSTEM.table("backup_tasks").get("first"))["state"] == "running"
+    assert world.ask(SYSTEM.table("backup_tasks").get("second"))["state"] == "queued"
+    assert world.ask(SYSTEM.table("backup_tasks").get("second").delete())["deleted"] == 1
+    world.until(lambda: len(answers) == 1)
+    assert "cancelled by admin" in answers[0]["first_error"]
+    [worker] = world.launcher.of("verify")
+    assert not worker.is_killed
+    world.ask(SYSTEM.table("backup_tasks").get("first").delete())
+    world.until(lambda: len(answers) == 2)
+    assert worker.is_killed and "cancelled by admin" in answers[1]["first_error"]
+    log = world.ask(SYSTEM.table("backup_log").filter({"event": "cancelled"}).coerce_to("array"))
+    assert sorted(row["message"].partition(" ")[2] for row in log) == ["was cancelled by admin"] * 2
+    assert world.ask(SYSTEM.table("backup_tasks").count()) == 0
+    assert world.ask(SYSTEM.table("backup_tasks").get("first").delete())["skipped"] == 1
+
+
+def test_a_job_writes_nothing_more_once_its_deletion_is_on_its_way(world):
+    """The deletion waits for the other members; a row that came behind it would stay."""
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    world.launcher.hanging.add("verify")
+    world.ask(SYSTEM.table("backup_tasks").insert({"id": "a", "task": "verify"}))
+    world.until(lambda: world.ask(SYSTEM.table("backup_tasks").get("a"))["state"] == "running")
+    [job_queue] = [queue for queue in world.service.job_queues.values() if queue.running]
+    propose, seen = world.log.propose, []
+
+    def slowly(payload):
+        if any(effect[0] == Kind.DELETE_SYSTEM and effect[2] == "a" for effect in decode(payload).effects):
+            seen.append(job_queue.is_deleted("a"))
+        return propose(payload)
+
+    world.log.propose = slowly
+    world.ask(SYSTEM.table("backup_tasks").get("a").delete())
+    assert seen == [True]
+
+
+def test_a_finished_job_is_only_forgotten(world):
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    key = world.do("backups")["id"]
+    events = world.ask(SYSTEM.table("backup_log").count())
+    assert world.ask(SYSTEM.table("backups").get(key).delete())["deleted"] == 1
+    assert world.ask(SYSTEM.table("backup_log").count()) == events
+    assert len(list((world.path / "main" / "images").iterdir())) == 1
+
+
+def test_changes_of_a_vault_keep_what_is_known_of_its_place(world):
+    world.add_vault("main", retention={"keep_images": 3})
+    table = SYSTEM.table("vaults").filter({"name": "main"})
+    [before] = world.service.records.documents("vaults").values()
+    assert before["claimed"] and before["label"]["cluster_id"] == world.folder.identity.cluster_id
+    assert "cannot be set" in world.ask(table.update({"state": "fine"}))["first_error"]
+    assert world.ask(table.update({"level": 5, "name": "near"}))["replaced"] == 1
+    [after] = world.service.records.documents("vaults").values()
+    assert {**after, "level": 2, "name": "main"} == before
+    world.until(lambda: world.vault("near")["state"] == "ok")
+    world.now_ms += 5000
+    moved_ms = world.now_ms
+    assert world.ask(SYSTEM.table("vaults").update({"url": world.url("elsewhere")}))["replaced"] == 1
+    [moved] = world.service.records.documents("vaults").values()
+    assert (moved["claimed"], moved["label"], moved["retention"]) == (False, None, {"keep_images": 3})
+    assert moved["since_index"] > before["since_index"]
+    assert before["added"]["epoch_time"] < moved_ms / 1000 <= moved["added"]["epoch_time"]
+    world.until(lambda: world.vault("near")["state"] == "ok")
+    shown = world.vault("near")
+    assert not {"claimed", "label", "since_index", "noted_index"} & set(shown)
+    assert world.ask(SYSTEM.table("vaults").delete())["deleted"] == 1
+    assert world.service.records.documents("vaults") == {}
+
+
+def test_a_paused_vault_notes_what_it_has(world):
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    world.shipped()
+    has = world.vault()["shipped_index"]
+    world.ask(SYSTEM.table("vaults").update({"pause": True}))
+    [document] = world.service.records.documents("vaults").values()
+    assert document["noted_index"] >= has
+    world.until(lambda: world.vault()["state"] == "paused")
+    world.ask(r.table("t").insert({}))
+    world.until(lambda: world.vault()["gap"] > 1)
+    assert world.vault()["shipped_index"] in (has, has + 1)
+
+
+def test_a_branch_takes_neither_vaults_nor_schedules(tmp_path, monkeypatch):
+    """It would write into the vaults of the server that it was made of."""
+    world = FakeServer(tmp_path, monkeypatch, takes_vaults=False)
+    for table, row in (("vaults", {"url": world.url("v")}), ("backup_schedules", {"cron": "0 3 * * *"})):
+        assert "takes neither vaults nor schedules" in refusal(world, table, id="a", **row)
+    world.stop()
+
+
+def test_changes_of_a_schedule(quiet):
+    world = quiet
+    table = SYSTEM.table("backup_schedules")
+    world.ask(table.insert({"id": "s", "cron": "0 3 * * *", "action": "verify", "parts": 3}))
+    assert "exists already" in refusal(world, "backup_schedules", name="s", cron="0 3 * * *")
+    [before] = world.service.records.documents("backup_schedules").values()
+    world.now_ms += 5000
+    world.ask(table.get("s").update({"parts": 4}))
+    [after] = world.service.records.documents("backup_schedules").values()
+    assert after == {**before, "parts": 4}
+    world.ask(table.get("s").update({"cron": "0 4 * * *"}))
+    [after] = world.service.records.documents("backup_schedules").values()
+    assert after["last_due_ms"] == before["last_due_ms"] + 5000
+    assert "last_due_ms" not in world.ask(table.get("s"))
+    assert "cannot be set" in world.ask(table.get("s").update({"runs": 9}))["first_error"]
+    for change in ({"timezone": "Europe/Rome"}, {"enabled": False}):
+        world.now_ms += 5000
+        world.service.records.amend("backup_schedules", "s", {"runs": 2})
+        world.ask(table.get("s").update(change))
+        [after] = world.service.records.documents("backup_schedules").values()
+        assert (after["last_due_ms"], after["runs"]) == (world.now_ms, 2)
+    assert "cannot be set" in world.ask(table.get("s").replace(r.row.without("runs")))["first_error"]
+    assert world.ask(table.get("s").delete())["deleted"] == 1
+    assert world.ask(table.count()) == 0
+
+
+def test_a_wait_for_a_job_that_fails(world):
+    world.ask(r.table_create("t"))
+    world.add_vault()
+    assert world.do("backup_tasks", task="synthesise").startswith("task failed: in vault main: ")
+    assert world.do("restores", to="index:1", table="test.t").startswith("restore failed: ")
+
+
+@pytest.mark.parametrize("field", ["conflicts", "returned"])
+def test_a_user_sees_own_undos_with_the_values_of_tables_that_they_may_read(quiet, field):
+    world = quiet
+    world.ask(r.table_create("secret"))
+    world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
+    world.ask(r.table("t").grant("ann", {"read": True}))
+    values = [{"table": name} for name in ("test.t", "test.secret", "test.gone", "gone.t")]
+    for user in ("ann", "bob"):
+        row = {**job_fields(user, user, 0, user), "conflicts": [], "returned": [], field: values}
+        world.propose([put_effect("undos", user, row)])
+    shown = SYSTEM.table("undos")[field].coerce_to("array")
+    assert (world.ask(shown, "ann"), world.ask(shown)) == ([values[:1]], [values] * 2)

@@ -1,0 +1,130 @@
+"""Rows of `vaults`: each has a place of its own, away from the data, however it is spelled."""
+
+import shutil
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service.untyped_rows import VAULTS
+from rewinddb.backup.vaults import archive_job
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.server.jobs.documents import put_effect
+from tests.backup.service.fake_server import SYSTEM
+
+
+def refusal(world, **row):
+    """Why a vault is not added; then there is no row of it."""
+    said = world.ask(SYSTEM.table("vaults").insert({"name": "other", **row}))
+    names = sorted(world.ask(SYSTEM.table("vaults")["name"].coerce_to("array")))
+    assert names == (["main", "other"] if said["inserted"] else ["main"])
+    return said.get("first_error", "")
+
+
+SAME = ["vault", "vault/", "./vault", "data/../vault", "vault/log", "vault/deeper/down", "link", "link/images", "."]
+
+
+@pytest.mark.parametrize("kind", ["file", "local"])
+@pytest.mark.parametrize("name", SAME)
+def test_no_two_vaults_have_one_place(world, name, kind):
+    world.add_vault("main", url=world.url("vault"))
+    (world.path / "link").symlink_to("vault")
+    why = refusal(world, url=f"{kind}://{world.path}/{name}")
+    assert "place of the vault `main`" in why or (name == "." and "data folder" in why)
+
+
+@pytest.mark.parametrize("name", ["data", "data/backups", "data/log", "link/backups"])
+def test_no_vault_lies_in_the_data_folder(world, name):
+    world.add_vault()
+    (world.path / "link").symlink_to("data")
+    assert "the data folder" in refusal(world, url=world.url(name))
+
+
+def test_a_vault_that_is_moved_is_looked_at_as_a_new_one(world):
+    world.add_vault("main")
+    world.add_vault("far")
+    table = SYSTEM.table("vaults").filter({"name": "far"})
+    said = world.ask(table.update({"url": world.url("main/x")}))
+    assert "place of the vault `main`" in said["first_error"]
+    assert world.vault("far")["url"] == world.url("far")
+    assert world.ask(table.update({"pause": True}))["replaced"] == 1  # which says nothing of the place
+    assert world.ask(table.update({"url": world.url("farther")}))["replaced"] == 1
+
+
+def test_a_folder_that_cannot_be_made_is_refused_to_who_asks_for_that(world):
+    """`rewinddb vault add` does. Without the question a place may be added that will be there later."""
+    world.add_vault()
+    (world.path / "file").touch()
+    assert "cannot be a folder" in refusal(world, url=world.url("file/vault"), check_place=True)
+    assert refusal(world, url=world.url("file/vault"), check_place=False) == ""
+    assert "check_place" not in world.vault("other")
+
+
+def test_a_place_that_does_not_answer_may_be_added(world, monkeypatch):
+    """A network's folder that hangs: the server waits for it no longer than some seconds."""
+    from twisted.internet.defer import Deferred
+
+    world.add_vault()
+    monkeypatch.setattr(world.service, "in_thread", lambda *_: Deferred())
+    assert refusal(world, url=world.url("vault/log")) == ""
+
+
+def test_one_place_by_two_ways_that_only_its_label_tells(world, monkeypatch):
+    """As by `file://` and `ssh://`: nothing is written there for the second vault."""
+    world.add_vault()
+    monkeypatch.setattr("rewinddb.backup.service.tables.location_conflict", lambda *_: "")
+    assert refusal(world, url=world.url("main")) == ""
+    world.until(lambda: world.vault("other")["state"] == "refused")
+    assert "is the place of the vault `main`, or a copy of it" in world.vault("other")["error"]
+    world.ask(r.table_create("t"))
+    world.shipped()
+    assert world.vault()["state"] == "ok"
+    assert len(Vault(world.url("main")).names("writers")) == 1
+    world = world.again()
+    world.until(lambda: world.vault("other")["state"] == "refused" and world.vault()["state"] == "ok")
+
+
+def test_a_copy_of_a_vault_becomes_one_of_its_own_without_the_label(world, monkeypatch):
+    monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.0)
+    world.add_vault()
+    world.ask(r.table_create("t"))
+    assert world.do("backups")["state"] == "successful"
+    world.shipped()
+    shutil.copytree(world.path / "main", world.path / "copy")
+    assert refusal(world, url=world.url("copy")) == ""
+    world.until(lambda: world.vault("other")["state"] == "refused")
+    world.ask(SYSTEM.table("vaults").filter({"name": "other"}).delete())
+    (world.path / "copy" / "vault.json").unlink()
+    world.add_vault("copy")
+    world.ask(r.table("t").insert({"id": 1}))
+    for name in ("main", "copy"):
+        world.shipped(name)
+    labels = [Vault(world.url(name)).label()["id"] for name in ("main", "copy")]
+    assert labels[0] != labels[1]
+    assert world.do("backups")["state"] == "successful"
+
+
+def test_a_row_of_an_earlier_version_goes_on_and_can_be_changed(world, monkeypatch):
+    """Its URL began in the folder where the server was started."""
+    monkeypatch.chdir(world.path)
+    world.add_vault()
+    [(key, document)] = world.service.records.documents(VAULTS).items()
+    document = {name: value for name, value in document.items() if name != "label"}
+    world.propose([put_effect(VAULTS, key, {**document, "url": "file://main"})])
+    world.until(lambda: world.vault()["state"] == "ok" and world.vault()["gap"] == 0)
+    assert not (world.path / "main" / "main").exists()
+    said = world.ask(SYSTEM.table("vaults").get(key).update({"level": 3}))
+    assert said["replaced"] == 1, said
+    assert world.vault()["url"] == world.url("main")
+    world.until(lambda: world.vault()["state"] == "ok")
+
+
+def test_encryption_is_not_switched_off_by_a_variable_that_is_not_set(world):
+    (world.path / "phrase").write_text("correct horse")
+    world.add_vault("main", passphrase_file=str(world.path / "phrase"))
+    table = SYSTEM.table("vaults").filter({"name": "main"})
+    assert "`passphrase_file` is empty" in world.ask(table.update({"passphrase_file": ""}))["first_error"]
+    assert world.ask(table.update({"level": 4}))["replaced"] == 1  # of which the row's own empty fields are a part
+    assert world.vault()["passphrase_file"] == str(world.path / "phrase")
+    assert world.ask(table.update({"passphrase_file": None}))["replaced"] == 1
+    world.until(lambda: world.vault()["state"] == "refused")  # since what is there needs the phrase

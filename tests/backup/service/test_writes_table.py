@@ -1,0 +1,168 @@
+"""The system table `writes`: who wrote what, to those who may see it, with what brings back what was dropped."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest.mock import ANY
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service.writes_table import writes_table
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlOpFailedError
+from tests.backup.service.fake_server import SYSTEM
+
+T, U = r.table("t"), r.table("u")
+ALWAYS = "1970-01-01T00:00:00Z"  # the clock of this small world stands still
+
+
+def writes(world, user="admin", **asked):
+    return world.ask(SYSTEM.table("writes").get([ALWAYS, "latest", asked]), user=user)["writes"]
+
+
+@pytest.fixture
+def written(world):
+    """Two tables with writes of two users."""
+    for name in "tu":
+        world.ask(r.table_create(name))
+    world.ask(SYSTEM.table("users").insert([{"id": "ann", "password": "hunter2"}, {"id": "bob", "password": False}]))
+    world.ask(T.grant("ann", {"read": True, "write": True}))
+    world.ask(T.insert([{"id": 1, "secret": "sesame"}, {"id": 2}]), user="ann")
+    world.ask(U.insert({"id": 3}))
+    return world
+
+
+def test_the_ends_may_be_times(written):
+    answer = written.ask(SYSTEM.table("writes").get([r.epoch_time(0), r.epoch_time(2e9)]))
+    assert answer["writes"] == writes(written)
+
+
+def test_who_wrote_and_who_changed_what_else(written):
+    newest, second, *others = writes(written)
+    assert (newest["user"], newest["text"], newest["inserted"]) == ("admin", 'r.table("u").insert({...})', 1)
+    assert (second["user"], second["tables"], second["inserted"]) == ("ann", ["test.t"], 2)
+    assert [change for one in others for change in one["changes"] if change["what"] == "users"] == [
+        {"change": change, "what": "users", "name": name, "bring_back": None, "log_index": ANY}
+        for change, name in (("changed", "ann"), ("created", "ann"), ("created", "bob"))
+    ]
+    assert not [secret for secret in ("hunter2", "sesame") if secret in str([newest, second, *others])]
+
+
+def test_each_version_of_a_document_says_who_wrote_it(written):
+    """Also behind an image: who wrote was described before it."""
+    world = written
+    world.add_vault()
+    assert world.do("backups")["state"] == "successful"
+    world.ask(T.get(1).update({"secret": "password"}), user="ann")
+    world.shipped()
+    versions = world.ask(SYSTEM.table("history").get(["test", "t", 1]))["versions"]
+    assert [(one["change"], one["user"]) for one in versions] == [("created", "ann"), ("changed", "ann")]
+
+
+def test_a_vault_knows_what_the_log_has_no_more(written):
+    world = written
+    world.add_vault()
+    assert world.do("backups")["state"] == "successful"
+    world.ask(T.grant("bob", {"read": True, "write": True}))
+    world.ask(T.insert({"id": 3}), user="bob")
+    world.ask(T.get(1).delete(), user="bob")
+    world.shipped()
+    before = writes(world, each=True, limit=2)
+    world.log.store.roll()
+    world.ask(U.insert({"id": 4}))
+    world.log.store.release_before(world.machine.applied_index)
+    world.pass_time(5)
+    assert world.log.store.first_index() > int(before[0]["query"])
+    assert writes(world, each=True)[1:3] == before
+
+
+def test_others_see_writes_to_tables_that_they_may_read_and_nothing_else(written):
+    assert [one["tables"] for one in writes(written, user="ann")] == [["test.t"]]
+    assert writes(written, user="bob") == []
+    written.ask(T.grant("ann", {"read": False}))
+    assert writes(written, user="ann") == []
+
+
+def test_a_label_keeps_queries_of_the_same_form_apart(written):
+    for number, label in enumerate((None, "import 1", "import 1", "import 2")):
+        written.ask(T.insert({"id": 100 + number}), **({"query_label": label} if label else {}))
+    text = 'r.table("t").insert({...})'
+    lines = [(line["text"], line["inserted"]) for line in writes(written, limit=3)]
+    assert lines == [(f"import 2: {text}", 1), (f"import 1: {text}", 2), (text, 1)]
+    for label in ("", "a\nb", "x" * 61, 5, r.uuid()):
+        with pytest.raises(ReqlCompileError):
+            written.ask(T.insert({}), query_label=label)
+
+
+def test_what_was_dropped_comes_with_what_brings_it_back(written):
+    written.ask(T.index_create("n.m", r.row["a"]["b"], multi=True))
+    written.ask(T.index_drop("n.m"))
+    written.ask(r.table_drop("u"))
+    table, index, made = writes(written, limit=3)
+    assert [(change["change"], change["bring_back"]) for change in made["changes"]] == [("created", None)]
+    assert [change["bring_back"] for change in table["changes"]] == [f"rewinddb undrop test.u --drop {table['query']}"]
+    assert writes(written, drops=True) == [table]
+    assert index["changes"][0]["name"] == "test.t.n.m"
+    assert index["changes"][0]["bring_back"].startswith('r.db("test").table("t").indexCreate(\'n.m\', function(')
+    assert index["changes"][0]["bring_back"].endswith("{multi: true})")
+
+
+def test_it_can_be_asked_for_by_user_table_and_document(written):
+    assert [one["user"] for one in writes(written, user="admin", tables=["test"])][:2] == ["admin", "ann"]
+    assert [one["inserted"] for one in writes(written, tables=["test.t"], key=2)] == [1]
+    named = written.ask(SYSTEM.table("writes").get([ALWAYS, "latest", {"user": "ann"}]))
+    assert [one["user"] for one in named["writes"]] == ["ann"]
+
+
+@pytest.mark.parametrize(
+    ("key", "why"),
+    [
+        ("x", "is asked for with get"),
+        (["-1h"], "is asked for with get"),
+        (["-1h", 5], "is asked for with get"),
+        (["-1h", "latest", "t"], "is asked for with get"),
+        (["-1h", "latest", {"colour": 1}], "has no field `colour`"),
+        (["-1h", "latest", {"limit": 1001}], "from 1 to 1000"),
+        (["-1h", "latest", {"key": 1}], "name that table alone"),
+        (["-1h", "latest", {"tables": ["test"], "key": 1}], "name that table alone"),
+        (["-1h", "latest", {"tables": ["te.s.t"]}], "Invalid db or db"),
+        (["latest", "-1h"], "the earlier one first"),
+        (["index:5", "latest"], "between two times"),
+        (["soon", "latest"], "names no moment"),
+    ],
+)
+def test_what_makes_no_sense_is_refused(written, key, why):
+    with pytest.raises(ReqlOpFailedError, match=why):
+        written.ask(SYSTEM.table("writes").get(key))
+
+
+def order_for(key):
+    """What a child is asked for a key, a minute after 1970 began."""
+    table = writes_table(dict, lambda: 60_000, lambda env, key, ask: {"order": ask(), "writes": []})
+    return table.row(SimpleNamespace(permissions=None, data=SimpleNamespace(catalog=Catalog())), key, "name")["order"]
+
+
+def test_each_field_is_asked_as_it_was_given_or_has_its_default():
+    usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "readable": None, "tables": [], "user": None}
+    usual |= {"address": None, "key": None, "each": False, "largest": False, "limit": 1000}
+    usual |= {"table_uuids": [], "drops": False}
+    more = {"tables": ["a.b"], "user": "ann", "address": "10.0.0.7", "each": True, "largest": True, "limit": 1}
+    assert order_for(["-10s", "latest"]) == usual
+    assert order_for(["-10s", "-10s", {**more, "key": 0}]) == {**usual, **more, "key": [0], "to_ms": 50_000}
+
+
+@pytest.mark.parametrize(
+    ("key", "why"),
+    [
+        (5, "is asked for with get"),
+        ("ab", "is asked for with get"),
+        (["-1s", "latest", {}, 1], "is asked for with get"),
+        (["-1s", "latest", {"table": "a.b", "key": {}}], "Primary keys must be"),
+        (["-1s", "latest", {"tables": ["a.b", "a.c"], "key": 1}], "name that table alone"),
+        (["-1s", "index:5"], "between two times"),
+    ],
+)
+def test_no_child_is_asked_what_cannot_be_meant(key, why):
+    with pytest.raises(ReqlError, match=why):
+        order_for(key)

@@ -1,0 +1,339 @@
+"""Moments of the past: brought back once, table by table, few at a time, and let go."""
+
+import pytest
+from twisted.internet.defer import Deferred, succeed
+
+from rewinddb.backup.service.time_travel.cache import BUSY_S, IDLE_S, MAX_OPEN_POINTS, TimeTravelCache
+from rewinddb.backup.service.time_travel.rows import SharedResult
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import PUT_ROW, Kind, encode
+from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+
+TABLE = [
+    (int(Kind.CREATE_DATABASE), "d", "db"),
+    (int(Kind.CREATE_TABLE), 7, "t", "d", "table", "id", {}),
+]
+
+OF_ONE_USER = 8
+
+
+def surveyed(log_index):
+    """The result of the job `survey_moment`."""
+    return {
+        "log_index": log_index,
+        "time_ms": 0,
+        "effects": [list(effect) for effect in TABLE],
+        "unchanged_since": [[7, log_index]],
+        "has_copies": False,
+    }
+
+
+class Fibers:
+    """Gives what a Deferred has; one that has nothing yet stands for a query that is interrupted."""
+
+    def wait(self, deferred, timeout_s=None):
+        found = []
+        deferred.addBoth(found.append)
+        if not found:
+            raise TimeoutError
+        if isinstance(found[0], Exception | str | dict | None):
+            return found[0]
+        found[0].raiseException()
+
+
+class Query:
+    read_mode = "single"
+    applied_index = 1000
+
+    def __init__(self, user):
+        self.user = user
+        self.data = self
+        self.prepared = []
+
+    def prepare_read(self, mode):
+        self.prepared.append(mode)
+
+
+class Past:
+    """Children that bring back one table with one row, when `held` is not set."""
+
+    def __init__(self):
+        self.asked = []
+        self.held = None
+        self.error = None
+
+    async def wait_until_readable(self, log_index):
+        pass
+
+    def run_job(self, order):
+        self.asked.append(order)
+        if self.error:
+            return Deferred().addErrback(lambda _: None) if self.held else self._failed()
+        if self.held is not None:
+            self.held.append(Deferred())
+            return self.held[-1]
+        if order["job"] == "survey_moment":
+            return succeed(surveyed(int(order["to"].removeprefix("index:")) if "index:" in order["to"] else 5))
+        from pathlib import Path
+
+        machine = Machine(RocksEngine(Path(order["folder"]), RocksSettings(cache_bytes=1 << 20)))
+        machine.apply([(1, encode([*TABLE, (PUT_ROW, 7, b"a", b"1")], 0))])
+        machine.close()
+        return succeed({})
+
+    def _failed(self):
+        deferred = Deferred()
+        deferred.errback(self.error)
+        return deferred
+
+
+class Bench:
+    def __init__(self, folder):
+        self.now_s = 0.0
+        self.past = Past()
+        self.removed = []
+
+        def in_thread(remove, place, ignore):
+            self.removed.append(place.name)
+            remove(place, ignore)
+
+        self.moments = TimeTravelCache(self.past, folder, Fibers(), in_thread, lambda: self.now_s, lambda: 90_000_000)
+
+    def data(self, at, user="ann"):
+        return self.moments.data(Query(user), at)
+
+
+@pytest.fixture
+def bench(tmp_path):
+    return Bench(tmp_path)
+
+
+def test_a_table_comes_back_when_it_is_read_and_only_once(bench, tmp_path):
+    data = bench.data("index:5")
+    assert isinstance(data.catalog, Catalog)
+    assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
+    assert (data.get(7, b"a"), data.count(7), data.scan_rows(7, None, None, 5)) == (b"1", 1, ([b"1"], b""))
+    assert bench.data("index:5").get(7, b"a") == b"1"
+    assert [order["job"] for order in bench.past.asked] == ["survey_moment", "open_table"]
+    assert bench.past.asked[1]["to"] == "index:5"
+    bench.moments.close_all()
+    assert list(tmp_path.iterdir()) == []
+    with pytest.raises(ReqlOpFailedError, match="was let go"):
+        data.get(7, b"a")
+
+
+def test_a_moment_that_queries_come_back_to_stays_open(bench):
+    for _ in range(4):
+        bench.data("index:5")
+        bench.now_s += IDLE_S * 0.6
+        bench.moments.tick()
+    assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
+
+
+def test_a_server_that_lags_may_send_the_query_to_another_one(bench):
+    query = Query("ann")
+    bench.moments.data(query, "index:5")
+    assert query.prepared == ["single"]
+
+
+def test_words_and_times_for_the_same_moment_are_one(bench):
+    first = bench.data("1970-01-02T00:00:00Z")
+    time = {"$reql_type$": "TIME", "epoch_time": 86400, "timezone": "+00:00"}
+    assert bench.data(time).catalog is first.catalog
+    assert bench.data("-1h").catalog is first.catalog
+    for wrong in ("tomorrow", 5, None):
+        with pytest.raises(ReqlOpFailedError):
+            bench.data(wrong)
+
+
+def test_what_could_not_be_brought_back_is_tried_again(bench):
+    bench.past.error = RewindError("The vault is gone.")
+    with pytest.raises(ReqlOpFailedError, match="The vault is gone"):
+        bench.data("index:5")
+    bench.past.error = None
+    data = bench.data("index:5")
+    bench.past.error = RewindError("It is damaged.")
+    with pytest.raises(ReqlOpFailedError, match="It is damaged"):
+        data.get(7, b"a")
+    bench.past.error = None
+    assert data.get(7, b"a") == b"1"
+
+
+def test_a_query_that_is_interrupted_leaves_the_work_to_the_next(bench):
+    bench.past.held = []
+    with pytest.raises(TimeoutError):
+        bench.data("index:5")
+    [survey] = bench.past.held
+    survey.callback(surveyed(5))
+    assert bench.data("index:5").applied_index == 5
+    assert len(bench.past.asked) == 1
+
+
+def test_there_are_few_and_the_idlest_makes_room(bench):
+    opened = []
+    for number in range(OF_ONE_USER):
+        opened.append(bench.data(f"index:{number}"))
+        bench.now_s += 0.1
+    with pytest.raises(ReqlResourceLimitError):
+        bench.data("index:99")
+    bench.now_s = BUSY_S + 0.15
+    opened[0].get(7, b"a")
+    bench.data("index:99")
+    assert bench.removed == ["past-2"]
+    assert opened[0].get(7, b"a") == b"1"
+
+
+def test_a_query_that_has_ended_keeps_no_place(bench):
+    first = bench.data("index:0")
+    for number in range(1, 3 * OF_ONE_USER):
+        assert bench.data(f"index:{number}").get(7, b"a") == b"1"
+    assert len(bench.moments._open) == OF_ONE_USER
+    assert "past-1" not in bench.removed
+    assert first.get(7, b"a") == b"1"
+
+
+def test_one_whose_table_list_is_awaited_keeps_its_place(bench):
+    opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER - 1)]
+    bench.past.held = []
+    with pytest.raises(TimeoutError):
+        bench.data("index:50")
+    bench.past.held.pop().callback(surveyed(5))
+    bench.past.held = None
+    with pytest.raises(ReqlResourceLimitError):
+        bench.data("index:99")
+    del opened[3]
+    bench.data("index:99")
+    assert bench.removed == ["past-4"]
+
+
+def test_one_user_keeps_nobody_from_theirs(bench):
+    queries = [bench.data(f"index:{number}", "greedy") for number in range(OF_ONE_USER)]
+    with pytest.raises(ReqlResourceLimitError, match="8 of them by the user `greedy`"):
+        bench.data("index:99", "greedy")
+    others = [bench.data("index:100", "ann"), *(bench.data(f"index:{at}", "admin") for at in (101, 102))]
+    assert len(bench.moments._open) == len([*queries, *others]) == 11 < MAX_OPEN_POINTS
+    bench.now_s = BUSY_S + 1
+    for number in range(OF_ONE_USER):
+        bench.now_s += 0.1
+        bench.data(f"index:{200 + number}", "greedy")  # in the place of its own
+    assert [data.get(7, b"a") for data in others] == [b"1"] * 3
+
+
+def test_one_that_is_being_brought_back_stays(bench):
+    for number in range(OF_ONE_USER):
+        bench.data(f"index:{number}")
+        bench.now_s += 0.1
+    bench.past.held = []
+    with pytest.raises(TimeoutError):
+        bench.data("index:0").get(7, b"a")
+    bench.now_s = IDLE_S + 1.0
+    bench.moments.tick()
+    assert bench.removed == [f"past-{number}" for number in range(2, OF_ONE_USER + 1)]
+    [table] = bench.past.held
+    table.callback({})
+    bench.moments.tick()
+    assert bench.removed[-1] == "past-1"
+
+
+def test_what_a_child_process_brings_after_the_server_has_stopped_goes(bench, tmp_path):
+    data = bench.data("index:5")
+    bench.past.held = []
+    with pytest.raises(TimeoutError):
+        data.get(7, b"a")
+    bench.moments.close_all()
+    (tmp_path / "past-1" / "7").mkdir(parents=True)
+    bench.past.held[0].callback({})
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_one_that_nobody_reads_is_let_go(bench):
+    data = bench.data("index:5")
+    data.get(7, b"a")
+    bench.now_s = IDLE_S - 1
+    data.get(7, b"a")
+    bench.now_s += IDLE_S - 1
+    bench.moments.tick()
+    assert bench.removed == []
+    bench.now_s += 2
+    bench.moments.tick()
+    assert bench.removed == ["past-1"]
+    with pytest.raises(ReqlOpFailedError, match="was let go"):  # and its files are closed
+        data.get(7, b"a")
+
+
+def test_those_that_were_let_go_leave_their_places(bench):
+    for _ in range(2):
+        opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER)]
+        assert [data.get(7, b"a") for data in opened] == [b"1"] * OF_ONE_USER
+        bench.now_s += IDLE_S + 1
+        bench.moments.tick()
+        assert len(bench.removed) == OF_ONE_USER
+        bench.removed.clear()
+
+
+def test_who_waits_before_the_work_is_done_is_told_when_it_is():
+    """Each of them, also after one of them has given up; and who comes later, at once."""
+
+    class Waiting:
+        def __init__(self):
+            self.deferreds = []
+
+        def wait(self, deferred):
+            self.deferreds.append(deferred)
+            if not deferred.called:
+                raise TimeoutError
+            return deferred.result
+
+    for outcome in ("rows", RewindError("gone")):
+        work, fibers, told = Deferred(), Waiting(), []
+        once = SharedResult(work)
+        for _ in range(3):
+            with pytest.raises(TimeoutError):
+                once.wait(fibers)
+        first, *others = fibers.deferreds
+        first.callback("it was interrupted")
+        for deferred in others:
+            deferred.addBoth(lambda found, told=told: told.append(getattr(found, "value", found)))
+        work.callback(outcome) if outcome == "rows" else work.errback(outcome)
+        assert told == [outcome] * 2
+        if outcome == "rows":
+            assert once.wait(fibers) == "rows"
+
+
+def test_of_its_own_moments_at_rest_a_user_loses_the_one_that_was_not_read_for_longest(bench):
+    """Not one of somebody who has fewer, however long that is at rest."""
+    for user, number in [("ann", 100), *(("greedy", number) for number in range(OF_ONE_USER)), ("greedy", 0)]:
+        bench.data(f"index:{number}", user)
+        bench.now_s += 1
+    for number in (50, 51):
+        bench.data(f"index:{number}", "greedy")
+    assert bench.removed == ["past-3", "past-4"]
+
+
+def test_queries_that_wait_for_the_same_table_have_it_brought_back_once(bench):
+    data = bench.data("index:5")
+    bench.past.held = []
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            data.get(7, b"a")
+    assert len(bench.past.held) == 1
+    bench.moments.close_all()
+    with pytest.raises(ReqlOpFailedError, match="was let go"):
+        data.get(8, b"a")
+    assert len(bench.past.held) == 1
+
+
+def test_a_moment_is_idle_only_from_when_its_table_has_come(bench, monkeypatch):
+    data, run_job = bench.data("index:5"), bench.past.run_job
+
+    def slowly(order):
+        bench.now_s += IDLE_S + 1
+        return run_job(order)
+
+    monkeypatch.setattr(bench.past, "run_job", slowly)
+    data.get(7, b"a")
+    bench.moments.tick()
+    assert data.get(7, b"a") == b"1"

@@ -1,0 +1,48 @@
+"""The run option `at` in a server with a vault: queries of the past beside those of the present."""
+
+import pytest
+from rethinkdb import r
+from twisted.internet.defer import succeed
+
+from rewinddb.backup.service.time_travel import indexes, time_travel_wiring
+from rewinddb.model.errors import ReqlOpFailedError
+
+T = r.table("t")
+
+
+@pytest.fixture
+def source(world, monkeypatch):
+    """Prices that a query sets to 0, in a vault and the log."""
+    monkeypatch.setattr(time_travel_wiring, "deferToThread", lambda call, *arguments: succeed(call(*arguments)))
+    monkeypatch.setattr(indexes, "BUILD_S", 0.0)
+    moments = time_travel_wiring.wire_time_travel(
+        world.service.restores, world.fibers, world.folder, lambda: world.now_ms
+    )
+    world.past_data = moments.data
+    world.ask(r.table_create("t"))
+    world.ask(T.index_create("price"))
+    world.ask(T.insert([{"id": at, "price": at % 7} for at in range(900)]))
+    world.add_vault()
+    assert world.do("backups")["state"] == "successful"
+    world.then = f"index:{world.log.applied_index}"
+    world.ask(T.update({"price": 0}))
+    world.shipped()
+    yield world
+    moments.close_all()
+    assert not list((world.folder.path / "backup").glob("past-*"))
+
+
+def test_a_query_reads_the_rows_and_indexes_of_a_moment(source):
+    by_price = T.get_all(3, index="price").count()
+    assert (source.ask(by_price), source.ask(by_price, at=source.then)) == (0, 129)
+    assert source.ask(T.get(5)["price"], at=source.then) == 5
+    source.turn()
+    assert source.ask(T.get(5)["price"], at=r.epoch_time(source.now_ms / 1000)) == 0
+    with pytest.raises(ReqlOpFailedError, match=r"Table `test\.t` does not exist"):
+        source.ask(T.count(), at="index:1")
+
+
+def test_the_past_cannot_be_written(source):
+    with pytest.raises(ReqlOpFailedError, match="cannot be written to"):
+        source.ask(T.delete(), at=source.then)
+    assert source.ask(T.count()) == source.ask(T.count(), at=source.then) == 900

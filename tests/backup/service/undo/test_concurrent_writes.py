@@ -1,0 +1,25 @@
+"""An undo sees every write that precedes its own in the log: applied, proposed, or still in the open batch."""
+
+from contextlib import closing
+
+from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
+from rewinddb.model.effect import PUT_ROW
+from rewinddb.model.undo_rules import HistoryBuilder, undo_row
+from tests.server.data.replica_fakes import Run, make_fake_replica
+
+OLD, WRONG = b'{"a":1}', b'{"a":2}'
+
+
+def test_a_change_and_its_reversal_count_before_they_are_applied(tmp_path):
+    log, _, replica = make_fake_replica()
+    with closing(ConcurrentWrites(replica, log.applied_index, tmp_path / "later")) as later:
+        Run(replica.commit, [(PUT_ROW, 1, b"k", b'{"a":3}')], "soft")
+        later.catch_up({1: b""}, lambda: None)
+        Run(replica.commit, [(PUT_ROW, 1, b"k", WRONG)], "hard")
+        later.catch_up({1: b""}, lambda: None)
+        assert log.applied_index == 0
+        for key, expected in ((b"k", WRONG), (b"other", OLD)):
+            builder = HistoryBuilder(OLD)
+            builder.add(WRONG, 1, is_target=True)
+            later.extend(1, key, builder.history)
+            assert undo_row(builder.history).row == expected

@@ -1,0 +1,440 @@
+"""A query is taken back beside everybody else's, whatever ends in between, by whoever may."""
+
+import pytest
+from rethinkdb import r
+from twisted.internet.defer import Deferred
+
+from rewinddb.backup.recovery import row_histories, undo_targets
+from rewinddb.backup.service.undo import writing
+from rewinddb.backup.service.undo.request import MAX_PENDING
+from rewinddb.model.effect import PUT_ROW, Kind
+from rewinddb.model.errors import Overloaded, ReqlPermissionError, RewindError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.server.jobs.untyped_queue import Job
+from tests.backup.service.fake_server import SYSTEM
+
+ITEMS = r.table("items")
+ROWS = 60
+
+
+@pytest.fixture
+def shop(world, monkeypatch):
+    """Items with prices, which anna sets to 0; then bob sells three of them, and puts one price right."""
+    monkeypatch.setattr(writing, "MAX_ROWS", 10)
+    world.data._now_ms = lambda: world.now_ms
+    world.ask(r.table_create("items"))
+    world.ask(ITEMS.insert([{"id": number, "price": number + 1, "stock": 9} for number in range(ROWS)]))
+    for name in ("anna", "bob"):
+        world.ask(SYSTEM.table("users").insert({"id": name, "password": "secret"}))
+        world.ask(r.db("test").grant(name, {"read": True, "write": True}))
+    world.turn()
+    world.before = world.rows("items")
+    world.wrong = written(world, ITEMS.update({"price": 0}), "anna")
+    world.ask(ITEMS.get_all(1, 2, 3).update({"stock": r.row["stock"] - 1}), "bob")
+    world.ask(ITEMS.get(5).update({"price": 7}), "bob")
+    return world
+
+
+def written(world, query, user="admin"):
+    """Runs a query, and gives the name of its first write."""
+    name = str(world.log.applied_index + 1)
+    said = world.ask(query, user)
+    assert not said["errors"] and world.log.applied_index >= int(name)
+    return name
+
+
+def right(world):
+    """The rows as they are to be: without anna's query, with all that bob did."""
+    rows = [dict(row) for row in world.before]
+    for number in (1, 2, 3):
+        rows[number]["stock"] -= 1
+    rows[5]["price"] = 7
+    return rows
+
+
+def undo(world, *queries, asker="admin", **fields):
+    """The row of a finished undo, or its error."""
+    row = {"queries": list(queries), **fields, "wait": True}
+    said = world.ask(SYSTEM.table("undos").insert(row, return_changes="always"), asker)
+    return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
+
+
+def test_a_query_is_taken_back_and_nothing_else(shop):
+    done = undo(shop, shop.wrong)
+    assert not list((shop.folder.path / "backup").glob("*")), "rows on their way"
+    assert shop.rows("items") == right(shop)
+    assert {name: done[name] for name in ("changed", "inserted", "deleted", "unchanged", "rows")} == {
+        "changed": ROWS - 1, "inserted": 0, "deleted": 0, "unchanged": 1, "rows": ROWS,
+    }  # fmt: skip
+    assert done["in_conflict"] == {"price": 1}
+    assert done["conflicts"] == [{"table": "test.items", "key": 5, "field": "price", "before": 6, "after": 0, "now": 7}]
+    [query] = done["taken_back"]
+    assert (query["query"], query["user"], query["rows"]) == (shop.wrong, "anna", ROWS)
+    [told] = shop.ask(SYSTEM.table("backup_log").filter({"event": "undo successful"}).coerce_to("array"))
+    assert (told["undo"], told["query"], told["changed"]) == (done["id"], done["undo"], ROWS - 1)
+
+
+def test_an_undo_can_be_taken_back(shop):
+    wrong = shop.rows("items")
+    done = undo(shop, shop.wrong)
+    again = undo(shop, done["undo"])
+    assert shop.rows("items") == wrong
+    [query] = again["taken_back"]
+    assert query["text"].startswith(f"undo {shop.wrong}: ") and query["rows"] == ROWS - 1
+    undo(shop, again["undo"])
+    assert shop.rows("items") == right(shop)
+
+
+def test_a_dry_run_tells_the_same_and_changes_nothing(shop):
+    rows, index = shop.rows("items"), shop.log.applied_index
+    planned = undo(shop, shop.wrong, dry_run=True)
+    assert shop.rows("items") == rows and planned["undo"] is None
+    assert index < shop.log.applied_index < index + 6, "only the job's own row is written"
+    done = undo(shop, shop.wrong)
+    same = ("changed", "unchanged", "in_conflict", "conflicts", "taken_back", "rows")
+    assert {name: planned[name] for name in same} == {name: done[name] for name in same}
+    told = shop.ask(SYSTEM.table("backup_log").order_by("id")["event"].coerce_to("array"))
+    assert told == ["undo planned", "undo successful"]
+
+
+def test_a_dry_run_shows_the_values_that_come_back(shop):
+    shop.ask(ITEMS.get(0).delete(), "bob")
+    gone = written(shop, ITEMS.get_all(8, 9).delete(), "bob")
+    planned = undo(shop, shop.wrong, dry_run=True)
+    assert planned["fields"] == {"price": ROWS - 4}
+    assert planned["returned"][0] == {"table": "test.items", "key": 1, "field": "price", "now": 0, "then": 2}
+    planned = undo(shop, gone, dry_run=True)
+    assert planned["fields"] == {"": 2}
+    assert planned["returned"][1]["then"] == {"id": 9, "price": 0, "stock": 9} and "now" not in planned["returned"][1]
+
+
+def test_the_rows_can_be_looked_at_first(shop):
+    rows = shop.rows("items")
+    undo(shop, shop.wrong, into="test.look")
+    assert shop.rows("items") == rows
+    assert shop.rows("look") == right(shop)
+    assert "Table test.look is there already" in undo(shop, shop.wrong, into="test.look")
+    assert "Database `shop` does not exist" in undo(shop, shop.wrong, into="shop.look")
+    shop.ask(r.table_create("more"))
+    other = written(shop, r.table("more").insert({"id": 1}))
+    assert "the queries wrote to test.items, test.more" in undo(shop, shop.wrong, other, into="test.looks")
+
+
+def test_an_empty_table_that_is_there_may_be_the_new_one(shop):
+    """Who may read and write it needs no right to make tables."""
+    shop.ask(r.table_create("empty"))
+    shop.ask(r.table_create("named", primary_key="name"))
+    assert "Table test.named is there already" in undo(shop, shop.wrong, into="test.named")
+    for denied in ("read", "write"):
+        shop.ask(r.table("empty").grant("anna", {denied: False}))
+        refused = undo(shop, shop.wrong, into="test.empty", asker="anna")
+        assert f"does not have the required `{denied}` permission on test.empty" in refused
+        shop.ask(r.table("empty").grant("anna", {denied: None}))
+    undo(shop, shop.wrong, into="test.empty", asker="anna")
+    assert shop.rows("empty") == right(shop)
+
+
+def test_nobody_sees_more_in_the_new_table_than_in_the_original(shop):
+    shop.ask(r.table("items").grant("bob", {"read": False}))
+    assert "does not have the required `config` permission on test.look" in undo(
+        shop, shop.wrong, into="test.look", asker="anna"
+    )
+    assert undo(shop, shop.wrong, into="test.look")["opened"] == []
+    assert shop.ask(r.table("look").count(), "anna") == ROWS
+    with pytest.raises(ReqlPermissionError):
+        shop.ask(r.table("look").count(), "bob")
+
+
+def test_a_named_field_gets_its_old_value_in_conflicts_too(shop):
+    done = undo(shop, shop.wrong, overwrite=["price"])
+    assert shop.ask(ITEMS.get(5)["price"]) == 6
+    assert (done["in_conflict"], done["changed"]) == ({}, ROWS)
+
+
+def test_rows_come_back_and_go_as_a_whole(shop):
+    gone = written(shop, ITEMS.filter(r.row["id"] < 30).delete(), "bob")
+    made = written(shop, ITEMS.insert([{"id": number} for number in range(100, 120)]), "bob")
+    shop.ask(ITEMS.insert({"id": 3, "price": 1}), "anna")
+    shop.ask(ITEMS.get(104).update({"price": 1}), "anna")
+    done = undo(shop, gone, made, shop.wrong)
+    expected = {row["id"]: row for row in right(shop)} | {3: {"id": 3, "price": 1}, 104: {"id": 104, "price": 1}}
+    assert {row["id"]: row for row in shop.rows("items")} == expected
+    assert (done["inserted"], done["deleted"]) == (29, 19)
+    assert done["in_conflict"] == {"": 2, "price": 1}
+
+
+def test_all_writes_of_a_user_in_a_span_of_time_are_taken_back(shop):
+    since = r.epoch_time(shop.now_ms / 1000)
+    shop.ask(ITEMS.insert([{"id": number} for number in range(100, 103)]), "anna")
+    shop.ask(ITEMS.get(1).update({"price": 55}), "anna")
+    shop.ask(ITEMS.get(2).update({"price": 66}), "bob")
+    shop.turn()
+    done = undo(shop, user="anna", since=since, until="latest")
+    rows = shop.rows("items")
+    assert len(rows) == ROWS and (rows[1]["price"], rows[2]["price"]) == (0, 66)
+    assert [query["rows"] for query in done["taken_back"]] == [3, 1]
+    assert undo(shop, user="anna", since=r.epoch_time(shop.now_ms / 1000))["taken_back"] == []
+
+
+# --- whatever ends in between
+
+
+def begin(world, *queries, rows=20, asker="admin", **fields):
+    """An undo that runs, of which some rows are written. The disk needs a while for each of its entries."""
+    commit = world.data.commit
+
+    def slow(effects, durability, query, new=0):
+        commit(effects, durability, query, new)
+        if query.text.startswith("undo"):
+            synced = Deferred()
+            world.clock.callLater(0.2, synced.callback, None)
+            world.fibers.wait(synced)
+
+    world.data.commit = slow
+    said = world.ask(SYSTEM.table("undos").insert({"id": "u", "queries": list(queries), **fields}), asker)
+    assert said["inserted"] == 1, said
+    world.until(lambda: (job := world.service.job_queues["undos"].running) and job.row["rows"] >= rows)
+
+
+def states(world):
+    return [row["state"] for row in world.ask(SYSTEM.table("undos").coerce_to("array"))]
+
+
+def test_an_undo_goes_on_after_a_crash_with_the_rows_that_are_left(shop):
+    begin(shop, shop.wrong)
+    half = shop.ask(ITEMS.filter({"price": 0}).count())
+    assert 0 < half < ROWS
+    done_row = shop.ask(ITEMS.filter(r.row["price"] > 0).order_by("id").nth(0)["id"])
+    shop.ask(ITEMS.get(done_row).update({"price": 0}), "bob")  # on purpose
+    before, wrong = shop.before, shop.wrong
+    world = shop.again()
+    world.until(lambda: states(world) == ["successful"])
+    world.before, world.wrong = before, wrong
+    expected = right(world)
+    expected[done_row]["price"] = 0
+    assert world.rows("items") == expected
+    [row] = world.ask(SYSTEM.table("undos").coerce_to("array"))
+    assert (row["changed"], row["unchanged"], row["attempt"]) == (ROWS - 1, 1, 1)
+    undo(world, row["undo"])
+    assert {item["price"] for item in world.rows("items")} == {0, 7}
+
+
+def test_an_undo_goes_on_with_the_next_leader(shop):
+    begin(shop, shop.wrong)
+    shop.log.can_serve = False
+    shop.until(lambda: shop.service.job_queues["undos"].running is None)
+    shop.log.can_serve = True
+    shop.until(lambda: states(shop) == ["successful"])
+    assert shop.rows("items") == right(shop)
+
+
+def test_a_cancelled_undo_stays_half_done_and_the_next_does_the_rest(shop):
+    begin(shop, shop.wrong)
+    assert shop.ask(SYSTEM.table("undos").get("u").delete())["deleted"] == 1
+    shop.until(lambda: shop.service.job_queues["undos"].running is None)
+    assert states(shop) == [] and 0 < shop.ask(ITEMS.filter({"price": 0}).count()) < ROWS
+    undo(shop, shop.wrong)
+    assert shop.rows("items") == right(shop)
+
+
+def test_an_undo_writes_nothing_more_once_its_deletion_is_on_its_way(shop):
+    """Its row goes with each entry, and would come back."""
+    begin(shop, shop.wrong)
+    job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
+    left = shop.ask(ITEMS.filter({"price": 0}).count())
+    assert shop.log.applied_index == index
+    job_queue.forget("u")
+    shop.until(lambda: job_queue.running is None)
+    assert shop.ask(ITEMS.filter({"price": 0}).count()) == left > 0
+
+
+def test_an_undo_that_fails_at_its_first_rows_says_of_none_that_they_stay(shop):
+    commit = shop.data.commit
+
+    def refusing(effects, *more):
+        if effects[0][0] == PUT_ROW:
+            raise RewindError("The disk is full.")
+        return commit(effects, *more)
+
+    shop.data.commit = refusing
+    assert undo(shop, shop.wrong) == "undo failed: The disk is full."
+
+
+def test_an_undo_that_fails_says_what_it_has_done(shop):
+    begin(shop, shop.wrong)
+    shop.data.shortage = "The disk is full."
+    shop.until(lambda: states(shop) == ["failed"])
+    shop.data.shortage = ""
+    left = shop.ask(ITEMS.filter({"price": 0}).count())
+    [row] = shop.ask(SYSTEM.table("undos").coerce_to("array"))
+    done = f"Rows that were already reverted: {ROWS - 1 - left}. The same undo reverts the rest."
+    assert row["error"] == f"The disk is full. {done}"
+    assert undo(shop, shop.wrong)["changed"] == left
+    assert shop.rows("items") == right(shop)
+
+
+def test_a_log_that_takes_nothing_for_a_moment_is_waited_for(shop):
+    """Somebody writes meanwhile, which is seen when it is tried again."""
+    commit, refused = shop.data.commit, []
+
+    def overloaded(effects, durability, query, new=0):
+        if query.text.startswith("undo") and len(refused) < 3:
+            refused.append(query)
+            commit([(PUT_ROW, effects[0][1], primary_key_bytes(8), b'{"id":8,"price":0,"stock":1}')], "hard", None)
+            raise Overloaded("the log is full")
+        commit(effects, durability, query, new)
+
+    shop.data.commit = overloaded
+    done = undo(shop, shop.wrong)
+    expected = right(shop)
+    expected[8]["stock"] = 1
+    assert shop.rows("items") == expected
+    assert (len(refused), done["rows"], done["changed"]) == (3, ROWS, ROWS - 1)
+
+
+def test_it_shows_what_it_does_and_leaves_others_their_turns(shop, monkeypatch):
+    """After each few rows, however many are in an entry."""
+    for module in (undo_targets, row_histories):
+        monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
+    monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
+    monkeypatch.setattr(writing, "TIME_SLICE_S", -1.0)
+    shown, update = [], Job.update
+
+    def note(job, **fields):
+        update(job, **fields)
+        shown.append((job.row["phase"], job.row["percent"], job.row["rows"]))
+
+    monkeypatch.setattr(Job, "update", note)
+    undo(shop, shop.wrong)
+    assert shop.rows("items") == right(shop)
+    assert list(dict.fromkeys(phase for phase, _, _ in shown)) == [
+        "looking for the queries",
+        "reading the rows",
+        "undoing",
+    ]
+    percents = [percent for _, percent, _ in shown]
+    assert percents == sorted(percents) and percents[0] < 20 <= percents[-1] <= 100
+    assert sorted({rows for _, _, rows in shown}) == list(range(0, ROWS + 1, 3))
+
+
+def test_writers_beside_it_lose_nothing(shop):
+    """Every row is counted up by somebody all the time."""
+    begin(shop, shop.wrong, rows=1)
+    ups = 0
+    while shop.service.job_queues["undos"].running is not None:
+        shop.ask(ITEMS.update({"stock": r.row["stock"] + 1}), "bob")
+        ups += 1
+    expected = right(shop)
+    assert ups > 2
+    assert shop.rows("items") == [{**row, "stock": row["stock"] + ups} for row in expected]
+
+
+# --- tables that are not what they were
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_an_undo_fails_if_its_new_table_is_dropped_meanwhile(shop, has_crashed):
+    rows = shop.rows("items")
+    begin(shop, shop.wrong, into="test.look")
+    shop.apply((Kind.DROP_TABLE, shop.machine.catalog.databases["test"].tables["look"].table_id))
+    world = shop.again() if has_crashed else shop
+    world.until(lambda: states(world) == ["failed"])
+    [row] = world.ask(SYSTEM.table("undos").coerce_to("array"))
+    assert row["error"].startswith("Table test.look was dropped while rows were written to it.")
+    assert world.rows("items") == rows and world.ask(r.table_list()) == ["items"]
+
+
+def test_a_renamed_table_is_followed_and_a_dropped_one_is_reported(shop):
+    shop.ask(r.table("items").config().update({"name": "goods"}))
+    undo(shop, shop.wrong)
+    assert shop.rows("goods") == right(shop)
+    shop.ask(r.table_drop("goods"))
+    done = undo(shop, shop.wrong)
+    assert (done["left_out"], done["changed"]) == ({"test.items": ROWS}, 0)
+
+
+# --- who may
+
+
+def test_users_take_back_their_own_queries_and_see_no_others(shop):
+    other = written(shop, ITEMS.get(9).update({"stock": 0}), "bob")
+    assert "Only `admin` may undo queries of others" in undo(shop, other, asker="anna")
+    assert "Only `admin` may" in undo(shop, user="bob", since="-1h", asker="anna")
+    assert undo(shop, address="127.0.0.1", since="-1h", asker="anna")["changed"] == ROWS - 1
+    assert shop.ask(SYSTEM.table("undos")["requested_by"], "anna") == ["anna", "anna"]
+    taken = shop.ask(SYSTEM.table("undos").nth(0)["id"], "anna")
+    assert "There is an undo" in undo(shop, other, id=taken, asker="bob")
+    assert shop.ask(SYSTEM.table("undos").count(), "bob") == 0
+    assert shop.ask(SYSTEM.table("undos").delete(), "bob")["deleted"] == 0
+    assert shop.ask(SYSTEM.table("undos").count()) == 2
+    with pytest.raises(ReqlPermissionError):
+        shop.ask(SYSTEM.table("restores").count(), "anna")
+
+
+def test_an_undo_shows_no_values_of_tables_that_its_user_may_not_read_any_more(shop):
+    undo(shop, shop.wrong, asker="anna", dry_run=True)
+    values = SYSTEM.table("undos").nth(0).pluck("returned", "conflicts")
+    seen = shop.ask(values, "anna")
+    assert seen["returned"] and seen["conflicts"]
+    shop.ask(r.table("items").grant("anna", {"read": False}))
+    assert shop.ask(values, "anna") == {"returned": [], "conflicts": []}
+    shop.ask(r.table("items").grant("anna", {"read": True}))
+    assert shop.ask(values, "anna") == seen
+    shop.ask(r.table_drop("items"))
+    assert shop.ask(values, "anna") == {"returned": [], "conflicts": []}
+    assert shop.ask(values) == seen
+
+
+@pytest.mark.parametrize("denied", ["read", "write"])
+def test_an_undo_ends_when_its_user_may_not_do_it_any_more(shop, denied):
+    begin(shop, shop.wrong, asker="anna")
+    shop.ask(r.table("items").grant("anna", {denied: False}))
+    left = shop.ask(ITEMS.filter({"price": 0}).count())
+    shop.until(lambda: states(shop) == ["failed"])
+    [row] = shop.ask(SYSTEM.table("undos").coerce_to("array"))
+    assert f"does not have the required `{denied}` permission on test.items" in row["error"]
+    assert 0 < left - 10 <= shop.ask(ITEMS.filter({"price": 0}).count()) <= left, "an entry has ten rows"
+
+
+def test_a_user_has_few_undos_that_wait(shop):
+    """They run one after the other, and others want their turn."""
+    shop.launcher.hanging.add("read_changes")
+    table = SYSTEM.table("undos")
+    for number in range(MAX_PENDING):
+        assert shop.ask(table.insert({"id": str(number), "queries": [shop.wrong]}), "anna")["inserted"] == 1
+    refused = shop.ask(table.insert({"queries": [shop.wrong]}), "anna")["first_error"]
+    assert refused == f"{MAX_PENDING} undos of user `anna` are not finished; wait for them."
+    assert shop.ask(table.insert({"queries": [shop.wrong]}), "bob")["inserted"] == 1
+    assert shop.ask(table.get("3").delete(), "anna")["deleted"] == 1
+    assert shop.ask(table.insert({"queries": [shop.wrong]}), "anna")["inserted"] == 1
+
+
+@pytest.mark.parametrize("denied", ["read", "write"])
+def test_who_may_not_use_a_table_any_more_takes_nothing_back(shop, denied):
+    shop.ask(r.table("items").grant("anna", {denied: False}))
+    assert f"does not have the required `{denied}` permission on test.items" in undo(shop, shop.wrong, asker="anna")
+    assert shop.ask(ITEMS.filter({"price": 0}).count()) == ROWS - 1
+
+
+@pytest.mark.parametrize(
+    ("row", "why"),
+    [
+        ({}, "Say what to undo"),
+        ({"queries": ["5"], "user": "anna"}, "`queries` say what is undone"),
+        ({"queries": ["5"], "since": "-1h"}, "`queries` say what is undone"),
+        ({"queries": ["5"], "until": "-1h"}, "`queries` say what is undone"),
+        ({"user": "anna"}, "Say from when on"),
+        ({"user": "anna", "since": "-1h", "until": "-2h"}, "`since` is later than `until`"),
+        ({"user": "anna", "since": "index:5"}, "`since` is a time"),
+        ({"user": "anna", "since": 5}, "`since` is a time"),
+        ({"queries": ["five"]}, "'five' is not a query ID"),
+        ({"queries": [5.5]}, "query IDs"),
+        ({"query": 5, "into": "shop"}, "`into` is a table"),
+        ({"query": 5, "overwrite": 5}, "`overwrite` is a list of names"),
+        ({"query": 5, "colour": 1}, "has no field `colour`"),
+    ],
+)
+def test_what_cannot_be_meant_is_refused_at_once(world, row, why):
+    said = world.ask(SYSTEM.table("undos").insert(row))
+    assert said["errors"] == 1 and why in said["first_error"]
+    assert world.ask(SYSTEM.table("undos").count()) == 0

@@ -1,0 +1,47 @@
+"""An undo and the child process that reads for it: whatever either does, nothing of the child stays."""
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.server.jobs.launcher import WorkerFailed
+from tests.backup.service.fake_server import SYSTEM
+
+UNDOS = SYSTEM.table("undos")
+QUERIES = [{"query": "1", "user": "bob", "text": "r.table('secrets').delete()"}]
+
+
+def surveyed(world):
+    """The child of an undo, which has found a query of bob's that changed nothing."""
+    world.launcher.hanging.add("read_changes")
+    world.ask(UNDOS.insert({"id": "u", "user": "bob", "since": "-1h"}))
+    [worker] = world.until(lambda: world.launcher.of("read_changes"))
+    Path(worker.job["scratch"]).mkdir(parents=True)
+    worker.say(
+        {"event": "surveyed", "tables": {}, "unattributed": [], "queries": QUERIES, "more_queries": 2, "changes": 0}
+    )
+    world.turn(0)
+    return worker
+
+
+@pytest.mark.parametrize(("outcome", "error"), [({}, None), (WorkerFailed("it is damaged"), "it is damaged")])
+def test_an_undo_ends_as_its_child_does(world, outcome, error):
+    worker = surveyed(world)
+    assert world.ask(UNDOS.get("u"))["state"] == "running"
+    worker.answer(outcome)
+    row = world.ask(UNDOS.get("u"))
+    assert (row["state"], row["error"]) == ("failed" if error else "successful", error)
+    assert (row["taken_back"], row["more_queries"]) == (QUERIES, 2)
+    assert not Path(worker.job["scratch"]).exists()
+    [told] = world.ask(SYSTEM.table("backup_log").coerce_to("array"))
+    assert (told["undo"], told["query"], told["error"]) == ("u", None, error)
+
+
+def test_the_past_is_needed_from_the_earliest_of_the_queries_on(world, monkeypatch):
+    needed, sources = [], HistoryReader.sources
+    monkeypatch.setattr(
+        HistoryReader, "sources", lambda past, moments: needed.extend(moments) or sources(past, moments)
+    )
+    world.do("undos", queries=["3", "1", "2"])
+    assert needed == ["index:1"]

@@ -1,0 +1,228 @@
+"""What a place does not answer is not taken for what it does not have: nothing is deleted or called lost for it."""
+
+import errno
+import os
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from fsspec.implementations.local import LocalFileSystem
+
+from rewinddb.backup.images.expire import delete_images, expire
+from rewinddb.backup.recovery.verify import FILES, verify
+from rewinddb.backup.stores.fsspec_store import FsspecStore
+from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.holds import hold
+from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, TableImage, encode
+from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
+from rewinddb.backup.vaults.vault import DamagedLabel, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.packed_rows import encode_rows
+
+NOW_MS = 1_800_000_000_000
+KEEP_ONE = RetentionPolicy(keep_images=1)
+
+
+def nothing(*_):
+    """Nobody wants to know how far it is."""
+
+
+def stamped(days_ago):
+    return f"{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(NOW_MS / 1000 - 86400 * days_ago))}-{100 - days_ago}-abcdef"
+
+
+def add_image(vault, days_ago):
+    name, then_ms = stamped(days_ago), NOW_MS - days_ago * DAY_MS
+    sha256, size = vault.put(f"images/{name}/table/00000000", encode_rows([b"key"], [b"{}"]))
+    table = TableImage(
+        1, "table", "test", "t", 1, 4, "", (ImageBlock(f"images/{name}/table/00000000", 1, 4, size, sha256),)
+    )
+    manifest = ImageManifest(name, "c", 100 - days_ago, 1, then_ms, then_ms, then_ms, "1", (), (), (table,))
+    vault.put(f"images/{name}/manifest", encode(manifest))
+    return name
+
+
+@pytest.fixture
+def vault(tmp_path):
+    """Three images, the oldest one held."""
+    vault = Vault(f"file://{tmp_path}/vault")
+    vault.claim("c", 1)
+    for days_ago in (5, 4, 3):
+        add_image(vault, days_ago)
+    hold(vault, stamped(5))
+    return vault
+
+
+@contextmanager
+def failing(monkeypatch, name, ending, number=errno.EIO, times=1):
+    """The next calls of `os.<name>` for a path with that end fail, as on a network's folder."""
+    call, failed = getattr(os, name), []
+
+    def once(path, *rest, **more):
+        if str(path).endswith(ending) and len(failed) < times:
+            failed.append(path)
+            raise OSError(number, os.strerror(number), path)
+        return call(path, *rest, **more)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, name, once)
+        yield
+    assert failed
+
+
+@pytest.mark.parametrize("folder", ["/images", "/table", f"/{stamped(4)}", f"/{stamped(3)}", "/holds"])
+def test_nothing_is_deleted_when_a_folder_cannot_be_listed(vault, monkeypatch, folder):
+    with failing(monkeypatch, "scandir", folder), pytest.raises(VaultUnavailable, match="Input/output error"):
+        expire(vault, KEEP_ONE, NOW_MS)
+    assert [image.image for image in list_contents(vault).images] == [stamped(5), stamped(4), stamped(3)]
+    assert expire(vault, KEEP_ONE, NOW_MS).expiry.images == (stamped(4),)
+    assert [image.image for image in list_contents(vault).images] == [stamped(5), stamped(3)]
+
+
+@pytest.mark.parametrize("name", ["scandir", "stat"])
+def test_an_image_that_a_folder_denies_for_a_moment_is_not_gone(vault, monkeypatch, name):
+    """A network's folder may say that there is nothing, and be wrong."""
+    with failing(monkeypatch, name, f"/{stamped(5)}", errno.ENOENT):
+        assert len(list_contents(vault).images) == 3
+    with (
+        failing(monkeypatch, name, f"/{stamped(5)}", errno.ENOENT, 2),
+        pytest.raises(VaultUnavailable, match="is there"),
+    ):
+        expire(vault, KEEP_ONE, NOW_MS)
+
+
+def test_nothing_is_deleted_when_a_name_cannot_be_asked_for(vault, monkeypatch):
+    with failing(monkeypatch, "stat", f"/holds/{stamped(4)}"), pytest.raises(VaultUnavailable):
+        expire(vault, KEEP_ONE, NOW_MS)
+    assert len(list_contents(vault).images) == 3
+
+
+def test_a_hold_that_was_not_listed_is_asked_for(vault):
+    class Late(Vault):
+        """Its holds come after they were listed."""
+
+        def names(self, folder):
+            return [] if folder == "holds" else super().names(folder)
+
+    done = expire(Late(vault.url), RetentionPolicy(keep_images=1), NOW_MS)
+    assert done.expiry.images == (stamped(4),) and done.expiry.kept[stamped(5)] == "it is held"
+
+
+def test_a_vault_that_goes_away_meanwhile_is_not_an_empty_one(vault, tmp_path):
+    class Unmounted(Vault):
+        def names(self, folder):
+            found = super().names(folder)
+            if folder == "images":
+                (tmp_path / "vault").rename(tmp_path / "elsewhere")
+            return found
+
+    add_image(vault, 2)
+    with pytest.raises(VaultMissing):
+        expire(Unmounted(vault.url), KEEP_ONE, NOW_MS)
+    (tmp_path / "elsewhere").rename(tmp_path / "vault")
+    assert len(list_contents(vault).images) == 4
+
+
+def test_no_promise_is_kept_by_an_image_that_lacks_blocks(vault):
+    vault.delete(f"images/{stamped(3)}/table/00000000")
+    with pytest.raises(UnfitArchive, match=r"Nothing is deleted.*00000000 is missing"):
+        expire(vault, KEEP_ONE, NOW_MS)
+    with pytest.raises(StillRequired, match="newest 1"):
+        delete_images(vault, [stamped(4)], RetentionPolicy(), NOW_MS)
+    delete_images(vault, [stamped(3)], RetentionPolicy(), NOW_MS)
+    assert expire(vault, KEEP_ONE, NOW_MS).expiry.images == ()
+    assert [image.image for image in list_contents(vault).images] == [stamped(5), stamped(4)]
+
+
+def test_a_link_to_a_volume_that_is_not_mounted_is_no_absence(vault, tmp_path):
+    """Images that were moved to another disk, and linked."""
+    for where in (f"{stamped(5)}/manifest", stamped(4)):
+        place, volume = tmp_path / "vault" / "images" / where, tmp_path / "volume"
+        place.rename(volume)
+        place.symlink_to(volume)
+        assert len(list_contents(vault).images) == 3
+        volume.rename(tmp_path / "away")
+        with pytest.raises(VaultUnavailable, match="is a link"):
+            expire(vault, KEEP_ONE, NOW_MS)
+        place.unlink()
+        (tmp_path / "away").rename(place)
+
+
+def test_objects_that_cannot_be_asked_for_are_not_lost_ones(vault, monkeypatch):
+    """While a vault does not answer, `verify` says that, and not that the images are damaged."""
+
+    def lost(path):
+        raise OSError(errno.EIO, "Input/output error")
+
+    class Leaving(Vault):
+        def names(self, folder):
+            if folder == "log":
+                monkeypatch.setattr(Path, "read_bytes", lost)
+                monkeypatch.setattr(Path, "stat", lost)
+            return super().names(folder)
+
+    with pytest.raises(VaultUnavailable):
+        verify(Leaving(vault.url), FILES, nothing)
+
+
+def test_what_is_left_of_backups_goes_when_its_name_says_that_it_is_old(vault, tmp_path):
+    images = tmp_path / "vault" / "images"
+    vault.put(f"images/{stamped(9)}/table/00000000", b"rows")
+    vault.put(f"images/{stamped(1)}/table/00000000", b"rows")
+    (images / stamped(20) / "table").mkdir(parents=True)  # all that earlier versions left of expired images
+    (images / stamped(0) / "table").mkdir(parents=True)  # a backup that begins just now
+    assert expire(vault, KEEP_ONE, NOW_MS, dry_run=True).leftovers == (stamped(9),)
+    assert len(list(images.iterdir())) == 7
+    assert expire(vault, KEEP_ONE, NOW_MS).leftovers == (stamped(9),)
+    assert sorted(path.name for path in images.iterdir()) == [stamped(5), stamped(3), stamped(1), stamped(0)]
+
+
+def test_what_a_backup_has_written_for_days_stays_while_it_runs(vault):
+    vault.put(f"images/{stamped(9)}/table/00000000", b"rows")
+    vault.put(f"images/{stamped(7)}/table/00000000", b"rows")
+    began_ms = NOW_MS - 8 * DAY_MS
+    assert expire(vault, KEEP_ONE, NOW_MS, running_since_ms=began_ms).leftovers == (stamped(9),)
+    assert expire(vault, KEEP_ONE, NOW_MS).leftovers == (stamped(7),)
+
+
+def test_a_file_system_that_goes_from_folder_to_folder_leaves_none_out(vault, tmp_path):
+    """fsspec's own way for most places, whose `find` and `exists` do not tell what failed."""
+
+    class Failing(LocalFileSystem):
+        cachable = False
+
+        def ls(self, path, detail=False, **more):
+            if path.endswith(stamped(4)):
+                raise OSError(errno.EIO, "Input/output error")
+            return super().ls(path, detail, **more)
+
+        def info(self, path, **more):
+            if str(path).endswith("manifest"):
+                raise OSError(errno.EIO, "Input/output error")
+            return super().info(path, **more)
+
+    images = f"{tmp_path}/vault/images"
+    whole, store = FsspecStore(LocalFileSystem(), is_whole=False), FsspecStore(Failing(), is_whole=False)
+    assert sorted(whole.files(images)) == [(f"{tmp_path}/vault/{name}", size) for name, size in vault.names("images")]
+    assert whole.files(f"{tmp_path}/none") == store.files(f"{tmp_path}/none") == []
+    with pytest.raises(OSError, match="Input/output"):
+        store.files(images)
+    with pytest.raises(OSError, match="Input/output"):
+        store.size(f"{images}/{stamped(3)}/manifest")
+
+
+def test_a_vault_whose_label_is_damaged_still_tells_what_it_has(vault, tmp_path):
+    (tmp_path / "vault" / "vault.json").write_text("")
+    assert len(inventory(vault)["images"]) == 3
+    assert [text for text in verify(vault, FILES, nothing).problems if "vault.json" in text]
+    with pytest.raises(DamagedLabel):
+        expire(vault, KEEP_ONE, NOW_MS)
+
+
+def test_what_has_no_time_in_its_name_stays(vault):
+    vault.put("images/by-hand/table/00000000", b"rows")
+    assert expire(vault, KEEP_ONE, NOW_MS).leftovers == ()
+    assert vault.exists("images/by-hand/table/00000000")

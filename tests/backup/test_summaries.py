@@ -1,0 +1,145 @@
+"""What people and scripts are told of a vault, of a plan and of what was looked at: each field, as it is."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rewinddb.backup.recovery.drill import drill
+from rewinddb.backup.recovery.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.verify import FILES, ROWS, verify
+from rewinddb.backup.vaults.holds import hold
+from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
+from rewinddb.model.effect import PUT_ROW, Kind
+from rewinddb.model.keys import primary_key_bytes
+from tests.backup.random_history import CLUSTER, History
+
+ROW = b'{"id":%d}'
+ROW_BYTES = len(ROW % 1)
+
+
+def nothing(*told: Any) -> None:
+    """Nobody wants to know how far it is."""
+
+
+@pytest.fixture
+def vault(tmp_path: Path) -> Vault:
+    """An image of everything after entry 4, one of a table after entry 6, and the log of 8 entries, then silence."""
+    history, vault = History(tmp_path / "server", random.Random(1)), Vault(f"file://{tmp_path}/vault")
+    vault.claim(CLUSTER, 1)
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    for table_id, name in ((1, "orders"), (2, "notes")):
+        history.write((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", "d", name, "id", {}))
+    for number in range(1, 6):
+        rows = [(PUT_ROW, table_id, primary_key_bytes(number), ROW % number) for table_id in range(1, 2 + number % 2)]
+        history.write(*rows)
+        if number == 1:
+            hold(vault, history.image(vault))
+        elif number == 3:
+            history.image(vault, "shop.orders")
+    history.ship(vault)
+    history.close()
+    vault.put(mark_name(IdleMark(8, 20_000)), b"")
+    return vault
+
+
+def bytes_in(vault: Vault, folder: str) -> int:
+    """Without manifests."""
+    return sum(size for name, size in vault.names(folder) if not name.endswith("/manifest"))
+
+
+def test_what_a_vault_holds(vault: Vault) -> None:
+    told = inventory(vault)
+    assert all(image.pop("seconds") >= 0 for image in told["images"])
+
+    def table(name: str, rows: int) -> dict[str, Any]:
+        return {"db": "shop", "table": name, "rows": rows, "bytes": rows * ROW_BYTES}
+
+    def image(log_index: int, rows: int, *tables: dict[str, Any], **more: Any) -> dict[str, Any]:
+        name = f"image-{log_index}"
+        stored = bytes_in(vault, f"images/{name}")
+        sizes = {"rows": rows, "bytes": rows * ROW_BYTES, "stored_bytes": stored}
+        fields = {"image": name, "log_index": log_index, "time_ms": log_index * 1000, "parent": None}
+        return {**fields, **sizes, "tables": list(tables), **more}
+
+    assert told == {
+        "url": vault.url,
+        "cluster_id": CLUSTER,
+        "encrypted": False,
+        "histories": [],
+        "images": [
+            image(4, 2, table("orders", 1), table("notes", 1), selection=[], held=True),
+            image(6, 3, table("orders", 3), selection=["shop.orders"], held=False),
+        ],
+        "ranges": [{"first_index": 4, "last_index": 8, "first_ms": 4000, "last_ms": 20_000}],
+        "reaches": [{"selection": ["shop.orders"], "since_ms": 6000}, {"selection": [], "since_ms": 4000}],
+        "log": {
+            "slices": len(list_contents(vault).segments),
+            "bytes": bytes_in(vault, "log"),
+            "first_index": 1,
+            "last_index": 8,
+        },
+        "stored_bytes": bytes_in(vault, "images") + bytes_in(vault, "log"),
+        "damaged": [],
+    }
+
+
+def test_what_a_restore_will_read(vault: Vault, tmp_path: Path) -> None:
+    vault.put("images/torn/manifest", b"nothing of the kind")
+    planned = plan_from_vault(vault, parse_recovery_target("1970-01-01T00:00:07.500Z", 0))
+    segments = list_contents(vault).segments
+    assert planned.as_plain() == {
+        "moment": "1970-01-01T00:00:07.500Z",
+        "image": "image-4",
+        "image_log_index": 4,
+        "image_time": "1970-01-01T00:00:04.000Z",
+        "image_rows": 2,
+        "image_bytes": 2 * ROW_BYTES,
+        "last_log_index": 8,
+        "until_time": "1970-01-01T00:00:07.500Z",
+        "log_slices": len(segments),
+        "stored_bytes": bytes_in(vault, "images/image-4") + bytes_in(vault, "log"),
+        "damaged": ["images/torn/manifest"],
+    }
+    assert [line.partition(" (The")[0] for line in planned.describe()] == [
+        "moment: 1970-01-01T00:00:07.500Z",
+        "install image image-4 (log index 4, 2 rows)",
+        *(f"replay {one.name}: entries {max(one.first_index, 5)} to {one.last_index}" for one in segments),
+        "stop before the first entry that is later than the wanted time",
+        "left aside, since it is damaged: images/torn/manifest",
+    ]
+    assert plan_from_vault(vault, parse_recovery_target("latest", 0)).as_plain()["until_time"] is None
+
+
+def test_what_was_looked_at(vault: Vault, tmp_path: Path) -> None:
+    stored = bytes_in(vault, "images") + bytes_in(vault, "log")
+    objects = len([name for folder in ("images", "log") for name, _ in vault.names(folder) if "manifest" not in name])
+    told = {
+        "images": 2,
+        "slices": len(list_contents(vault).segments),
+        "objects": objects,
+        "bytes": stored,
+        "problems": [],
+    }
+    assert verify(vault, FILES, nothing).as_plain() == {**told, "depth": FILES, "rows": 5, "notes": []}
+    whole = verify(vault, ROWS, nothing, tmp_path / "scratch").as_plain()
+    assert whole == {**told, "depth": ROWS, "rows": 5 + 2, "notes": []}
+    tried = drill(vault, tmp_path / "scratch", nothing)
+    assert tried.pop("restore_seconds") > 0
+    assert tried == {
+        "image": "image-4",
+        "log_index": 8,
+        "time_ms": 8000,
+        "rows": 5 + 3,
+        "bytes": 2 * ROW_BYTES,
+        "entries": 4,
+        "compared_with_log": False,
+        "problems": [],
+    }

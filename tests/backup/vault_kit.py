@@ -1,0 +1,96 @@
+"""Vaults in memory with images and slices that no server made: for tests of what is done with their objects.
+
+One rule: what is put here is as a server would put it, so that every check passes until a test spoils something.
+"""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Any
+
+from fsspec.implementations.memory import MemoryFileSystem
+
+from rewinddb.backup.vaults.manifest import (
+    ArchivedSegment,
+    ImageBlock,
+    ImageManifest,
+    SliceName,
+    TableImage,
+    encode,
+    encode_segment,
+)
+from rewinddb.backup.vaults.sealing import content_hash
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.model.effect import encode as batch
+from rewinddb.model.packed_rows import encode_rows
+
+CLUSTER = "c1"
+FOLDERS = ("images", "log", "marks", "holds", "expired", "checks", "writers")
+
+
+def no_progress(*_: object) -> None:
+    """Nobody wants to know how far it is."""
+
+
+def new_vault(**options: Any) -> Vault:
+    """The cluster's vault, and the only one in memory: every look goes through all that is there."""
+    MemoryFileSystem.store.clear()
+    vault = Vault("memory://small", **options)
+    vault.claim(CLUSTER, 1)
+    return vault
+
+
+def image_at(index: int, *selection: str, **fields: Any) -> ImageManifest:
+    """An image without tables. Time: 1 s per entry."""
+    at_ms = index * 1000
+    return replace(ImageManifest(f"i{index}", CLUSTER, index, 1, at_ms, at_ms, at_ms, "1", selection, (), ()), **fields)
+
+
+def segment_name(first: int, last: int) -> SliceName:
+    return SliceName(first, last, first * 1000, last * 1000)
+
+
+def put_block(vault: Vault, name: str, *keys: bytes) -> ImageBlock:
+    content = encode_rows(list(keys), [b"{}"] * len(keys))
+    sha256, size = vault.put(name, content)
+    return ImageBlock(name, len(keys), 2 * len(keys), size, sha256, content_hash(content))
+
+
+def put_image(vault: Vault, index: int, *selection: str, **fields: Any) -> ImageManifest:
+    """An image of one table with two blocks."""
+    image = image_at(index, *selection, **fields)
+    blocks = tuple(put_block(vault, f"images/{image.image}/t/{at}", b"%d" % at) for at in range(2))
+    image = replace(image, tables=(TableImage(1, "t", "shop", "orders", 2, 4, "", blocks),))
+    vault.put(f"images/{image.image}/manifest", encode(image))
+    return image
+
+
+def put_segment(vault: Vault, first: int, last: int) -> SliceName:
+    entries = [(index, 1, 0, batch([], index * 1000)) for index in range(first, last + 1)]
+    _, size = vault.put(segment_name(first, last).name, encode_segment(ArchivedSegment(CLUSTER, entries)))
+    return replace(segment_name(first, last), stored_bytes=size)
+
+
+def replace_stored(vault: Vault, name: str, stored: bytes) -> None:
+    vault.delete(name)
+    vault.put_stored(name, stored)
+
+
+def corrupt_object(vault: Vault, name: str) -> None:
+    """One other bit: the object has the size that it had."""
+    stored = vault.get_stored(name)
+    replace_stored(vault, name, stored[:-1] + bytes((stored[-1] ^ 1,)))
+
+
+def objects(vault: Vault) -> dict[str, bytes]:
+    """All that is stored, but for the label."""
+    return {name: vault.get_stored(name) for folder in FOLDERS for name, _ in vault.names(folder)}
+
+
+class ThreadPool(ThreadPoolExecutor):
+    """In the place of a pool of processes, which take long to start. begun_with: what each of them is told first."""
+
+    def __init__(self, count: int, context: object, begin: Any, begun_with: tuple[Any, ...]) -> None:
+        super().__init__(count, "helping", begin, begun_with)
+        self.begun_with = begun_with

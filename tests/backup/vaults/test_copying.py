@@ -1,0 +1,115 @@
+"""A copy of a vault gets each object that it lacks, once and checked, and says how many these were."""
+
+import pytest
+
+from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.copying import CopyResult, copy_vault
+from rewinddb.backup.vaults.holds import hold
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault_contents import expired_index, list_contents, mark_name, record_expired_index
+from rewinddb.model.errors import UnfitArchive
+from tests.backup.faults import at_operation, make_faulty
+from tests.backup.vault_kit import (
+    CLUSTER,
+    corrupt_object,
+    new_vault,
+    no_progress,
+    objects,
+    put_image,
+    put_segment,
+    segment_name,
+)
+
+
+@pytest.fixture
+def source():
+    vault = new_vault()
+    for index in (2, 4):
+        put_image(vault, index)
+        put_segment(vault, index + 1, index + 2)
+    hold(vault, "i2")
+    vault.put(mark_name(IdleMark(6, 9000)), b"")
+    return vault
+
+
+@pytest.fixture
+def target(source):
+    return Vault("memory://copy")
+
+
+@pytest.mark.parametrize(
+    ("there", "images"),
+    [("nothing", 2), ("images/i2/t/0", 2), ("images/i2/", 1), ("images/", 0), ("log/", 2), ("holds/", 2), ("", 0)],
+)
+def test_what_the_target_lacks_is_copied_and_counted(source, target, there, images):
+    lacking = []
+    for name, stored in objects(source).items():
+        target.put_stored(name, stored) if name.startswith(there) else lacking.append(stored)
+    told = []
+    copied = copy_vault(source, target, lambda *step: told.append(step))
+    assert copied == CopyResult(images, len(lacking), sum(map(len, lacking)))
+    assert told == [("objects", done + 1, len(lacking)) for done in range(len(lacking))]
+    assert objects(target) == objects(source)
+    assert (target.label()["cluster_id"], target.label()["created_ms"]) == (CLUSTER, 1)
+
+
+def test_named_images_are_copied_alone_with_the_log(source, target):
+    assert copy_vault(source, target, no_progress, ["i4"]).images == 1
+    contents = list_contents(target)
+    assert ([image.image for image in contents.images], contents.segments) == (["i4"], list_contents(source).segments)
+
+
+@pytest.mark.parametrize("name", ["images/i2/t/1", "images/i4/t/0", segment_name(5, 6).name, "holds/i2"])
+def test_nothing_that_is_damaged_arrives(source, target, name):
+    corrupt_object(source, name)
+    with pytest.raises(UnfitArchive, match="damaged"):
+        copy_vault(source, target, no_progress)
+    assert not target.exists(name) and not target.exists(name.partition("/t/")[0] + "/manifest")
+
+
+def test_each_object_is_read_back(source, target):
+    """Each read of the target fails once; the first two and the last one are of its label."""
+    count = len(objects(source))
+    for number in range(3, 3 + count):
+        faulty = make_faulty(Vault(f"{target.url}{number}"), at_operation(number, "flip", ("read",)))
+        with pytest.raises(UnfitArchive, match="does not read back"):
+            copy_vault(source, faulty, no_progress)
+
+
+def test_the_vault_of_another_cluster_gets_nothing(source, target):
+    target.claim("other", 1)
+    with pytest.raises(UnfitArchive, match=r"^The vault memory://copy belongs to the cluster other"):
+        copy_vault(source, target, no_progress)
+    assert objects(target) == {}
+
+
+def test_a_copy_into_a_place_that_went_away_is_none(source, target):
+    with pytest.raises(VaultMissing):
+        copy_vault(source, target, lambda *step: target.delete("vault.json"))
+
+
+@pytest.mark.parametrize("name", [segment_name(5, 6).name, "images/i4/t/1"])
+def test_what_a_restore_needs_may_not_go_away_meanwhile(source, target, name):
+    with pytest.raises(NotInVault):
+        copy_vault(source, target, lambda *step: source.delete(name))
+
+
+def test_another_block_that_came_meanwhile_under_the_same_name_is_no_copy(source, target):
+    with pytest.raises(UnfitArchive, match="with other content"):
+        copy_vault(source, target, lambda *step: target.put("images/i4/t/1", b""))
+    assert not target.exists("images/i4/manifest")
+
+
+def test_what_the_target_shipped_itself_meanwhile_stays_and_is_not_counted(source, target):
+    name, own = segment_name(5, 6).name, Vault(target.url, level=0)
+    copied = copy_vault(source, target, lambda *step: own.put(name, source.get(name)))
+    assert copied.objects == len(objects(source)) - 1 and objects(target).keys() == objects(source).keys()
+
+
+@pytest.mark.parametrize("has_log", [False, True])
+def test_a_gap_is_excused_only_in_a_copy_that_never_had_the_log(source, target, has_log):
+    record_expired_index(source, 2)
+    put_segment(target, 1, 1) if has_log else put_image(target, 1)
+    copy_vault(source, target, no_progress)
+    assert expired_index(target) == (0 if has_log else 2)

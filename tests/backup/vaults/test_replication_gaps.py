@@ -1,0 +1,224 @@
+"""What the log tells of the times at which a copy was not in step, however late it tells."""
+
+import random
+
+import pytest
+
+from rewinddb.backup.recovery.drill import drill
+from rewinddb.backup.recovery.gap_report import format_gap
+from rewinddb.backup.recovery.past_jobs import survey_moment
+from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments, find_versions
+from rewinddb.backup.vaults.access import access_for_url
+from rewinddb.backup.vaults.replication_gaps import (
+    COPY_STATES,
+    SEEN,
+    ReplicationGap,
+    ReplicationGaps,
+    extend_gaps,
+    format_gap_lines,
+    gaps_field,
+)
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import PUT_ROW, Kind
+from rewinddb.model.keys import primary_key_bytes
+from tests.backup.random_history import History
+
+
+def put(key, **document):
+    return (int(Kind.PUT_SYSTEM), COPY_STATES, key, document)
+
+
+def gaps_of(*entries, catalog=()):
+    made = Catalog()
+    for effect in catalog:
+        made.apply(effect)
+    gaps = ReplicationGaps(made)
+    for time_ms, effect in entries:
+        gaps.note(time_ms, [effect])
+    return gaps
+
+
+FIRST_COPY = (10, put("7", in_step=False, since_ms=0))
+IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
+
+
+@pytest.mark.parametrize(
+    ("time_ms", "expected"),
+    [
+        (500, [ReplicationGap(0, 1000)]),
+        (1000, []),
+        (4999, []),
+        (5000, [ReplicationGap(5000, 9000)]),  # that the connection was dead was told at 8000
+        (8999, [ReplicationGap(5000, 9000)]),
+        (9000, []),
+    ],
+)
+def test_a_gap_has_the_times_that_are_told_not_those_of_the_entries(time_ms, expected):
+    lost = (8000, put("7", in_step=False, since_ms=5000))
+    back = (9001, put("7", in_step=True, since_ms=9000, lost_ms=5000))
+    gaps = gaps_of(FIRST_COPY, IN_STEP, lost, back, (9100, put(SEEN, seen_ms=9100)))
+    assert gaps.between(7, time_ms, time_ms) == expected
+    assert gaps.between(8, time_ms, time_ms) == []
+
+
+def test_a_gap_that_was_over_before_it_was_told_is_one():
+    gaps = gaps_of(FIRST_COPY, IN_STEP, (4000, put("7", in_step=True, since_ms=3500, lost_ms=3000)))
+    assert gaps.between(7, 2000, 9999) == [ReplicationGap(3000, 3500)]
+
+
+def test_a_copy_that_follows_no_more_has_no_gap_from_then_on():
+    gaps = gaps_of(FIRST_COPY, (600, (int(Kind.DELETE_SYSTEM), COPY_STATES, "7")))
+    assert gaps.between(7, 0, 9999) == [ReplicationGap(0, 600)]
+
+
+def test_an_image_tells_of_the_present_gap_and_the_last_one():
+    state = put("7", in_step=True, since_ms=1000, lost_ms=400), put("8", in_step=False, since_ms=900)
+    gaps = gaps_of(catalog=state)
+    assert gaps.between(7, 0, 9999) == [ReplicationGap(400, 1000)]
+    assert gaps.between(8, 0, 9999) == [ReplicationGap(900)]
+
+
+def test_parts_of_the_log_are_put_together():
+    known = []
+    for later in (
+        [ReplicationGap(0, 10), ReplicationGap(20)],
+        [ReplicationGap(20, 30)],
+        [ReplicationGap(20, 30), ReplicationGap(40)],
+        [ReplicationGap(50, 60)],
+        [],
+    ):
+        extend_gaps(known, later)
+    assert known == [ReplicationGap(0, 10), ReplicationGap(20, 30), ReplicationGap(40, 60)]
+
+
+def test_words_say_what_is_missing():
+    gaps = [
+        {"table": "a.b", **format_gap(gap)}
+        for gap in (ReplicationGap(0, 1000), ReplicationGap(1000, 2000), ReplicationGap(1000))
+    ]
+    gaps.append({"table": "a.c", **format_gap(ReplicationGap(0))})
+    first, over, lasting, copying = format_gap_lines({"not_in_step": gaps})
+    assert "not complete until 1970-01-01T00:00:01.000Z" in first
+    assert "not complete: rows" in copying
+    assert "from 1970-01-01T00:00:01.000Z to 1970-01-01T00:00:02.000Z" in over
+    assert "from 1970-01-01T00:00:01.000Z on" in lasting
+
+
+def test_many_gaps_of_a_table_are_one_line():
+    gaps = [{"table": "shop.a", "since": None, "until": "00:00"}]
+    gaps += [{"table": "shop.a", "since": f"0{n}:00", "until": f"0{n}:01"} for n in range(1, 5)]
+    gaps += [
+        {"table": "shop.a", "since": "05:00", "until": None},
+        {"table": "shop.b", "since": "06:00", "until": "06:01"},
+    ]
+    first, many, lasting, other = format_gap_lines({"not_in_step": gaps})
+    assert "was not complete until 00:00" in first
+    assert "4 times from 01:00 to 04:01" in many
+    assert "from 05:00 on" in lasting
+    assert "shop.b was not in step with its source from 06:00 to 06:01" in other
+
+
+class Line:
+    """In the place of the line to a server."""
+
+    def send_event(self, event, **fields):
+        pass
+
+    def progress(self, what, rows, size):
+        pass
+
+
+def test_each_answer_about_a_copy_that_was_not_in_step_says_so(tmp_path):
+    """What a restore, a survey, a comparison and a list of versions tell, and only of the time that they are about."""
+    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path, random.Random(1))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
+    history.image(vault)
+    in_step, lost = put("1", in_step=True, since_ms=3000, lost_ms=2000), put("1", in_step=False, since_ms=5000)
+    back = put("1", in_step=True, since_ms=8000, lost_ms=5000)
+    for number, effect in enumerate((in_step, lost, None, None, back, None, None)):
+        row = b'{"id":7,"v":%d}' % number
+        history.write(effect or (PUT_ROW, 1, primary_key_bytes(7), row))
+    history.ship(vault)
+    history.close()
+    job = {
+        "vault": access_for_url(f"file://{tmp_path}/vault").as_plain(),
+        "now_ms": 20_000,
+        "names": [],
+        "dry_run": True,
+    }
+    gap = {"since": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:08.000Z"}
+    first = {"since": "1970-01-01T00:00:02.000Z", "until": "1970-01-01T00:00:03.000Z"}
+
+    def told(found):
+        return [{name: told[name] for name in ("since", "until")} for told in found.get("not_in_step", ())]
+
+    for index, expected in ((6, [gap]), (9, [])):
+        at = {**job, "to": f"index:{index}"}
+        assert told(bring_back(at, Line())) == expected
+        marks = [effect[2] for effect in survey_moment(at, Line())["effects"] if effect[0] == Kind.ALTER_TABLE]
+        assert [mark["not_in_step"] for mark in marks] == expected
+    for first_index, expected in ((4, [gap]), (6, [gap]), (8, [])):
+        assert told(compare_moments({**job, "from": f"index:{first_index}", "to": "index:9"}, Line())) == expected
+    assert told(find_versions({**job, "table": "shop.orders", "key": 7}, Line())) == [first, gap]
+
+
+def test_a_drill_says_which_copies_were_not_in_step(tmp_path):
+    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
+    history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
+    for table_id, name in ((1, "orders"), (2, "notes")):
+        history.write((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", "d", name, "id", {}))
+    history.write(put("1", in_step=False, since_ms=2000))
+    history.image(vault)
+    history.write((PUT_ROW, 2, primary_key_bytes(7), b'{"id":7}'))
+    history.ship(vault)
+    history.close()
+    found = drill(vault, tmp_path / "scratch", lambda *told: None)
+    assert found["not_in_step"] == [{"table": "shop.orders", "since": "1970-01-01T00:00:02.000Z", "until": None}]
+
+
+def deleted(key, collection=COPY_STATES):
+    return (int(Kind.DELETE_SYSTEM), collection, key)
+
+
+@pytest.mark.parametrize(
+    ("effects", "expected"),
+    [
+        ([IN_STEP[1], IN_STEP[1]], [ReplicationGap(0, 1000)]),
+        ([put("7", in_step=False, since_ms=500), IN_STEP[1]], [ReplicationGap(0, 1000)]),
+        ([IN_STEP[1], deleted("7")], [ReplicationGap(0, 1000)]),
+        ([deleted("8"), deleted(SEEN), deleted("7", "users")], [ReplicationGap(0)]),
+        ([(int(Kind.PUT_SYSTEM), "users", "7", {}), (int(Kind.DROP_DATABASE), COPY_STATES)], [ReplicationGap(0)]),
+        (
+            [IN_STEP[1], put("7", in_step=False, since_ms=1500), deleted("7")],
+            [ReplicationGap(0, 1000), ReplicationGap(1500, 2000)],
+        ),
+        (
+            [IN_STEP[1], *[put("7", in_step=True, since_ms=1800, lost_ms=1500)] * 2],
+            [ReplicationGap(0, 1000), ReplicationGap(1500, 1800)],
+        ),
+    ],
+)
+def test_what_is_told_again_or_of_something_else_changes_no_gap(effects, expected):
+    gaps = gaps_of(FIRST_COPY)
+    gaps.note(2000, effects)
+    assert gaps.between(7, 0, 9999) == expected and list(gaps.tables) == [7]
+
+
+def test_a_gap_that_follows_one_that_is_over_is_another_one():
+    known = [ReplicationGap(0, 10)]
+    extend_gaps(known, [ReplicationGap(20, 30), ReplicationGap(40)])
+    extend_gaps(known, [])
+    assert known == [ReplicationGap(0, 10), ReplicationGap(20, 30), ReplicationGap(40)]
+
+
+def test_a_few_gaps_are_told_one_by_one_and_none_not_at_all():
+    gaps = [
+        {"table": "a.b", "since": since, "until": until}
+        for since, until in ((None, "1"), (None, "2"), "34", "56", "78")
+    ]
+    assert gaps_field(gaps) == {"not_in_step": gaps} and gaps_field([]) == {} and format_gap_lines({}) == []
+    first, *others = format_gap_lines(gaps_field(gaps))
+    assert "not complete until 2:" in first
+    assert [line.split("source ")[1].split(":")[0] for line in others] == ["from 3 to 4", "from 5 to 6", "from 7 to 8"]

@@ -1,0 +1,105 @@
+"""Which images and slices a retention keeps, and why; what the log lacks beyond that."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.retention import (
+    DAY_MS,
+    ExpiryPlan,
+    RetentionPolicy,
+    missing_entries,
+    parse_policy,
+    plan_expiry,
+    qualifying_images,
+)
+from rewinddb.model.errors import BadSetting
+from tests.backup.vault_kit import image_at, segment_name
+
+NOW_MS = 100 * DAY_MS
+SELECTIONS = ((), (), (), ("a", "b"), ("b", "a"), ("a",))
+
+
+def by_the_words(images, held, policy):
+    """(why each image stays, those on which deletions rely), as the documentation says it of each image."""
+    kept, relied_on = {}, set()
+    for image in images:
+        alike = [other for other in images if set(other.selection) == set(image.selection)]
+        newer = [other for other in alike if (other.log_index, other.image) > (image.log_index, image.image)]
+        days = (NOW_MS - image.time_ms) / DAY_MS
+        window = policy.window_days if image.is_full else None
+        is_in_window = window and all(NOW_MS - other.time_ms < window * DAY_MS for other in newer)
+        reasons = (
+            (len(newer) < policy.minimum_images, f"the newest {policy.minimum_images} always stay"),
+            (len(newer) < (policy.keep_images or 0), f"the newest {policy.keep_images} are kept"),
+            (days <= (policy.keep_days or -1), f"it is not older than {policy.keep_days} days"),
+            (is_in_window, "the recovery window needs it"),
+            (image.image in held, "it is held"),
+        )
+        if why := next((why for applies, why in reasons if applies), None):
+            kept[image.image] = why
+        if reasons[0][0] or reasons[1][0] or (is_in_window and days >= window):
+            relied_on.add(image.image)
+    return kept, relied_on
+
+
+def test_an_image_stays_for_the_first_reason_that_it_has_and_the_log_behind_it_unless_that_is_a_hold():
+    dice, segments = random.Random(1), [segment_name(first, first + 1) for first in range(1, 12, 2)]
+    for _ in range(400):
+        images = [
+            image_at(dice.randrange(12), *dice.choice(SELECTIONS), image=f"i{at}") for at in range(dice.randrange(9))
+        ]
+        images = [replace(image, time_ms=NOW_MS - (12 - image.log_index) * DAY_MS) for image in images]
+        dice.shuffle(images)
+        held = {image.image for image in images if dice.random() < 0.2}
+        policy = RetentionPolicy(
+            *(dice.choice((None, dice.randrange(1, most))) for most in (4, 9, 12)), dice.randrange(1, 3)
+        )
+        kept, relied_on = by_the_words(images, held, policy)
+        based = [
+            image.log_index for image in images if image.is_full and kept.get(image.image, "it is held") != "it is held"
+        ]
+        floor = min(based, default=0)
+        has_gap = any(image.is_full and image.image in held and image.log_index < floor for image in images)
+        gone = tuple(image.image for image in images if image.image not in kept)
+        expected = ExpiryPlan(gone, tuple(one for one in segments if one.last_index <= floor), kept, floor * has_gap)
+        if policy == RetentionPolicy(minimum_images=policy.minimum_images):
+            expected = ExpiryPlan((), (), {image.image: "no retention is set" for image in images})
+        assert plan_expiry(images, segments, held, policy, NOW_MS) == expected
+        assert sorted(image.image for image in qualifying_images(images, policy, NOW_MS)) == sorted(relied_on)
+
+
+def test_the_log_lacks_what_is_in_no_slice_from_the_oldest_image_of_everything_on():
+    """Behind its end only what a mark tells of and no image holds; never what a retention has deleted."""
+    dice = random.Random(2)
+    for _ in range(500):
+        images = [image_at(dice.randrange(20), *dice.choice(SELECTIONS)) for _ in range(dice.randrange(4))]
+        firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(6))]
+        segments = [segment_name(first, first + dice.randrange(5)) for first in firsts]
+        marks, expired = [IdleMark(dice.randrange(26), 0) for _ in range(dice.randrange(3))], dice.choice((0, 0, 6))
+        whole = sorted(image.log_index for image in images if image.is_full)
+        there = {index for one in segments for index in range(one.first_index, one.last_index + 1)}
+        end, marked = max(there, default=0), max((mark.index for mark in marks), default=0)
+        lacking = [
+            index
+            for index in range(whole[0] + 1 if whole else 30, 30)
+            if index not in there and (expired < index < end or max(end, whole[-1]) < index <= marked)
+        ]
+        found = missing_entries(images, segments, marks, expired)
+        assert [index for first, last in found for index in range(first, last + 1)] == lacking
+        assert all(first <= last for first, last in found)
+
+
+def test_a_retention_has_numbers_from_one_on():
+    plain = {"keep_images": 1, "keep_days": 1, "window_days": 1.5, "minimum_images": 2}
+    assert parse_policy(plain) == RetentionPolicy(1, 1, 1.5, 2)
+    assert parse_policy(dict.fromkeys(plain)) == RetentionPolicy()
+    for name, value, why in (
+        ("minimum_images", 2.0, "`minimum_images` of a retention is a whole number, at least 1"),
+        ("keep_days", 0.5, "`keep_days` of a retention is a number, at least 1"),
+        ("keep", 1, "has no field `keep`"),
+    ):
+        with pytest.raises(BadSetting, match=why):
+            parse_policy({**plain, name: value})

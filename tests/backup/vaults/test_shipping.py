@@ -1,0 +1,1063 @@
+"""What is counted as shipped is in the vault, whatever the store does; merging never leaves a hole."""
+
+import random
+import shutil
+from dataclasses import replace
+from itertools import count, pairwise
+
+import pytest
+from fsspec.implementations.memory import MemoryFileSystem
+
+from rewinddb.backup.vaults import shipping
+from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.lease import LeaseHeld
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.sealing import ZSTD, Keyring, UnknownKey, new_key
+from rewinddb.backup.vaults.shipping import (
+    MAX_LATE_WRITE_MS,
+    MAX_MERGE_SEGMENTS,
+    MERGED_BYTES,
+    MIN_MERGE_SEGMENTS,
+    REMOVAL_DELAY_S,
+    HistoryMismatch,
+    LastSegmentMissing,
+    ShippedSegment,
+    Shipper,
+    covered_segments,
+    gaps_between,
+    merged_name,
+    segments_to_merge,
+)
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments, mark_name, read_segment
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.packed_rows import pack_rows
+from rewinddb.wal.log_tail import EntriesGone, Known
+from rewinddb.wal.record import Kind, Record
+from tests.backup.faults import READS, WRITES, Killed, at_operation, make_faulty
+from tests.backup.vault_kit import corrupt_object, new_vault, objects, put_segment, replace_stored, segment_name
+
+names = count()
+
+
+def place_for(url):
+    """A place of its own; what is in memory of the ones before is let go, since every look goes through it."""
+    MemoryFileSystem.store.clear()
+    return f"{url}{next(names)}"
+
+
+class Log:
+    """A log in memory in the place of the tail of a file."""
+
+    def __init__(self, first=1):
+        self.first = first
+        self.records = []
+
+    def write(self, entries):
+        for _ in range(entries):
+            index = self.first + len(self.records)
+            self.records.append(Record(int(Kind.ENTRY), 1, index, encode([], index * 1000)))
+
+    @property
+    def known(self):
+        return Known(self.first, self.first + len(self.records) - 1, [(1, 1)])
+
+    def read(self, first, known, max_bytes):
+        if first < self.first:
+            raise EntriesGone("gone")
+        found = self.records[first - self.first : known.last_index - self.first + 1]
+        return found[: max(1, max_bytes // 10)]
+
+
+class Time:
+    def __init__(self):
+        self.s = 1000.0
+
+    def ms(self):
+        return int(self.s * 1000)
+
+    def __call__(self):
+        return self.s
+
+
+@pytest.fixture(params=["memory", "file"])
+def url(request, tmp_path):
+    """A store in which objects are there whole or not at all, and one in which they are renamed."""
+    return f"{request.param}://{tmp_path}/vault"
+
+
+def operations(url, last):
+    """The operations to try a fault at: all of them, or some where each costs a sync of the disk."""
+    return range(1, last, 1 if url.startswith("memory") else 5)
+
+
+@pytest.fixture
+def log():
+    log = Log()
+    log.write(20)
+    return log
+
+
+def shipper_to(vault, log, time=None, slice_bytes=40):
+    time = time or Time()
+    return Shipper(vault, log, "c1", time.ms, time, slice_bytes)
+
+
+def begun(vault, log, **options):
+    shipper = shipper_to(vault, log, **options)
+    shipper.begin(False, 0, log.known)
+    return shipper
+
+
+def ship_all(shipper, log):
+    while shipper.ship(log.known):
+        pass
+
+
+def shipped_entries(vault):
+    """What a restore would follow: entry numbers in order, each once."""
+    pieces = [piece for piece in list_segments(vault) if piece.name not in covered_segments(list_segments(vault))]
+    for before, after in pairwise(pieces):
+        assert after.first_index <= before.last_index + 1
+    have = 0
+    for piece in pieces:
+        have += sum(entry[0] > have for entry in read_segment(vault, piece).entries)
+    return have
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_all_is_shipped_and_gone_on_with(url, log, encrypted):
+    keyring = Keyring([new_key()]) if encrypted else None
+    vault = Vault(url, keyring=keyring)
+    ship_all(begun(vault, log), log)
+    assert shipped_entries(vault) == 20
+    log.write(5)
+    again = shipper_to(Vault(url, keyring=keyring), log)
+    again.begin(True, 0, log.known)
+    assert again.shipped_index == 20
+    ship_all(again, log)
+    assert shipped_entries(vault) == 25
+
+
+@pytest.mark.parametrize("kind", ["before", "after", "half", "full", "flip"])
+def test_any_single_fault_is_made_up_for(url, log, kind):
+    """At every operation in turn: an error, then the next attempt; nothing is lost, double or wrongly counted."""
+    for number in operations(url, 40):
+        place = place_for(url)
+        vault = make_faulty(Vault(place), at_operation(number, kind, READS if kind == "flip" else WRITES + READS))
+        shipper = shipper_to(vault, log)
+        for _ in range(40):
+            try:
+                shipper.begin(False, 0, log.known)
+                ship_all(shipper, log)
+                break
+            except (VaultUnavailable, UnfitArchive):
+                assert shipped_entries(Vault(place)) >= shipper.shipped_index
+        assert shipper.shipped_index == shipped_entries(Vault(place)) == 20
+
+
+@pytest.mark.parametrize("kind", ["kill", "killed"])
+def test_a_process_that_ends_anywhere_is_followed_by_one_that_goes_on(url, log, kind):
+    for number in operations(url, 60):
+        place = place_for(url)
+        keyring = Keyring([new_key()])
+        vault = make_faulty(Vault(place, keyring=keyring), at_operation(number, kind))
+        counted = 0
+        try:
+            shipper = begun(vault, log)
+            while shipped := shipper.ship(log.known):
+                counted = shipped.last_index
+        except Killed:
+            pass
+        after = Vault(place, keyring=keyring)
+        assert shipped_entries(after) >= counted
+        ship_all(begun(after, log), log)
+        after.sweep("log")
+        assert shipped_entries(after) == 20
+
+
+@pytest.mark.parametrize("keys", [[], [new_key()]])
+def test_packed_rows_are_not_compressed_again(tmp_path, keys):
+    vault, log = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys)), Log()
+    rows = pack_rows([b"%06d" % at for at in range(500)], [b'{"id":%d}' % at for at in range(500)])
+    log.records = [
+        Record(int(Kind.ENTRY), 1, 1, encode([(PUT_ROWS, 7, rows)], 1000)),
+        Record(int(Kind.ENTRY), 1, 2, encode([(PUT_ROW, 7, b"a", b'{"text":"%s"}' % (b"x" * 1000))], 2000)),
+    ]
+    ship_all(begun(vault, log, slice_bytes=10), log)
+    assert shipped_entries(vault) == 2
+    found = [entry for piece in list_segments(vault) for entry in read_segment(vault, piece).entries]
+    assert [(index, data) for index, _, _, data in found] == [(one.log_index, one.payload) for one in log.records]
+    packed, plain = (vault.get_stored(piece.name) for piece in list_segments(vault))
+    assert not packed[5] & ZSTD and plain[5] & ZSTD and len(plain) < 400
+
+
+def test_another_history_is_refused(url, log):
+    ship_all(begun(Vault(url), log), log)
+    younger = Log()
+    younger.write(10)
+    with pytest.raises(HistoryMismatch):
+        begun(Vault(url), younger)
+    other = Log()
+    other.write(19)
+    other.records.append(Record(int(Kind.ENTRY), 2, 20, encode([], 1)))
+    with pytest.raises(HistoryMismatch):
+        shipper_to(Vault(url), other).begin(True, 0, other.known)
+    with pytest.raises(UnfitArchive, match="belongs to the cluster"):
+        Shipper(Vault(url), log, "c2", Time().ms, Time()).begin(False, 0, log.known)
+
+
+@pytest.mark.parametrize("is_same", [True, False])
+def test_entries_that_an_earlier_process_still_stored_count_if_they_are_the_same(url, is_same):
+    """Sealed anew, equal entries have other bytes."""
+    vault, log, other = Vault(url, keyring=Keyring([new_key()])), Log(), Log()
+    log.write(3)
+    other.write(3)
+    shipper, earlier = begun(vault, log), begun(vault, other)
+    if not is_same:
+        other.records[1] = other.records[1]._replace(raft_term=2)
+    ship_all(earlier, other)
+    stored = {name: vault.get_stored(name) for name, _ in vault.names("log")}
+    if is_same:
+        ship_all(shipper, log)
+        assert shipper.shipped_index == 3
+    else:
+        with pytest.raises(UnfitArchive, match="with other content"):
+            shipper.ship(log.known)
+        assert shipper.shipped_index == 0
+    assert {name: vault.get_stored(name) for name, _ in vault.names("log")} == stored
+
+
+def test_half_a_slice_under_its_name_is_written_again(tmp_path, log):
+    """As a copy leaves it that broke off: the log still has all of it."""
+    vault, place = Vault(f"file://{tmp_path}/vault"), tmp_path / "vault"
+    shipper = begun(vault, log)
+    ship_all(shipper, log)
+
+    def damage():
+        last = place / list_segments(vault)[-1].name
+        last.write_bytes(last.read_bytes()[:9])
+
+    damage()
+    again = shipper_to(vault, log)
+    again.begin(True, 0, log.known)
+    assert again.shipped_index < 20
+    ship_all(again, log)
+    assert shipped_entries(vault) == 20
+    damage()
+    with pytest.raises(UnfitArchive):  # nobody has it any more
+        shipper_to(vault, Log(first=21)).begin(True, 0, Known(21, 21, [(1, 1)]))
+    assert len(list_segments(vault)) > 1
+
+
+def test_half_a_slice_that_this_attempt_left_is_written_again(tmp_path, log):
+    vault = Vault(f"file://{tmp_path}/vault")
+    shipper = begun(vault, log)
+    shipper.ship(log.known)
+    whole = vault._open
+
+    def breaking_off():
+        store, root = whole()
+
+        class Copying:
+            def __getattr__(self, name):
+                return getattr(store, name)
+
+            def write(self, path, content, sync_directory):
+                store.write(path, content[:9], sync_directory)
+                vault._open = whole
+                raise OSError("quota exceeded")
+
+        return Copying(), root
+
+    vault._open, vault._store = breaking_off, None
+    for _ in range(2):
+        with pytest.raises(VaultUnavailable):
+            shipper.ship(log.known)
+    ship_all(shipper, log)
+    assert shipped_entries(vault) == 20
+
+
+def test_a_place_that_lost_its_label_is_not_taken_for_a_new_vault(url, log):
+    with pytest.raises(VaultUnavailable, match="mounted"):
+        shipper_to(Vault(url), log).begin(True, 0, log.known)
+
+
+@pytest.mark.parametrize("is_writing", [False, True])
+def test_what_is_in_the_place_of_a_vault_that_went_is_not_counted(tmp_path, log, is_writing):
+    """A volume that is unmounted between two slices, or while one is written, comes back without a hole."""
+    place, elsewhere = tmp_path / "vault", tmp_path / "elsewhere"
+    vault = Vault(f"file://{place}")
+    shipper = begun(vault, log)
+    shipper.ship(log.known)
+    counted = shipper.shipped_index
+
+    def unmount(name):
+        if name == "write" and not elsewhere.exists():
+            place.rename(elsewhere)
+            (place / "log").mkdir(parents=True)
+
+    if is_writing:
+        make_faulty(vault, unmount)
+    else:
+        place.rename(elsewhere)
+    for _ in range(2):
+        with pytest.raises(VaultMissing, match="mounted"):
+            shipper.ship(log.known)
+        with pytest.raises(VaultMissing):
+            shipper.mark(counted, 5000)
+    assert shipper.shipped_index == counted
+    if is_writing:
+        place.rename(tmp_path / "mount point")
+    assert not place.exists()
+    elsewhere.rename(place)
+    again = shipper_to(Vault(f"file://{place}"), log)
+    again.begin(True, 0, log.known)
+    ship_all(again, log)
+    assert shipped_entries(Vault(f"file://{place}")) == 20
+
+
+@pytest.mark.parametrize("is_quiet", [False, True])
+def test_an_older_copy_in_the_place_of_a_vault_is_filled_up(tmp_path, log, is_quiet):
+    """Also before a word is said of the newest entry, which would hide that others are missing."""
+    place, vault = tmp_path / "vault", Vault(f"file://{tmp_path}/vault")
+    shipper = begun(vault, log)
+    for _ in range(3):
+        shipper.ship(log.known)
+    shutil.copytree(place, tmp_path / "copy")
+    ship_all(shipper, log)
+    shutil.rmtree(place)
+    (tmp_path / "copy").rename(place)
+    before = sorted(place.rglob("*"))
+    if not is_quiet:
+        log.write(5)
+    with pytest.raises(LastSegmentMissing, match="entry 20 any more"):
+        shipper.mark(20, 5000) if is_quiet else shipper.ship(log.known)
+    assert sorted(place.rglob("*")) == before
+    shipper.begin(True, 0, log.known)
+    assert 0 < shipper.shipped_index < 20
+    ship_all(shipper, log)
+    assert shipped_entries(vault) == log.known.last_index
+
+
+def test_a_merged_slice_in_the_place_of_the_newest_is_no_loss(url):
+    log, time = Log(), Time()
+    log.write(MIN_MERGE_SEGMENTS)
+    vault = Vault(place_for(url))
+    shipper = begun(vault, log, time=time, slice_bytes=10)
+    ship_all(shipper, log)
+    for _ in range(3):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    assert len(list_segments(vault)) == 1
+    shipper.mark(MIN_MERGE_SEGMENTS, 5000)
+    log.write(1)
+    ship_all(shipper, log)
+    assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 1
+
+
+LOSSES = {
+    "deleted": lambda content: None,
+    "emptied": lambda content: b"",
+    "cut off": lambda content: content[: len(content) // 2],
+    "other bit": lambda content: content[:-20] + bytes((content[-20] ^ 1,)) + content[-19:],
+}
+
+
+@pytest.mark.parametrize("befell", LOSSES)
+def test_slices_that_are_lost_in_the_middle_are_shipped_again(tmp_path, befell):
+    log, time = Log(), Time()
+    log.write(MIN_MERGE_SEGMENTS + 5)
+    vault = Vault(f"file://{tmp_path}/vault")
+    shipper = begun(vault, log, time=time, slice_bytes=10)
+    ship_all(shipper, log)
+    assert shipper.mend(log.known) is None
+    for at in (3, 4, 30):
+        path = tmp_path / "vault" / list_segments(Vault(vault.url))[at - (befell == "deleted" and at > 3)].name
+        content = LOSSES[befell](path.read_bytes())
+        path.unlink() if content is None else path.write_bytes(content)
+    for _ in range(6):
+        shipper.merge()  # which comes upon what is damaged
+        while mended := shipper.mend(log.known):
+            assert read_segment(vault, mended).entries[0][0] == mended.first_index
+        time.s += REMOVAL_DELAY_S
+    assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 5
+    assert [entry[0] for piece in list_segments(vault) for entry in read_segment(vault, piece).entries] == list(
+        range(1, MIN_MERGE_SEGMENTS + 6)
+    )
+    assert len(list_segments(vault)) == 1, "what was shipped again is merged as well"
+
+
+def test_only_what_the_server_still_has_is_shipped_again(tmp_path, log):
+    vault = Vault(f"file://{tmp_path}/vault")
+    shipper = begun(vault, log, slice_bytes=10)
+    ship_all(shipper, log)
+    for piece in list_segments(vault)[4:12]:  # entries 5 to 12
+        vault.delete(piece.name)
+    released = log.known._replace(first_index=9)
+    while shipper.mend(released):
+        pass
+    assert list(gaps_between(list_segments(vault))) == [(list_segments(vault)[3], 5, 8)]
+    times = [(piece.first_ms, piece.last_ms) for piece in list_segments(vault)]
+    assert times == sorted(times)
+    emptied = list_segments(vault)[1]
+    (tmp_path / "vault" / emptied.name).write_bytes(b"")
+    assert shipper.mend(released) is None and emptied.name in [piece.name for piece in list_segments(vault)]
+
+
+def test_a_slice_that_there_is_no_key_for_is_neither_replaced_nor_merged(tmp_path):
+    """Another history may be in it. All the same, the log is shipped on."""
+    log, old = Log(), Keyring([new_key()])
+    log.write(MIN_MERGE_SEGMENTS)
+    vault = Vault(f"file://{tmp_path}/vault", keyring=old)
+    shipper = begun(vault, log, slice_bytes=10)
+    ship_all(shipper, log)
+    foreign = Vault(vault.url, keyring=Keyring([new_key()]))
+    piece = list_segments(vault)[5]
+    text = vault.get(piece.name)
+    vault.delete(piece.name)
+    foreign.put(piece.name, text)
+    stored = vault.get_stored(piece.name)
+    for _ in range(3):
+        assert shipper.merge() is None
+        assert shipper.mend(log.known) is None
+    assert vault.get_stored(piece.name) == stored
+    log.write(2)
+    ship_all(shipper, log)
+    assert shipper.shipped_index == MIN_MERGE_SEGMENTS + 2
+
+
+def test_a_vault_whose_newest_slice_is_locked_stays_as_it_is(url, log):
+    """Also the attempt to write the same entries again: what stands under their name may be another history."""
+    vault, other = (Vault(url, keyring=Keyring([new_key()])) for _ in range(2))
+    shipper, late = begun(vault, log, slice_bytes=10_000), begun(other, log, slice_bytes=10_000)
+    shipper.ship(log.known)
+    [piece] = list_segments(vault)
+    before = vault.get_stored(piece.name)
+    with pytest.raises(UnknownKey):
+        late.ship(log.known)
+    with pytest.raises(UnknownKey):
+        begun(other, log)
+    assert vault.get_stored(piece.name) == before
+
+
+def test_where_all_slices_are_damaged_the_log_is_shipped_from_its_first_entry_on(url, log):
+    vault = Vault(url)
+    shipper = begun(vault, log, slice_bytes=10_000)
+    shipper.ship(log.known)
+    [piece] = list_segments(vault)
+    vault.delete(piece.name)
+    vault.put_stored(piece.name, b"damaged")
+    ship_all(begun(vault, log), log)
+    assert shipped_entries(vault) == 20
+
+
+def test_a_damaged_beginning_is_written_again_from_where_the_vault_began(url):
+    log = Log(first=50)
+    log.write(10)
+    vault = Vault(url)
+    shipper = shipper_to(vault, log, slice_bytes=10_000)
+    shipper.begin(False, 49, log.known)
+    shipper.ship(log.known)
+    [piece] = list_segments(vault)
+    vault.delete(piece.name)
+    vault.put_stored(piece.name, b"damaged")
+    again = begun(vault, log)
+    assert again.shipped_index == 49
+    ship_all(again, log)
+    assert [len(read_segment(vault, one).entries) for one in list_segments(vault)] == [4, 4, 2]
+
+
+def test_a_hole_is_gone_on_behind(url):
+    log = Log(first=50)
+    log.write(10)
+    shipper = begun(Vault(url), log)
+    with pytest.raises(EntriesGone):
+        shipper.ship(log.known)
+    shipper.skip_to(50)
+    ship_all(shipper, log)
+    assert shipper.shipped_index == 59
+
+
+def test_a_mark_replaces_the_one_before(url, log):
+    vault = Vault(url)
+    shipper = begun(vault, log)
+    shipper.mark(20, 5000)
+    assert list_marks(vault) == ()
+    ship_all(shipper, log)
+    for time_ms in (5000, 6000, 7000):
+        shipper.mark(20, time_ms)
+    assert [(mark.index, mark.time_ms) for mark in list_marks(vault)] == [(20, 7000)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [None, "kill", "killed", "before"])
+def test_merging_leaves_a_whole_chain_at_every_moment(url, kind):
+    log = Log()
+    log.write(MIN_MERGE_SEGMENTS + 5)
+    for number in operations(url, 2 if kind is None else 9):
+        place = place_for(url)
+        ship_all(begun(Vault(place), log, slice_bytes=10), log)
+        time = Time()
+        fault = (lambda name: None) if kind is None else at_operation(number, kind, WRITES)
+        vault = make_faulty(Vault(place), fault)
+        shipper = begun(vault, log, time=time)
+        for _ in range(4):
+            try:
+                shipper.merge()
+            except (Killed, VaultUnavailable):
+                shipper = begun(Vault(place), log, time=time)
+            time.s += REMOVAL_DELAY_S
+            assert shipped_entries(Vault(place)) == MIN_MERGE_SEGMENTS + 5
+        for _ in range(3):
+            shipper.merge()
+            time.s += REMOVAL_DELAY_S
+        assert len(list_segments(Vault(place))) == 1
+
+
+def merged_log(url):
+    """Many small slices, a merged one beside them, and what goes on with them."""
+    log, time, vault = Log(), Time(), Vault(url)
+    log.write(MIN_MERGE_SEGMENTS)
+    shipper = begun(vault, log, time=time, slice_bytes=10)
+    ship_all(shipper, log)
+    return log, time, vault, shipper, shipper.merge()
+
+
+@pytest.mark.parametrize("befell", ["other bit", "cut off"])
+def test_a_merged_slice_that_is_damaged_is_made_anew_of_the_small_ones(url, befell):
+    """They stay until then. The server itself may have released its log."""
+    _, time, vault, shipper, merged = merged_log(url)
+    content = LOSSES[befell](vault.get_stored(merged.name))
+    vault.delete(merged.name)
+    vault.put_stored(merged.name, content)
+    for _ in range(6):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    [one] = list_segments(vault)
+    assert one.name == merged.name and shipped_entries(vault) == MIN_MERGE_SEGMENTS
+
+
+def test_small_slices_stay_beside_a_merged_one_that_there_is_no_key_for(url):
+    vault = Vault(url, keyring=Keyring([new_key()]))
+    log, time = Log(), Time()
+    log.write(MIN_MERGE_SEGMENTS)
+    shipper = begun(vault, log, time=time, slice_bytes=10)
+    ship_all(shipper, log)
+    merged = shipper.merge()
+    text = vault.get(merged.name)
+    vault.delete(merged.name)
+    Vault(url, keyring=Keyring([new_key()])).put(merged.name, text)
+    stored = vault.get_stored(merged.name)
+    for _ in range(6):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    assert vault.get_stored(merged.name) == stored and len(list_segments(vault)) == MIN_MERGE_SEGMENTS + 1
+
+
+@pytest.mark.parametrize("content", ["other entries", "damaged"])
+def test_a_small_slice_that_is_not_a_part_of_the_merged_one_stays(url, content):
+    _, time, vault, shipper, _ = merged_log(url)
+    small = list_segments(vault)[3]
+    part = read_segment(vault, small)
+    vault.delete(small.name)
+    if content == "damaged":
+        vault.put_stored(small.name, b"damaged, and as long as a slice has to be to count as one" * 2)
+    else:
+        [(index, raft_term, kind, _)] = part.entries
+        vault.put(small.name, encode_segment(ArchivedSegment("c1", [(index, raft_term, kind, encode([], 7))])))
+    for _ in range(4):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    assert [(one.first_index, one.last_index) for one in list_segments(vault)] == [
+        (1, MIN_MERGE_SEGMENTS),
+        (small.first_index, small.last_index),
+    ]
+
+
+def test_the_slices_of_two_servers_are_not_merged(url):
+    """A raft_term never goes down in the log of one."""
+    log = Log()
+    log.write(MIN_MERGE_SEGMENTS)
+    log.records[7] = log.records[7]._replace(raft_term=2)
+    vault = Vault(url)
+    shipper = begun(vault, log, slice_bytes=10)
+    ship_all(shipper, log)
+    assert shipper.merge() is None and len(list_segments(vault)) == MIN_MERGE_SEGMENTS
+
+
+def test_what_is_merged_is_small_and_follows():
+    dice = random.Random(5)
+    for _ in range(50):
+        pieces, first = [], 1
+        for _ in range(dice.randrange(200)):
+            last = first + dice.randrange(9)
+            pieces.append(SliceName(first, last, first, last, dice.choice((100, 5000, 7 << 20, 30 << 20))))
+            first = last + 1 + (dice.random() < 0.02)
+        chosen = segments_to_merge(pieces)
+        for before, after in pairwise(chosen):
+            assert after.first_index == before.last_index + 1
+        if chosen:
+            assert len(chosen) > 1
+            assert sum(piece.stored_bytes for piece in chosen) <= 16 << 20
+            assert merged_name(chosen).last_index == chosen[-1].last_index
+
+
+def go_on(log, raft_term, entries):
+    """The same log with other entries behind it."""
+    other = Log()
+    other.records = list(log.records)
+    for index in range(len(other.records) + 1, len(other.records) + 1 + entries):
+        other.records.append(Record(int(Kind.ENTRY), raft_term, index, encode([], index * 1000 + raft_term)))
+    return other
+
+
+@pytest.mark.parametrize("late_entries", [1, 2, 9])
+def test_what_arrives_after_a_server_lost_its_turn_is_deleted(url, log, late_entries):
+    """A request to S3 was under way when another server took over; with it the next start of that one would fail."""
+    vault, mine = Vault(url), go_on(log, 3, 5)
+    former = begun(vault, log, slice_bytes=1000)
+    ship_all(former, log)
+    heir = shipper_to(vault, mine)
+    heir.begin(True, 0, mine.known)
+    ship_all(heir, mine)
+    log.records = go_on(log, 2, late_entries).records
+    ship_all(former, log)
+    again = shipper_to(Vault(url), mine)
+    if late_entries > 5:
+        with pytest.raises(HistoryMismatch):
+            again.begin(True, 0, mine.known)
+    assert sum(late.last_index - late.first_index + 1 for late in again.remove_late(mine.known)) == late_entries
+    again.begin(True, 0, mine.known)
+    assert again.shipped_index == 25 and shipped_entries(vault) == 25
+    assert list_contents(vault).histories == () and again.remove_late(mine.known) == []
+
+
+def test_slices_of_another_cluster_are_not_merged(url):
+    vault, log = Vault(url), Log()
+    log.write(MIN_MERGE_SEGMENTS + 5)
+    shipper = begun(vault, log, slice_bytes=10)
+    ship_all(shipper, log)
+    strange = list_segments(vault)[3]
+    part = read_segment(vault, strange)
+    vault.delete(strange.name)
+    vault.put(strange.name, encode_segment(ArchivedSegment("another", part.entries)))
+    with pytest.raises(HistoryMismatch, match="another cluster's log"):
+        shipper.merge()
+    assert len(list_segments(vault)) == MIN_MERGE_SEGMENTS + 5
+
+
+class Turn:
+    """Whose turn it is to write into the vault."""
+
+    def __init__(self, vault):
+        self.vault = vault
+        self.is_mine = True
+
+    def __call__(self):
+        if not self.is_mine:
+            raise LeaseHeld("It is another server's turn.", False)
+
+    def stored(self):
+        return sorted((*self.vault.names("log"), *self.vault.names("marks")))
+
+    def is_asked_for(self, call):
+        """Whether nothing is written or deleted as long as it is another's turn, and something once it is not."""
+        before, self.is_mine = self.stored(), False
+        with pytest.raises(LeaseHeld):
+            call()
+        assert self.stored() == before
+        self.is_mine = True
+        call()
+        return self.stored() != before
+
+
+def test_nothing_is_written_or_deleted_where_it_is_another_servers_turn(url):
+    vault, time, log = Vault(url), Time(), Log()
+    log.write(MIN_MERGE_SEGMENTS + 5)
+    turn = Turn(vault)
+    shipper = Shipper(vault, log, "c1", time.ms, time, 10, turn)
+    shipper.begin(False, 0, log.known)
+    assert turn.is_asked_for(lambda: shipper.ship(log.known))
+    ship_all(shipper, log)
+    for time_ms in (1_000_000, 2_000_000):
+        assert turn.is_asked_for(lambda time_ms=time_ms: shipper.mark(shipper.shipped_index, time_ms))
+    vault.delete(list_segments(vault)[2].name)
+    assert turn.is_asked_for(lambda: shipper.mend(log.known))
+    assert turn.is_asked_for(shipper.merge)
+    shipper.merge()
+    time.s += REMOVAL_DELAY_S
+    assert turn.is_asked_for(shipper.merge)
+    assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 5
+
+
+def test_what_arrives_late_is_deleted_by_whose_turn_it_is(url, log):
+    vault, mine = Vault(url), go_on(log, 3, 5)
+    turn = Turn(vault)
+    former = begun(vault, log, slice_bytes=1000)
+    ship_all(former, log)
+    heir = Shipper(vault, mine, "c1", Time().ms, Time(), 40, turn)
+    heir.begin(True, 0, mine.known)
+    ship_all(heir, mine)
+    log.records = go_on(log, 2, 1).records
+    ship_all(former, log)
+    assert turn.is_asked_for(lambda: heir.remove_late(mine.known))
+
+
+def test_what_arrived_late_stays_while_the_other_slice_with_these_entries_is_damaged(url, log):
+    vault, mine = Vault(url), go_on(log, 3, 5)
+    former = begun(vault, log, slice_bytes=1000)
+    ship_all(former, log)
+    heir = shipper_to(vault, mine, slice_bytes=1000)
+    heir.begin(True, 0, mine.known)
+    ship_all(heir, mine)
+    own = list_segments(vault)[-1]
+    log.records = go_on(log, 2, 1).records
+    ship_all(former, log)
+    vault.delete(own.name)
+    vault.put_stored(own.name, b"damaged")
+    before = sorted(vault.names("log"))
+    assert heir.remove_late(mine.known) == []
+    assert sorted(vault.names("log")) == before
+
+
+def test_a_history_from_long_ago_stays(url, log):
+    """Builds that gave no signs let two servers write into one vault."""
+    vault, mine = Vault(url), go_on(log, 3, 5)
+    ship_all(begun(vault, log), log)
+    for part in (mine, go_on(log, 2, 5), go_on(mine, 4, MAX_LATE_WRITE_MS // 1000 + 1)):
+        shipper = shipper_to(vault, part, slice_bytes=1 << 20)
+        shipper.shipped_index, shipper._label = 25 if len(part.records) > 25 else 20, vault.label()
+        ship_all(shipper, part)
+    assert shipper_to(vault, part).remove_late(part.known) == []
+    assert len(list_contents(vault).histories) == 2
+
+
+def spans(segments):
+    return [(one.first_index, one.last_index) for one in segments]
+
+
+def test_holes_and_covered_slices_are_those_of_their_entries():
+    dice = random.Random(2)
+    for _ in range(300):
+        firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(1, 7))]
+        segments = list(dict.fromkeys(segment_name(first, first + dice.randrange(5)) for first in firsts))
+        entries = {one: set(range(one.first_index, one.last_index + 1)) for one in segments}
+        have = set().union(*entries.values())
+        holes = list(gaps_between(segments))
+        lacking = [index for index in range(min(have), max(have)) if index not in have]
+        assert [index for _, first, last in holes for index in range(first, last + 1)] == lacking
+        assert all(before.last_index + 1 == first <= last for before, first, last in holes)
+        covered = covered_segments(segments)
+        inside = [one for one in segments if any(entries[one] < other for other in entries.values())]
+        assert covered.keys() == {one.name for one in inside}
+        assert all(entries[one] < entries[covered[one.name]] and covered[one.name] not in inside for one in inside)
+
+
+LARGE, THIRD = MERGED_BYTES // 2, MERGED_BYTES // 3
+
+
+@pytest.mark.parametrize(
+    ("sizes", "merged"),
+    [
+        ([], None),
+        ([9] * (MIN_MERGE_SEGMENTS - 1), None),
+        ([9] * MIN_MERGE_SEGMENTS, (1, MIN_MERGE_SEGMENTS)),
+        ([9] * (MAX_MERGE_SEGMENTS + 5), (1, MAX_MERGE_SEGMENTS)),
+        ([9] * MIN_MERGE_SEGMENTS + [None, 9], (1, MIN_MERGE_SEGMENTS)),
+        ([9, None] + [9] * MIN_MERGE_SEGMENTS, (3, MIN_MERGE_SEGMENTS + 2)),
+        ([THIRD, LARGE] + [THIRD // 20] * MIN_MERGE_SEGMENTS, (3, MIN_MERGE_SEGMENTS + 2)),
+        ([LARGE + 9] + [9] * MIN_MERGE_SEGMENTS, (2, MIN_MERGE_SEGMENTS + 1)),
+        ([9, 9, LARGE + 9], None),
+        ([THIRD] * 3, None),  # the next one may fit in as well
+        ([THIRD] * 4, (1, 3)),
+        ([THIRD, THIRD, LARGE + 9], (1, 2)),
+        ([THIRD, THIRD, None, THIRD], None),  # the hole may be mended
+        ([9, None, THIRD, THIRD, THIRD, THIRD], (3, 5)),
+        ([LARGE + 9] * 3, None),
+    ],
+)
+def test_slices_are_merged_when_they_are_many_or_no_more_can_join_them(sizes, merged):
+    """sizes: of slices with one entry each; None is a hole."""
+    segments = [replace(segment_name(at, at), stored_bytes=size) for at, size in enumerate(sizes, 1) if size]
+    assert spans(segments_to_merge(segments)) == [
+        (at, at) for at in (range(merged[0], merged[1] + 1) if merged else ())
+    ]
+
+
+def test_a_slice_has_its_entries_as_they_are_and_the_times_of_those_that_have_one():
+    """One without any has the time of the entry before it, also when it is shipped again or by another process."""
+    vault, log = new_vault(), Log()
+    batch, conf = int(Kind.ENTRY), int(Kind.CONF_ENTRY_V2)
+    written = [(batch, b""), (batch, encode([], 5000)), (batch, encode([], 9000)), (batch, encode([], 7000))]
+    written += [(conf, b"members"), (batch, b""), (batch, encode([], 9500))]
+    log.records = [Record(kind, 3, at, payload) for at, (kind, payload) in enumerate(written, 1)]
+    told = [begun(vault, log).ship(log.known._replace(last_index=last)) for last in (4, 6, 7)]
+    segments = list_segments(vault)
+    assert [(one.first_ms, one.last_ms) for one in segments] == [(5000, 9000), (9000, 9000), (9500, 9500)]
+    assert told == [ShippedSegment(one.last_index, one.last_ms, one.stored_bytes) for one in segments]
+    assert read_segment(vault, segments[1]) == ArchivedSegment("c1", [(5, 3, 2, b"members"), (6, 3, 0, b"")])
+    vault.delete(segments[1].name)
+    assert begun(vault, log).mend(log.known).name == segments[1].name
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "other", "outcome"),
+    [
+        (1, 8, {}, 8),
+        (8, 8, {}, 8),
+        (9, 12, {}, 8),  # released: there is nothing to compare
+        (1, 7, {}, HistoryMismatch),
+        (8, 12, {"raft_term": 2}, HistoryMismatch),
+        (8, 12, {"payload": b""}, HistoryMismatch),
+        (5, 8, "damaged", 4),
+        (6, 8, "damaged", UnfitArchive),
+        (5, 7, "damaged", UnfitArchive),
+        (9, 12, "of another cluster", HistoryMismatch),
+    ],
+)
+def test_shipping_goes_on_behind_the_newest_slice_if_that_is_of_this_log(first, last, other, outcome):
+    """The vault has the entries 1 to 8; the server's log has `first` to `last`."""
+    vault, log = new_vault(), Log(first)
+    log.write(last - first + 1)
+    put_segment(vault, 1, 4)
+    newest = put_segment(vault, 5, 8)
+    if other == "damaged":
+        corrupt_object(vault, newest.name)
+    elif other == "of another cluster":
+        entries = read_segment(vault, newest).entries
+        vault.delete(newest.name)
+        vault.put(newest.name, encode_segment(ArchivedSegment("c2", entries)))
+    elif other:
+        log.records[8 - first] = log.records[8 - first]._replace(**other)
+    if isinstance(outcome, int):
+        shipper = begun(vault, log)
+        assert (shipper.shipped_index, shipper.shipped_ms) == (outcome, outcome * 1000)
+    else:
+        with pytest.raises(
+            outcome, match="is damaged" if other == "damaged" else "^The vault .* holds entry 8 of the log"
+        ):
+            begun(vault, log)
+
+
+def test_all_damaged_slices_at_the_end_make_way_and_one_that_is_whole_again_stays(log):
+    vault = new_vault()
+    names = [put_segment(vault, first, first + 2).name for first in (1, 4, 7, 10)]
+    for name in names[1:]:
+        corrupt_object(vault, name)
+    shipper = begun(vault, log, slice_bytes=1000)
+    corrupt_object(vault, names[1])  # as it was
+    shipper.begin(True, 0, log.known)
+    ship_all(shipper, log)
+    assert spans(list_segments(vault)) == [(1, 3), (4, 6), (7, 20)]
+
+
+def test_of_two_slices_that_end_alike_the_larger_one_is_checked(log):
+    vault = new_vault()
+    put_segment(vault, 8, 8)
+    corrupt_object(vault, put_segment(vault, 1, 8).name)
+    ship_all(begun(vault, log, slice_bytes=1000), log)
+    assert spans(list_segments(vault)) == [(8, 8), (9, 20)]
+
+
+def test_a_slice_that_does_not_read_back_is_removed_and_not_counted(log):
+    class Spoiling(Vault):
+        def put_stored(self, name, stored, sync_directory=True):
+            super().put_stored(name, stored[:-1], sync_directory)
+
+    vault = Spoiling(new_vault().url)
+    shipper = begun(vault, log)
+    with pytest.raises(VaultUnavailable, match=r"does not read back.*It is removed"):
+        shipper.ship(log.known)
+    assert shipper.shipped_index == 0 and objects(vault) == {}
+
+
+def test_an_attempt_that_failed_is_repeated_with_the_same_entries(log):
+    """It may have arrived, and what the log has got since belongs into the next slice."""
+    vault = make_faulty(new_vault(), at_operation(1, "after", ("write",)))
+    shipper = begun(vault, log, slice_bytes=1000)
+    with pytest.raises(VaultUnavailable):
+        shipper.ship(log.known)
+    log.write(2)
+    ship_all(shipper, log)
+    assert spans(list_segments(vault)) == [(1, 20), (21, 22)]
+
+
+@pytest.mark.parametrize(("first", "shipped"), [(3, (5, 8)), (12, (12, 15))])
+def test_a_skip_never_leads_back_and_gives_up_what_was_under_way(log, first, shipped):
+    vault = make_faulty(new_vault(), at_operation(2, "before", ("write",)))
+    shipper = begun(vault, log)
+    with pytest.raises(VaultUnavailable):
+        ship_all(shipper, log)
+    vault.delete(list_segments(vault)[0].name)
+    shipper.skip_to(first)
+    shipper.ship(log.known)
+    assert spans(list_segments(vault)) == [shipped]
+
+
+def test_a_lost_end_is_noticed_beside_slices_before_and_behind_it(log):
+    vault = new_vault()
+    put_segment(vault, 1, 4)
+    newest = put_segment(vault, 5, 5)
+    shipper = begun(vault, log)
+    vault.delete(newest.name)
+    same = put_segment(vault, 4, 5)
+    shipper.mark(5, 9000)
+    vault.delete(same.name)
+    put_segment(vault, 6, 6)
+    with pytest.raises(LastSegmentMissing, match="up to entry 5 any more"):
+        shipper.ship(log.known)
+    vault.delete(segment_name(6, 6).name)
+    shipper.begin(True, 0, log.known)
+    assert shipper.ship(log.known).last_index == 8 and shipped_entries(vault) == 8
+
+
+def test_a_mark_is_of_what_was_shipped_and_replaces_that_of_the_process_before(log):
+    vault = new_vault(keyring=Keyring([new_key()]))
+    begun(vault, log).mark(0, 500)
+    put_segment(vault, 1, 20)
+    for mark in (IdleMark(19, 90_000), IdleMark(20, 30_000)):
+        vault.put(mark_name(mark), b"")
+    shipper = begun(vault, log)
+    for index, time_ms, left_ms in ((20, 30_000, 30_000), (21, 40_000, 30_000), (20, 50_000, 50_000)):
+        shipper.mark(index, time_ms)
+        assert list_marks(vault) == (IdleMark(19, 90_000), IdleMark(20, left_ms))
+
+
+@pytest.mark.parametrize(("first", "mended"), [(4, [(4, 5), (6, 6)]), (5, [(5, 6)]), (6, [(6, 6)]), (7, [])])
+def test_a_slice_that_is_cut_off_is_replaced_only_where_the_log_has_all_of_it(log, first, mended):
+    vault = new_vault()
+    for span in ((1, 3), (4, 6), (7, 9)):
+        put_segment(vault, *span)
+    turn = Turn(vault)
+    shipper = Shipper(vault, log, "c1", Time().ms, Time(), 20, turn)
+    shipper.begin(True, 0, log.known)
+    for span in ((4, 6), (10, 12)):
+        replace_stored(vault, segment_name(*span).name, b"")
+    known = log.known._replace(first_index=first)
+    if first == 4:
+        assert turn.is_asked_for(lambda: shipper.mend(known))
+    while shipper.mend(known):
+        pass
+    cut_off = [(4, 6)] * (first > 4)
+    assert sorted(spans(list_segments(vault))) == sorted([(1, 3), *cut_off, *mended, (7, 9), (10, 12)])
+
+
+@pytest.fixture
+def few(monkeypatch, log):
+    """Four small slices, which are enough to be merged."""
+    monkeypatch.setattr(shipping, "MIN_MERGE_SEGMENTS", 4)
+    vault = new_vault()
+    for first in (1, 3, 5, 7):
+        put_segment(vault, first, first + 1)
+    return vault
+
+
+def test_small_slices_stay_for_restores_that_began_before_their_merge(few, log):
+    """While they are read, signs are given."""
+    time, renewed = Time(), []
+    shipper = Shipper(few, log, "c1", time.ms, time, renew=lambda: renewed.append(1))
+    assert shipper.merge() == segment_name(1, 8) and len(renewed) == 4
+    for seconds, left in ((5, 5), (REMOVAL_DELAY_S - 1, 5), (2, 1)):
+        time.s += seconds
+        assert shipper.merge() is None and len(list_segments(few)) == left
+
+
+def test_a_merged_slice_that_does_not_read_back_is_told_of(few, log):
+    class Forgetful(Vault):
+        def get(self, name, expected=None):
+            return super().get(name, expected)[: -1 if expected else None]
+
+    with pytest.raises(UnfitArchive, match="does not read back"):
+        shipper_to(Forgetful(few.url), log).merge()
+
+
+@pytest.mark.parametrize(
+    ("terms", "is_merged"), [((1, 1, 2, 2), True), ((1, 2, 2, 3), True), ((1, 2, 1, 2), False), ((2, 2, 1, 2), False)]
+)
+def test_slices_are_merged_across_changes_of_the_leader_but_not_back(few, log, terms, is_merged):
+    for first, pair in ((5, terms[:2]), (7, terms[2:])):
+        few.delete(segment_name(first, first + 1).name)
+        entries = [(first + at, raft_term, 0, b"") for at, raft_term in enumerate(pair)]
+        few.put(segment_name(first, first + 1).name, encode_segment(ArchivedSegment("c1", entries)))
+    assert (shipper_to(few, log).merge() is not None) == is_merged
+
+
+@pytest.mark.parametrize("befell", ["damaged", "locked", "cut off"])
+def test_a_slice_that_cannot_be_read_does_not_keep_later_ones_from_being_merged(few, log, befell):
+    put_segment(few, 9, 9)
+    name = segment_name(1, 2).name
+    if befell == "locked":
+        few.delete(name)
+        put_segment(Vault(few.url, keyring=Keyring([new_key()])), 1, 2)
+    else:
+        corrupt_object(few, name) if befell == "damaged" else replace_stored(few, name, b"")
+    shipper = shipper_to(few, log)
+    assert (shipper.merge() or shipper.merge()) == segment_name(3, 9)
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "cluster", "raft_term", "goes"),
+    [
+        (1, 20, "c1", 2, True),
+        (6, 6, "c1", 2, True),
+        (7, 20, "c1", 2, False),  # released
+        (1, 5, "c1", 2, False),  # not committed here
+        (1, 20, "c1", 1, False),  # the same entries, shipped twice
+        (1, 20, "c2", 2, False),
+    ],
+)
+@pytest.mark.parametrize("own", [(5, 8), (6, 6)])
+def test_a_slice_is_late_only_by_an_entry_that_this_log_and_another_slice_have_otherwise(
+    log, first, last, cluster, raft_term, goes, own
+):
+    vault = new_vault()
+    put_segment(vault, 1, 4)
+    put_segment(vault, *own)
+    entries = [(at, raft_term if at == 6 else 1, 0, encode([], at * 1000)) for at in (5, 6, 7)]
+    vault.put(segment_name(5, 7).name, encode_segment(ArchivedSegment(cluster, entries)))
+    late = shipper_to(vault, log).remove_late(Known(first, last, [(1, 1)]))
+    assert spans(late) == [(5, 7)] * goes and len(list_segments(vault)) == 3 - goes
+
+
+def test_entries_that_only_others_have_shipped_stay_and_are_read_once(log):
+    """They are all that the vault has of that time."""
+    reads = []
+    vault = make_faulty(new_vault(), reads.append)
+    for last in (6, 7):
+        entries = [(at, 2, 0, b"") for at in range(5, last + 1)]
+        vault.put(segment_name(5, last).name, encode_segment(ArchivedSegment("c1", entries)))
+    shipper = shipper_to(vault, log)
+    assert shipper.remove_late(log.known) == []
+    reads.clear()
+    assert shipper.remove_late(log.known) == [] and reads == ["files"]
+
+
+@pytest.mark.parametrize(("damaged", "left"), [((1, 4), [(1, 2), (1, 4), (3, 4)]), ((1, 2), [(1, 2), (1, 4)])])
+def test_a_slice_that_cannot_be_read_keeps_no_others_from_being_removed(few, log, damaged, left):
+    time = Time()
+    for first in (1, 5):
+        put_segment(few, first, first + 3)
+    corrupt_object(few, segment_name(*damaged).name)
+    shipper = shipper_to(few, log, time)
+    for _ in range(2):
+        shipper.merge()
+        time.s += REMOVAL_DELAY_S
+    assert spans(list_segments(few)) == [*left, (5, 8)]
+
+
+def test_slices_that_wait_for_their_removal_keep_no_later_ones_from_being_merged(few, log):
+    put_segment(few, 1, 4)
+    put_segment(few, 9, 9)
+    assert shipper_to(few, log).merge() == segment_name(1, 9)
+
+
+def test_only_slices_that_hold_an_entry_are_asked_about_it(log):
+    vault = new_vault()
+    for span in ((4, 5), (6, 6), (7, 9)):
+        put_segment(vault, *span)
+    entries = [(at, 1 + (at == 6), 0, encode([], at * 1000)) for at in (5, 6, 7)]
+    vault.put(segment_name(5, 7).name, encode_segment(ArchivedSegment("c1", entries)))
+    assert spans(shipper_to(vault, log).remove_late(log.known)) == [(5, 7)]

@@ -1,0 +1,249 @@
+"""Secrets that are empty, lost or others: what is written can be read with the vault's key, and never without."""
+
+import base64
+import pickle
+import shutil
+
+import pytest
+
+from rewinddb.backup import vault_jobs
+from rewinddb.backup.images.integrity import find_damaged
+from rewinddb.backup.recovery.verify import verify
+from rewinddb.backup.vaults.access import (
+    UnusableAccess,
+    _client_options,
+    file_fingerprints,
+    open_job_vault,
+    open_vault,
+    parse_access,
+)
+from rewinddb.backup.vaults.copying import copy_vault
+from rewinddb.backup.vaults.sealing import (
+    Keyring,
+    UnknownKey,
+    key_from_passphrase,
+    key_id,
+    load_keyring,
+    new_key,
+    unseal,
+)
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.model.errors import BadSetting, UnfitArchive
+from tests.backup.random_history import CLUSTER
+from tests.backup.recovery.test_verify import history  # noqa: F401  (a fixture)
+from tests.backup.test_vault_jobs import Line
+
+
+def nothing(*_):
+    """Nobody wants to know how far it is."""
+
+
+def key_line(key):
+    return base64.b64encode(key) + b"\n"
+
+
+@pytest.fixture
+def key(tmp_path):
+    """The key of the vault, in its file."""
+    made = new_key()
+    (tmp_path / "key").write_bytes(key_line(made))
+    return made
+
+
+def access(tmp_path, **changes):
+    return {"name": "main", "url": f"file://{tmp_path}/vault", "key_file": str(tmp_path / "key"), **changes}
+
+
+def take(history, tmp_path, vault, name="one"):  # noqa: F811
+    """An image by the job of a child process."""
+    place = tmp_path / f"checkpoint-{name}"
+    history.machine.checkpoint(place)
+    order = {"image": name, "cluster_id": CLUSTER, "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
+    job = {"vault": vault, "cluster_id": CLUSTER, "is_known": True, "label": None}
+    return vault_jobs.capture(job, Line({"checkpoint": str(place), "order": order, "hold": False}))
+
+
+@pytest.fixture
+def filled(history, tmp_path, key):  # noqa: F811
+    """A vault with an image and some of the log."""
+    vault = open_vault(parse_access(access(tmp_path)))
+    vault.claim(CLUSTER, 1)
+    history.steps(5)
+    take(history, tmp_path, access(tmp_path))
+    history.steps(5)
+    history.ship(vault)
+    return vault
+
+
+def files(tmp_path):
+    return {path: path.read_bytes() for path in (tmp_path / "vault").rglob("*") if path.is_file()}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_log", [True, False])
+@pytest.mark.parametrize("befell", ["exchanged", "taken out of the row", "a passphrase in its place"])
+def test_no_image_is_written_without_the_key_of_the_vault(history, filled, tmp_path, key, befell, has_log):  # noqa: F811
+    changes = {}
+    if befell == "exchanged":
+        (tmp_path / "key").write_bytes(key_line(new_key()))
+    else:
+        changes["key_file"] = ""
+    if befell == "a passphrase in its place":
+        (tmp_path / "phrase").write_text("correct horse")
+        changes["passphrase_file"] = str(tmp_path / "phrase")
+    if not has_log:
+        shutil.rmtree(tmp_path / "vault" / "log")
+    before = files(tmp_path)
+    with pytest.raises(UnknownKey, match=f"encrypted with key {key_id(key).hex()}.*\n?.*vault key --add"):
+        take(history, tmp_path, access(tmp_path, **changes), "two")
+    for job in (vault_jobs.hold, vault_jobs.expire, vault_jobs.synthesise):
+        with pytest.raises(UnknownKey):
+            job({"vault": access(tmp_path, **changes), "images": ["one"]}, Line())
+    assert files(tmp_path) == before
+
+
+@pytest.mark.parametrize("text", [None, b"", b"\n", b"# old\n", b"c2hvcnQ=\n", b"not base64!\n"])
+def test_a_key_file_that_is_lost_or_holds_no_key_is_no_leave_to_write_plain_text(history, filled, tmp_path, text):  # noqa: F811
+    (tmp_path / "key").unlink()
+    if text is not None:
+        (tmp_path / "key").write_bytes(text)
+    before = files(tmp_path)
+    with pytest.raises(BadSetting, match=r"holds no key|cannot be read|not a base64 key of 32 bytes"):
+        take(history, tmp_path, access(tmp_path), "two")
+    assert files(tmp_path) == before
+
+
+@pytest.mark.parametrize("setting", ["key_file", "passphrase_file"])
+@pytest.mark.parametrize("text", ["", "\n", "  \n\t\n", "\ufeff"])
+def test_a_secret_that_was_not_filled_in(tmp_path, setting, text):
+    (tmp_path / "secret").write_text(text, encoding="utf-8")
+    with pytest.raises(BadSetting, match=r"^/.* holds no"):
+        load_keyring({setting: str(tmp_path / "secret")})
+
+
+def test_a_new_key_behind_the_old_one_is_used_and_both_are_read(history, filled, tmp_path, key):  # noqa: F811
+    added = new_key()
+    (tmp_path / "key").write_bytes(key_line(key) + key_line(added))
+    history.steps(3)
+    take(history, tmp_path, access(tmp_path), "two")
+    vault = open_vault(parse_access(access(tmp_path)))
+    history.ship(vault)
+    assert vault.get_stored("images/two/manifest")[6:14] == key_id(added)
+    assert [image.image for image in list_contents(vault).images] == ["one", "two"]
+    assert verify(vault, "files", nothing).problems == []
+    (tmp_path / "key").write_bytes(key_line(added))  # without the old one, the newest can still be gone on with
+    take(history, tmp_path, access(tmp_path), "three")
+
+
+def test_what_a_vault_holds_is_not_to_be_read_without_its_key(filled, tmp_path):
+    """Neither rows nor names of tables."""
+    stored = b"".join(content for path, content in files(tmp_path).items() if path.name != "vault.json")
+    assert len(stored) > 500
+    for plain in (b'"id"', b"table0", b"db0", b"durability"):
+        assert plain not in stored
+
+
+def test_a_vault_that_was_plain_is_encrypted_from_the_key_on(history, tmp_path):  # noqa: F811
+    plain = {"name": "main", "url": f"file://{tmp_path}/vault"}
+    Vault(plain["url"]).claim(CLUSTER, 1)
+    history.steps(5)
+    take(history, tmp_path, plain, "one")
+    (tmp_path / "key").write_bytes(key_line(new_key()))
+    take(history, tmp_path, access(tmp_path), "two")
+    vault = open_vault(parse_access(access(tmp_path)))
+    assert [image.image for image in list_contents(vault).images] == ["one", "two"]
+    with pytest.raises(UnknownKey):
+        take(history, tmp_path, plain, "three")
+
+
+def test_no_copy_is_put_where_its_key_is_not_known(filled, tmp_path):
+    for keys in ([], [new_key()]):
+        target = Vault(f"file://{tmp_path}/far{len(keys)}", keyring=Keyring(keys))
+        with pytest.raises(UnknownKey):
+            copy_vault(filled, target, nothing)
+        assert [path.name for path in (tmp_path / f"far{len(keys)}").rglob("*")] == ["vault.json"]
+    target = Vault(f"file://{tmp_path}/same", keyring=filled.keyring)
+    copy_vault(filled, target, nothing)
+    assert verify(target, "files", nothing).problems == []
+
+
+def test_options_from_variables_and_files(tmp_path, monkeypatch):
+    """Read anew at each connection. A variable that is not set or empty is no secret."""
+    (tmp_path / "options").write_text('{"auto_mkdir": true}')
+    monkeypatch.setenv("TOLD", "x")
+    plain = {"name": "v", "url": f"file://{tmp_path}/v", "options_file": str(tmp_path / "options")}
+    told = {**plain, "environment": {"key": "TOLD"}, "options": {"anon": False}}
+    assert _client_options(parse_access(told)) == {"auto_mkdir": True, "key": "x", "anon": False}
+    for value in (None, ""):
+        monkeypatch.delenv("TOLD") if value is None else monkeypatch.setenv("TOLD", value)
+        with pytest.raises(
+            BadSetting, match=r"^The vault v takes `key` from the environment variable TOLD, which is not"
+        ):
+            open_vault(parse_access(told))
+    for text, why in (("", "is not JSON"), ("[]", "has to hold a JSON object"), (None, "cannot be read")):
+        (tmp_path / "options").unlink()
+        if text is not None:
+            (tmp_path / "options").write_text(text)
+        with pytest.raises(BadSetting, match=why):
+            open_vault(parse_access(plain))
+
+
+def test_a_key_file_names_the_line_that_is_wrong(tmp_path):
+    (tmp_path / "key").write_bytes(key_line(new_key()) + b"# the next one\nbm8=\n")
+    with pytest.raises(BadSetting, match="key, line 3: not a base64 key"):
+        load_keyring({"key_file": str(tmp_path / "key")})
+    (tmp_path / "key").write_bytes(b"# two keys\n" + key_line(b"1" * 32) + key_line(b"2" * 32))
+    ring = load_keyring({"key_file": str(tmp_path / "key")})
+    assert ring.ids == [key_id(b"1" * 32).hex(), key_id(b"2" * 32).hex()] and ring.current()[1] == b"2" * 32
+
+
+def test_a_vault_goes_with_its_key_to_a_process_that_helps(tmp_path, filled):
+    helping = pickle.loads(pickle.dumps(filled))
+    assert helping.get("images/one/manifest") == filled.get("images/one/manifest")
+    helping.put("images/one/more", b"x")
+    assert filled.get("images/one/more") == b"x"
+
+
+@pytest.mark.slow
+def test_a_passphrase_file_with_a_mark_at_its_beginning_opens_what_was_written_with_it(tmp_path):
+    """Some editors put it there. Earlier versions took it for a part of the passphrase."""
+    (tmp_path / "phrase").write_text("correct horse", encoding="utf-8-sig")
+    ring = load_keyring({"passphrase_file": str(tmp_path / "phrase")})
+    assert ring.ids == [
+        key_id(key_from_passphrase(phrase)).hex() for phrase in ("\ufeffcorrect horse", "correct horse")
+    ]
+    on_every_server = "49fbc4cfb015d30cc26dbf4964f7272265da176ae392813d8ad5898fc63bebf1"
+    assert ring.current()[1].hex() == on_every_server
+
+
+def test_an_object_under_another_name_is_not_opened(filled):
+    """Also where its hash is known, so that nothing else is looked at."""
+    stored = filled.get_stored("images/one/manifest")
+    assert unseal("images/one/manifest", stored, filled.keyring, is_known=True)
+    with pytest.raises(UnfitArchive, match="stored under another name"):
+        unseal("images/two/manifest", stored, filled.keyring, is_known=True)
+
+
+def test_an_image_that_there_is_no_key_for_is_not_taken_for_a_sound_one(filled):
+    """Or the images before it would go."""
+    images = list_contents(filled).images
+    with pytest.raises(UnknownKey):
+        find_damaged(Vault(filled.url, keyring=Keyring([new_key()])), images, nothing)
+    assert filled.names("checks") == []
+
+
+def test_a_file_that_was_changed_or_lost_makes_another_version(tmp_path, key):
+    wanted = parse_access(access(tmp_path))
+    first = file_fingerprints(wanted)
+    assert file_fingerprints(wanted) == first and None not in first
+    (tmp_path / "key").unlink()
+    assert file_fingerprints(wanted) == [None]
+    (tmp_path / "key").write_bytes(key_line(key) * 2)
+    assert file_fingerprints(wanted) not in (first, [None])
+
+
+def test_a_vault_that_cannot_be_opened_here_is_no_reason_to_give_up_others(tmp_path):
+    with pytest.raises(UnusableAccess, match="cannot be read") as caught:
+        open_job_vault({"vault": access(tmp_path)})
+    assert caught.value.as_plain()["is_of_source"]

@@ -1,0 +1,75 @@
+"""The data folder of a branch has nothing that leads to the server that it comes from."""
+
+import pytest
+
+from rewinddb.branches.initialization import detach_effects, has_passwords, initialize_branch
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind, decode_stored
+from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.proxy.auth import make_credential
+from rewinddb.server.cluster.members import MEMBERS
+from rewinddb.server.cluster.new_log import DISABLED_COLLECTIONS, DROPPED_COLLECTIONS
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, new_table, put
+
+ANN = {"has_password": True, "salt": "old", "permissions": {"global": {"read": True}}}
+
+
+@pytest.fixture
+def rows(tmp_path):
+    """Rows of a server with a document in each collection, and a restore under way."""
+    machine = Machine(RocksEngine(tmp_path / "branch" / "rows", SMALL))
+    log = AppliedLog(machine)
+    log.add(
+        NEW_DATABASE, new_table(1), put(1, b"a", v=1), (Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1")
+    )
+    log.add(
+        *(
+            (Kind.PUT_SYSTEM, collection, "one", {"id": "one"})
+            for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS)
+        )
+    )
+    log.add((Kind.PUT_SYSTEM, "users", "ann", ANN), (Kind.PUT_SYSTEM, "users", "bob", {"has_password": False}))
+    log.add((Kind.PUT_SYSTEM, "users", "admin", {"has_password": False}))
+    machine.flush()
+    yield machine
+    machine.close()
+
+
+def effects_applied(machine, effects):
+    log_index = machine.applied_index + 1
+    AppliedLog(machine).add(*effects)
+    assert machine.applied_index == log_index
+    return machine.catalog
+
+
+def test_only_data_users_and_rights_are_left(rows):
+    new = make_credential("new").to_document()
+    catalog = effects_applied(rows, detach_effects(rows.catalog, "another cluster", new))
+    for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS, MEMBERS):
+        assert catalog.documents(collection) == {}, collection
+    assert list(catalog.databases) == ["test"]
+    ann, bob, admin = (catalog.documents("users")[name] for name in ("ann", "bob", "admin"))
+    assert ann == {**ANN, **new}
+    assert bob == {"has_password": False}
+    assert admin["stored_key"] == new["stored_key"] and admin["has_password"]
+    assert has_passwords(catalog) and not has_passwords(Catalog())
+    assert [effect for effect in detach_effects(catalog, "another cluster", None) if effect[1] != "users"] == []
+
+
+def test_the_log_begins_behind_the_rows(rows, tmp_path):
+    at = rows.applied_index
+    (tmp_path / "branch" / "data").mkdir()
+    rows.checkpoint(tmp_path / "branch" / "data" / "rows")
+    initialize_branch(tmp_path / "branch" / "data", 7, None, 1234)
+    folder = DataDirectory(tmp_path / "branch" / "data")
+    store = LogStore(folder.log, at)
+    state, members = store.initial_state()
+    [entry] = store.entries(at + 1, store.last_index() + 1, 1 << 20)
+    assert (members.voters, state.raft_term, entry.raft_term) == ((1,), 8, 8)
+    assert decode_stored(entry.data).time_ms == 1234
+    store.close()
+    folder.close()

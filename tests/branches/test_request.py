@@ -1,0 +1,82 @@
+"""What a row of `branches` may ask for, and what a branch's process gets of it."""
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.branches.request import parse_request
+from rewinddb.branches.settings import branch_settings
+from rewinddb.conf.settings import Reql, Settings, Writes, load
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.pseudo_time import make_time
+from rewinddb.proxy.auth import Credential, make_credential
+
+NOW_MS = 1_000_000_000
+
+
+def asked(name="a", need_password=False, **row):
+    return parse_request(name, {"name": name, **row}, NOW_MS, 60_000, need_password)
+
+
+def test_a_branch_needs_no_more_than_a_name():
+    assert asked().request.keep_ms == 60_000
+    assert asked().password == ""
+    assert asked().request.credential is None
+    assert asked(at="latest").request.at == ""
+    assert asked(at=make_time(NOW_MS / 1000 - 600)).request.at.startswith("1970-01-12T13:36:40")
+
+
+def test_the_new_password_is_told_once_and_kept_as_keys():
+    one, other = asked(need_password=True), asked(need_password=True)
+    assert one.password != other.password and len(one.password) >= 16
+    kept = Credential.from_document(one.request.credential)
+    again = make_credential(one.password, kept.iterations, lambda size: kept.salt)
+    assert again == kept
+    assert one.password not in str(one.request)
+    assert asked(need_password=True, keep_passwords=True).password == ""
+
+
+def test_the_end_of_a_branch():
+    assert asked(expires=make_time(NOW_MS / 1000 + 90)).request.keep_ms == 90_000
+    assert asked(expires=None).request.keep_ms == 0
+
+
+@pytest.mark.parametrize(
+    ("row", "said"),
+    [
+        ({"name": "a/b"}, "letters, digits"),
+        ({"name": "../a"}, "letters, digits"),
+        ({"name": 5}, "letters, digits"),
+        ({"name": ""}, "letters, digits"),
+        ({"colour": "red"}, "no field `colour`"),
+        ({"expires": 5}, "yet to come, or null"),
+        ({"expires": make_time(NOW_MS / 1000)}, "yet to come, or null"),
+        ({"allow": ["everything"]}, "any of: http, write_hooks"),
+        ({"allow": "http"}, "any of: http, write_hooks"),
+        ({"at": "yesterday"}, "names no moment"),
+        ({"at": "-10m", "from": "b"}, "do not go together"),
+        ({"prepare": "mask.py"}, "`prepare` is no list of pairs"),
+        ({"prepare": "[[1, 2]]"}, "The name of a statement in `prepare` is text"),
+    ],
+)
+def test_what_cannot_be_is_refused(row, said):
+    with pytest.raises(ReqlOpFailedError) as caught:
+        asked(**row)
+    assert said in caught.value.message
+
+
+def test_the_process_of_a_branch_reaches_nothing():
+    own = load(None, {"driver.address": "0.0.0.0", "driver.upstream.servers": "db1", "reql.http_enabled": True})
+    branch = branch_settings(own, "a", 28100, Path("/data/a"), ())
+    assert (branch.driver.address, branch.driver.port, branch.driver.upstream.servers) == ("0.0.0.0", 28100, "")
+    on = (branch.cluster.enabled, branch.http.enabled, branch.backup.enabled, branch.reql.http_enabled)
+    assert on == (False, False, False, False)
+    assert not branch.writes.hooks and branch.branches.limit == 0 and branch.sources == ()
+
+
+def test_a_branch_may_do_what_is_allowed_and_its_server_may():
+    both = ("http", "write_hooks")
+    branch = branch_settings(Settings(reql=Reql(http_enabled=True)), "a", 1, Path(), both)
+    assert branch.reql.http_enabled and branch.writes.hooks
+    branch = branch_settings(Settings(writes=Writes(hooks=False)), "a", 1, Path(), both)
+    assert not branch.reql.http_enabled and not branch.writes.hooks

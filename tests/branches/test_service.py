@@ -1,0 +1,199 @@
+"""Making, resetting and dropping branches on a real disk, without their processes."""
+
+import socket
+import time
+from pathlib import Path
+
+import msgspec
+import pytest
+import pytest_twisted
+from twisted.internet import reactor
+from twisted.internet.defer import ensureDeferred, fail, succeed
+from twisted.internet.threads import deferToThread
+
+from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.branches.builder import BranchBuilder
+from rewinddb.branches.record import RECORD_FILE, BranchRequest
+from rewinddb.branches.service import BranchHost, BranchService
+from rewinddb.conf.settings import Branches as BranchSettings
+from rewinddb.conf.settings import Driver, Settings
+from rewinddb.model.errors import DiskFull, Overloaded, RewindError
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, new_table, put
+
+
+class World:
+    """A server's rows and time, with branches beside them."""
+
+    def __init__(self, path):
+        self.path = path
+        self.machine = Machine(RocksEngine(path / "rows", SMALL))
+        AppliedLog(self.machine).add(NEW_DATABASE, new_table(1), put(1, b"a", v=1))
+        self.now_ms = 1_000_000
+        self.errors = []  # of the next links
+        self.settings = Settings(driver=Driver(port=0), branches=BranchSettings(limit=3, first_port=29100))
+        self.begin()
+
+    def begin(self):
+        """As after a start."""
+        server = BranchHost(
+            reactor._asyncioEventloop,
+            lambda: self.now_ms,
+            lambda: self.now_ms,
+            time.monotonic,
+            lambda: (self.path / "rows",),
+            self,
+            deferToThread,
+        )
+        self.branches = BranchService(
+            self.settings, self.path, server, BranchBuilder(None, None, deferToThread, succeed, lambda: self.now_ms)
+        )
+        self.branches.begin()
+
+    def link_rows(self, folder):
+        if self.errors:
+            return fail(self.errors.pop())
+        return succeed(Checkpoint(self.machine.checkpoint(folder), 3, self.now_ms))
+
+    def files(self):
+        return sorted(path.name for path in (self.path / "branches").iterdir())
+
+
+@pytest.fixture
+def world(tmp_path):
+    world = World(tmp_path)
+    yield world
+    pytest_twisted.blockon(ensureDeferred(world.branches.stop()))
+    world.machine.close()
+
+
+def listed(world):
+    return [(branch.record.name, branch.state) for branch in world.branches]
+
+
+@pytest_twisted.ensureDeferred
+async def test_a_branch_is_made_found_again_and_dropped(world):
+    made = await world.branches.create(BranchRequest(name="a", keep_ms=500))
+    assert made.record.log_index == world.machine.applied_index
+    assert (made.record.made_ms, made.record.ends_ms) == (1_000_000, 1_000_500)
+    await world.branches.create(BranchRequest(name="b"))
+    assert listed(world) == [("a", "asleep"), ("b", "asleep")]
+    await world.branches.stop()
+    (world.path / "branches" / "c.making").mkdir()
+    (world.path / "branches" / "d-1234.dropped").mkdir()
+    world.begin()
+    assert next(iter(world.branches)).record == made.record
+    assert world.files() == ["a", "b"]
+    await world.branches.drop("a")
+    assert world.files() == ["b"]
+    with pytest.raises(RewindError, match="no branch `a`"):
+        await world.branches.drop("a")
+
+
+@pytest_twisted.ensureDeferred
+async def test_of_a_failure_nothing_is_left(world):
+    world.errors = [RewindError("the disk hums")]
+    with pytest.raises(RewindError, match="hums"):
+        await world.branches.create(BranchRequest(name="a"))
+    assert world.files() == [] and listed(world) == [] and world.branches.creating == []
+    world.errors = [Overloaded("busy"), Overloaded("busy")]  # which passes
+    await world.branches.create(BranchRequest(name="a"))
+    before = world.branches.named("a").record
+    world.errors = [RewindError("the disk hums")]
+    with pytest.raises(RewindError, match="hums"):
+        await world.branches.reset("a")
+    assert world.branches.named("a").record == before
+    assert world.files() == ["a"]
+
+
+@pytest_twisted.ensureDeferred
+async def test_a_reset_keeps_port_and_age(world):
+    before = (await world.branches.create(BranchRequest(name="a", keep_ms=500))).record
+    world.now_ms += 100
+    AppliedLog(world.machine).add(put(1, b"b", v=1))
+    after = (await world.branches.reset("a")).record
+    changes = {"log_index": before.log_index + 1, "moment_ms": 1_000_100, "made_ms": 1_000_100, "ends_ms": 1_000_600}
+    assert after == msgspec.structs.replace(before, **changes)
+    assert world.files() == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("created_ms", "kept_ms", "ends_ms"), [(500, 0, 0), (500, 9000, 1_009_100), (0, 700, 1_000_800)]
+)
+@pytest_twisted.ensureDeferred
+async def test_reset_uses_the_lifetime_that_was_set_last(world, created_ms, kept_ms, ends_ms):
+    await world.branches.create(BranchRequest(name="a", keep_ms=created_ms))
+    await world.branches.keep("a", kept_ms)
+    await world.branches.stop()
+    world.begin()
+    world.now_ms += 100
+    assert (await world.branches.reset("a")).record.ends_ms == ends_ms
+
+
+@pytest_twisted.ensureDeferred
+async def test_reset_is_refused_while_the_port_is_taken_and_works_afterwards(world):
+    before = (await world.branches.create(BranchRequest(name="a"))).record
+    await world.branches.stop()
+    with socket.create_server(("127.0.0.1", before.port)):
+        world.begin()
+        with pytest.raises(RewindError, match=str(before.port)):
+            await world.branches.reset("a")
+        assert (world.branches.named("a").record, world.files()) == (before, ["a"])
+    assert (await world.branches.reset("a")).state == "asleep"
+
+
+@pytest.mark.parametrize("failing", ["a", "a.making"])
+@pytest_twisted.ensureDeferred
+async def test_reset_that_cannot_rename_a_folder_keeps_the_branch(world, monkeypatch, failing):
+    before = (await world.branches.create(BranchRequest(name="a"))).record
+    (world.path / "branches" / "a" / "own").touch()
+    rename = Path.rename
+
+    def rename_or_fail(path, target):
+        if path.name == failing:
+            raise OSError("input/output error")
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", rename_or_fail)
+    with pytest.raises(RewindError):
+        await world.branches.reset("a")
+    assert (world.branches.named("a").record, listed(world), world.files()) == (before, [("a", "asleep")], ["a"])
+    assert (world.path / "branches" / "a" / "own").exists()
+
+
+@pytest_twisted.ensureDeferred
+async def test_crash_during_reset_leaves_the_old_or_the_new_branch(world):
+    records = [(await world.branches.create(BranchRequest(name=name))).record for name in ("a", "b")]
+    await world.branches.stop()
+    folder = world.path / "branches"
+    (folder / "a").rename(folder / "a.replaced")  # between the two renames
+    (folder / "a.making").mkdir()
+    (folder / "b.replaced").mkdir()  # after both
+    world.begin()
+    assert ([branch.record for branch in world.branches], world.files()) == (records, ["a", "b"])
+
+
+@pytest_twisted.ensureDeferred
+async def test_there_are_only_so_many(world):
+    for name in ("a", "b", "c"):
+        await world.branches.create(BranchRequest(name=name))
+    with pytest.raises(RewindError, match="There are 3 branches"):
+        await world.branches.create(BranchRequest(name="d"))
+    await world.branches.drop("b")
+    with pytest.raises(RewindError, match="a branch `a` already"):
+        await world.branches.create(BranchRequest(name="a"))
+    world.branches.used_bytes = world.branches.max_bytes
+    with pytest.raises(DiskFull, match="reset one that has become large"):
+        await world.branches.create(BranchRequest(name="d"))
+
+
+@pytest_twisted.ensureDeferred
+async def test_a_damaged_record_is_left_alone(world):
+    await world.branches.create(BranchRequest(name="a"))
+    await world.branches.stop()
+    (world.path / "branches" / "a" / RECORD_FILE).write_text("{")
+    world.begin()
+    with pytest.raises(RewindError, match="damaged"):
+        await world.branches.create(BranchRequest(name="a"))
+    assert listed(world) == [] and world.files() == ["a"]

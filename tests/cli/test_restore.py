@@ -1,0 +1,77 @@
+"""`rewinddb restore --data-dir`: a vault becomes the data folder of a new cluster, without any server."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.cli.restore import restore_point_in_time
+from tests.backup.random_history import History, random_history
+
+
+@pytest.fixture
+def history(tmp_path: Path) -> History:
+    """A vault with three images and the log to the last entry."""
+    made = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 9, entries=200)
+    made.close()
+    return made
+
+
+def restore(folder: Path, *arguments: str, code: int = 0) -> Any:
+    """What the command says: its document, or its words where it fails."""
+    done = CliRunner().invoke(
+        restore_point_in_time, ["--vault", f"file://{folder}/vault", "--json", "--quiet", *arguments]
+    )
+    assert done.exit_code == code, done.output
+    return json.loads(done.stdout) if code in (0, 2) and done.stdout else done.output
+
+
+def damage_newest_image(folder: Path) -> str:
+    newest = max(list_contents(Vault(f"file://{folder}/vault")).images, key=lambda image: image.log_index)
+    block = next(table for table in newest.tables if table.blocks).blocks[0].name
+    (folder / "vault" / block).write_bytes(b"damaged")
+    return newest.image
+
+
+@pytest.mark.parametrize("index", [150, 200])
+def test_a_moment_becomes_a_new_data_folder(tmp_path: Path, history: History, index: int) -> None:
+    said = restore(tmp_path, "--to", f"index:{index}", "--data-dir", str(tmp_path / "new"))
+    then = history.states[index]
+    assert said["rows"] == sum(len(table.rows) for table in then.tables.values())
+    names = sorted(f"{then.databases[table.database]}.{table.name}" for table in then.tables.values())
+    assert (said["log_index"], said["restored"], said["not_restored"]) == (index, names, [])
+    assert (tmp_path / "new" / "rows").is_dir()
+    assert said["next_vault"] != f"file://{tmp_path}/vault"
+
+
+def test_behind_a_damaged_image_the_one_before_it_is_used(tmp_path: Path, history: History) -> None:
+    damaged = damage_newest_image(tmp_path)
+    said = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"))
+    assert said["rows"] == sum(len(table.rows) for table in history.states[200].tables.values())
+    assert said["plan"]["image"] != damaged
+    assert list(tmp_path.glob("new*")) == [tmp_path / "new"]
+
+
+def test_a_dry_run_makes_no_folder(tmp_path: Path, history: History) -> None:
+    said = restore(tmp_path, "--to", "index:150", "--data-dir", str(tmp_path / "new"), "--dry-run")
+    assert said["image"] and not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "why"),
+    [
+        (["--replace"], "--data-dir restores everything"),
+        (["-i", "shop"], "--data-dir restores everything"),
+        (["--table-prefix", "old_"], "--data-dir restores everything"),
+        (["--to", "yesterday"], "yesterday"),
+    ],
+)
+def test_what_cannot_be_meant_is_refused(tmp_path: Path, arguments: list[str], why: str) -> None:
+    said = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"), *arguments, code=2)
+    assert why in said["error"] and not (tmp_path / "new").exists()

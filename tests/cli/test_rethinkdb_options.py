@@ -1,0 +1,246 @@
+"""Command lines and files of RethinkDB start this server, or say what is different."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from rewinddb.cli.main import main
+from rewinddb.cli.rethinkdb_options import (
+    OPTIONS,
+    format_options_table,
+    is_conf,
+    read_conf,
+    translate_command_line,
+    translate_options,
+)
+from rewinddb.model.errors import BadSetting
+
+ROOT = Path(__file__).parents[2]
+CONF = """# as packages install it
+### Network options
+bind=all
+  driver-port = 28016   # not the usual one
+port-offset=100
+
+directory=/var/lib/rethinkdb/default
+no-http-admin
+cores=2
+cache-size=1024
+io-threads=64
+server-tag=eu
+server-tag=fast
+"""
+
+
+def test_a_file_of_rethinkdb_becomes_settings(tmp_path):
+    path = tmp_path / "default.conf"
+    path.write_text(CONF)
+    assert is_conf(path)
+    started = translate_options(read_conf(path))
+    assert started.settings == {
+        "driver.address": "0.0.0.0",
+        "cluster.address": "0.0.0.0",
+        "http.address": "0.0.0.0",
+        "driver.port": 28116,
+        "cluster.port": 29115,
+        "http.port": 8180,
+        "http.enabled": False,
+        "server.data_dir": "/var/lib/rethinkdb/default",
+        "server.readers": "auto",
+        "storage.cache_bytes": 1 << 30,
+    }
+    assert started.notices == [
+        "--server-tag has no effect: every server has all tables, so tags place nothing.",
+        "--io-threads has no effect: the storage engine chooses them.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("bind=all\ndriver-prot=1\n", "line 2: 'driver-prot=1' is no option of RethinkDB. Did you mean `driver-port`?"),
+        ("directory=\n", "line 1: directory has no value"),
+        ("bind=all\n[x]\n", "line 2: '[x]' is no option"),
+    ],
+)
+def test_a_mistake_in_such_a_file_is_named_with_its_line(tmp_path, text, said):
+    (tmp_path / "a.conf").write_text(text)
+    with pytest.raises(BadSetting) as raised:
+        read_conf(tmp_path / "a.conf")
+    assert said in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("server:\n  name: a\n", False),
+        ("# x\n\nbind=all\n", True),
+        ("direct-io\nbind=all\n", True),
+        ("", True),
+        ("{a: 1}", False),
+        ("---\nserver:\n  name: a\n", False),
+        ("# managed\n--- # first document\nserver: {}\n...\n", False),
+        ("%YAML 1.1\n---\nserver: {}\n", False),
+        ("\ufeff---\r\n", False),
+        ("server: {name: a=b}\n", False),
+    ],
+)
+def test_the_two_forms_of_files_are_told_apart(tmp_path, text, expected):
+    (tmp_path / "a.conf").write_text(text)
+    assert is_conf(tmp_path / "a.conf") is expected
+
+
+def test_what_would_do_something_else_is_refused():
+    with pytest.raises(BadSetting, match=r"'db1:29015' is no token.*--secret-file.*rewinddb member invite -c db1`"):
+        translate_options({"--join": ["db1:29015"]})
+    with pytest.raises(BadSetting, match=r"10\.0\.0\.1 and 10\.0\.0\.2"):
+        translate_options({"--bind": ["10.0.0.1", "10.0.0.2"]})
+    assert translate_options({"--bind": ["127.0.0.1", "10.0.0.2"]}).settings["http.address"] == "10.0.0.2"
+    assert translate_options({"--join": ["rdb1.abc"]}).settings == {"cluster.join": "rdb1.abc"}
+
+
+def test_servers_that_joined_each_other_find_each_other():
+    options = {"--join": ["db1:29015", "db2", "db3"], "--canonical-address": ["db3"]}
+    settings = translate_options(options, has_secret=True).settings
+    assert settings == {"cluster.peers": ["db3", "db1:29015", "db2"], "cluster.advertise": "db3"}
+    with pytest.raises(BadSetting, match="--join needs --canonical-address"):
+        translate_options({"--join": ["db1"]}, has_secret=True)
+
+
+def test_single_ports_have_their_own_addresses():
+    settings = translate_options({"--bind-http": ["127.0.0.1"], "--bind": ["all"]}).settings
+    assert (settings["driver.address"], settings["http.address"]) == ("0.0.0.0", "127.0.0.1")
+
+
+def test_a_random_password_is_shown_and_used():
+    started = translate_options({"--initial-password": ["auto"]})
+    assert started.notices == [f"Generated random admin password: {started.settings['admin.initial_password']}"]
+
+
+def test_each_option_without_a_value_is_taken_by_serve(tmp_path):
+    """Each one that RethinkDB's help page lists; those that need a file or a user are left out."""
+    flags = ["--driver-port", "0", "--cluster-port", "0", "--http-port", "0", "-d", str(tmp_path / "data")]
+    for option in OPTIONS.values():
+        if option.metavar in ("N", "MB", "SECONDS"):
+            flags += [option.name, "8"]
+        elif option.metavar in ("", "TAG", "LIST", "CURVE", "VERSION", "URL", "NAME"):
+            flags += [option.name, *(["x"] if option.metavar else [])]
+    result = CliRunner().invoke(main, ["serve", *flags, "--check-config"])
+    assert (result.exit_code, result.output) == (0, "The settings: fine.\n")
+
+
+@pytest.mark.parametrize(
+    ("program", "words", "expected"),
+    [
+        ("rewinddb", ["status"], ["status"]),
+        ("rewinddb", [], []),
+        ("rewinddb", ["rethinkdb", "--bind", "all"], ["serve", "--bind", "all", "--directory", "rethinkdb_data"]),
+        ("rethinkdb", [], ["serve", "--directory", "rethinkdb_data"]),
+        ("rethinkdb", ["-d", "x"], ["serve", "-d", "x"]),
+        ("rethinkdb", ["-dx"], ["serve", "-dx"]),
+        ("rethinkdb", ["serve"], ["serve", "--directory", "rethinkdb_data"]),
+        ("rethinkdb", ["create"], ["create", "--directory", "rethinkdb_data"]),
+        ("rethinkdb", ["--config-file=a.conf"], ["serve", "--config-file=a.conf"]),
+        ("rethinkdb", ["--version"], ["--version"]),
+        ("rethinkdb", ["dump", "-f", "x"], ["dump", "-f", "x"]),
+    ],
+)
+def test_a_command_line_of_rethinkdb(program, words, expected, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert translate_command_line(program, words) == expected
+
+
+def test_create_makes_a_folder_once(tmp_path):
+    run = CliRunner()
+    assert run.invoke(main, ["create", "-d", str(tmp_path / "a")]).output == f"Created directory {tmp_path / 'a'}\n"
+    again = run.invoke(main, ["create", "-d", str(tmp_path / "a")])
+    assert (again.exit_code, "is a data folder already" in again.output) == (2, True)
+
+
+@pytest.mark.parametrize("verb", ["proxy", "admin"])
+def test_commands_without_a_counterpart_say_what_to_use(verb):
+    result = CliRunner().invoke(main, [verb, "--join", "db1:29015"])
+    assert result.exit_code == 2
+    assert "RewindDB" in result.output
+
+
+def test_the_docs_have_all_options():
+    assert "\n".join(format_options_table()) in (ROOT / "docs/from-rethinkdb.md").read_text()
+
+
+@pytest.fixture
+def settings_of(tmp_path, monkeypatch):
+    """Runs a command line in an empty directory, up to the start of the server: (result, its settings or None)."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+
+    def run(*words):
+        started = []
+        monkeypatch.setattr("rewinddb.app.daemon.run", lambda settings: started.append(settings) or 0)
+        return CliRunner().invoke(main, words), next(iter(started), None)
+
+    return run
+
+
+def make_data_directory(path):
+    Path(path).mkdir(parents=True)
+    Path(path, "identity.json").touch()
+
+
+RETHINKDB_FORMS = [
+    ("rethinkdb",),
+    ("rethinkdb", "serve"),
+    ("rethinkdb", "--config-file", "a.conf"),
+    ("serve", "--config-file", "a.conf"),
+]
+
+
+@pytest.mark.parametrize("words", RETHINKDB_FORMS)
+def test_all_rethinkdb_forms_use_one_data_directory(settings_of, words):
+    Path("a.conf").write_text("driver-port=0\n")
+    assert settings_of(*words)[1].server.data_dir == "rethinkdb_data"
+    make_data_directory("rewinddb_data")
+    assert settings_of(*words)[1].server.data_dir == "rewinddb_data"
+
+
+def test_each_form_keeps_its_data_when_both_directories_exist(settings_of):
+    make_data_directory("rewinddb_data")
+    make_data_directory("rethinkdb_data")
+    assert settings_of("rethinkdb")[1].server.data_dir == "rethinkdb_data"
+    assert settings_of("rethinkdb", "serve")[1].server.data_dir == "rewinddb_data"
+
+
+@pytest.mark.parametrize("words", [("serve", "--data-dir"), ("serve", "-d"), ("rethinkdb", "-d"), ("create", "-d")])
+def test_expanding_a_tilde_never_hides_existing_data(settings_of, tmp_path, words):
+    make_data_directory("./~/db")
+    (tmp_path / "home/db").mkdir(parents=True)
+    result, settings = settings_of(*words, "~/db")
+    assert (result.exit_code, settings) == (2, None)
+    assert str(tmp_path / "~/db") in result.output
+    assert not any((tmp_path / "home/db").iterdir())
+    assert settings_of("serve", "--data-dir", "./~/db")[1].server.data_dir == "./~/db"
+
+
+def test_a_file_that_exists_only_below_a_literal_tilde_is_found(settings_of, tmp_path):
+    Path("./~").mkdir()
+    Path("./~/s.yaml").write_text("---\nserver: {name: literal}\n")
+    assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "literal"
+    (tmp_path / "home").mkdir()
+    (tmp_path / "home/s.yaml").write_text("server: {name: home}\n")
+    assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "home"
+
+
+@pytest.mark.parametrize("own", ["--canonical-address", "--advertise"])
+def test_every_join_flag_counts(settings_of, own):
+    joins = ("--join", "db1", "-j", "db2:29015", "--join", "db3:29015")
+    _, settings = settings_of("serve", *joins, own, "db3", "--secret-file", "secret")
+    assert settings.cluster.peers == ("db3", "db1", "db2:29015")
+
+
+@pytest.mark.parametrize("other", ["db1", "rdb1.other", ""])
+def test_a_token_beside_another_join_is_refused(settings_of, other):
+    result, settings = settings_of("serve", "--join", other, "--join", "rdb1.abc")
+    assert (result.exit_code, settings) == (2, None)

@@ -1,0 +1,313 @@
+"""What a command says when it reaches no server, and rows on their way into a query."""
+
+import socket
+import threading
+from contextlib import suppress
+from itertools import islice
+from types import SimpleNamespace
+
+import orjson
+import pytest
+from rethinkdb.errors import ReqlDriverError, ReqlTimeoutError
+
+from rewinddb.dump import driver_client
+from rewinddb.dump.driver_client import (
+    HANDSHAKE_MAGIC,
+    MAX_ATTEMPTS,
+    RECONNECT_TIMEOUT_S,
+    ConnectionParams,
+    DriverSession,
+    ServerUnreachable,
+    abort_connection,
+    enable_keepalive,
+    get_socket,
+    r,
+    read_rows,
+    run_with_rows,
+    server_version,
+)
+from rewinddb.model.errors import ToolFailed
+from tests import pem
+from tests.dump.fake_server import FakeServer
+from tests.reql.conftest import SmallWorld
+from tests.whole_server import in_thread, whole_server
+
+
+def test_where_nobody_listens():
+    with socket.create_server(("127.0.0.1", 0)) as gone:
+        port = gone.getsockname()[1]
+    with pytest.raises(ToolFailed, match=r"refused\. No server runs there; --connect HOST:PORT names another"):
+        ConnectionParams("127.0.0.1", port).connect()
+
+
+class Port:
+    """A port that answers each connection with the next text, and with silence after the last."""
+
+    def __init__(self, *answers):
+        self._socket = socket.create_server(("127.0.0.1", 0))
+        self.number = self._socket.getsockname()[1]
+        self._answers = list(answers)
+        self._links = []
+        threading.Thread(target=self._serve, daemon=True).start()
+
+    def _serve(self):
+        with suppress(OSError):  # closed
+            while True:
+                self._links.append(self._socket.accept()[0])
+                if self._answers:
+                    self._links[-1].sendall(self._answers.pop(0))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        for link in (self._socket, *self._links):
+            link.close()
+
+
+class Closing(Port):
+    """Says what the other side does not understand, and ends."""
+
+    def __init__(self, hears_tls):
+        self._answer = b"HTTP/1.1 400 Bad Request\r\n" if hears_tls else b""
+        super().__init__()
+
+    def _serve(self):
+        with suppress(OSError):
+            while True:
+                link, _ = self._socket.accept()
+                link.recv(1)
+                link.sendall(self._answer)
+                link.close()
+
+
+@pytest.fixture
+def hurried(monkeypatch):
+    monkeypatch.setattr(driver_client, "CONNECT_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 0.1)
+
+
+@pytest.mark.parametrize("answer", [b"", b"SSH-2.0-OpenSSH\r\n", b"J\0\0\0\n5.7", b"HTTP/1.1 400\0", b"[1]\0"])
+def test_a_port_that_is_no_driver_port_is_said_to_be_none(answer, hurried):
+    with Port(answer) as port, pytest.raises(ToolFailed, match=r"does not answer as a driver port does\. A server pri"):
+        ConnectionParams("127.0.0.1", port.number).connect()
+
+
+@pytest.mark.parametrize(
+    ("has_tls", "hint"), [(False, "If the server speaks TLS, give --tls-cert"), (True, "leave out --tls-cert")]
+)
+def test_who_speaks_tls_to_a_server_without_it_or_the_other_way_round_is_told(tmp_path, has_tls, hint):
+    certificate, _ = pem.make(tmp_path)
+
+    with Closing(has_tls) as port, pytest.raises(ServerUnreachable) as failed:
+        ConnectionParams("127.0.0.1", port.number, tls_cert=str(certificate) if has_tls else None).connect()
+    assert hint in failed.value.hint
+
+
+def test_a_name_that_the_driver_cannot_send_is_told():
+    with pytest.raises(ToolFailed, match="cannot log in as 'jörg'"):
+        ConnectionParams(user="jörg").connect()
+
+
+def test_a_busy_server_gets_its_time(hurried, monkeypatch):
+    monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 0.3)
+    refusal = b'{"success":false,"error":"the third time I answered","error_code":12}\0'
+    with Port(b"", b'{"success":true', refusal) as port, pytest.raises(ToolFailed, match="the third time I answered"):
+        ConnectionParams("127.0.0.1", port.number).connect()
+
+
+def test_no_more_than_five_seconds_pass_before_a_wrong_port_is_told():
+    assert driver_client.CONNECT_TIMEOUT_S + 2 * driver_client.HANDSHAKE_PROBE_TIMEOUT_S < 5
+
+
+class Here:
+    """A connection of the driver to a small world."""
+
+    def __init__(self):
+        self.world = SmallWorld()
+
+    def _start(self, query, json_encoder, **options):
+        return self.world.run(orjson.loads(json_encoder().encode(query)), **options)
+
+
+def test_rows_go_into_a_query_as_they_are():
+    here = Here()
+    here.world.make_table("t", [])
+    table = r.db("test").table("t")
+    rows = [{"id": 1, "deep": [[1], {"a": []}]}, {"id": "ü", "text": '"\\'}]
+    answer = run_with_rows(here, table.insert, [orjson.dumps(row) for row in rows], durability="soft")
+    assert answer["inserted"] == 2
+    assert here.world.run(table.order_by("id")) == rows
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with whole_server(tmp_path_factory.mktemp("server") / "data") as server:
+        yield server
+
+
+@in_thread
+def test_a_wrong_password_says_what_may_be_wrong_with_it(server):
+    server.ask(r.db("rethinkdb").table("users").insert({"id": "ann", "password": "secret"}))
+    for password, hint in (("wrong", "--user names the user"), ("secret\n", "begins or ends with white space")):
+        with pytest.raises(ToolFailed, match="Wrong password") as failed:
+            ConnectionParams("127.0.0.1", server.port, "ann", password).connect()
+        assert hint in failed.value.hint and not isinstance(failed.value, ServerUnreachable)
+        assert ("white space" in failed.value.hint) == (password != "wrong")
+    with pytest.raises(ToolFailed, match="Wrong password"):
+        ConnectionParams("127.0.0.1", server.port, "ann").connect()
+
+
+@in_thread
+def test_a_lost_connection_is_made_anew_and_the_query_repeated(server):
+    session = DriverSession(ConnectionParams("127.0.0.1", server.port))
+    assert session.run("count", r.range(3)) == [0, 1, 2]
+    session.connection.close()
+    assert session.run("count", r.expr({"a": 1})) == {"a": 1}
+    with pytest.raises(ToolFailed, match="count: Table `test"):
+        session.run("count", r.table("none").count())
+    with pytest.raises(ToolFailed, match=r"^Table `test"):
+        session.run("", r.table("none").count())
+    session.close()
+
+
+@in_thread
+def test_a_query_that_always_loses_its_connection_is_given_up(server):
+    tried = []
+
+    class Query:
+        def run(self, connection):
+            tried.append(connection)
+            raise ReqlDriverError("Connection is closed.")
+
+    with pytest.raises(ToolFailed, match="Connection error during 'look': Connection is closed"):
+        DriverSession(ConnectionParams("127.0.0.1", server.port)).run("look", Query())
+    assert len({id(connection) for connection in tried}) == len(tried) == MAX_ATTEMPTS
+
+
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_a_server_that_is_restarted_has_some_time_to_come_back(monkeypatch, comes_back):
+    """One that was never there has none."""
+    clock, tried = SimpleNamespace(now_s=100.0), []
+
+    def sleep(seconds):
+        clock.now_s += seconds
+
+    def connect(target):
+        tried.append(clock.now_s)
+        if comes_back and clock.now_s > 100 + RECONNECT_TIMEOUT_S / 2:
+            return SimpleNamespace(is_open=lambda: True)
+        raise ServerUnreachable("It does not answer.")
+
+    monkeypatch.setattr(driver_client, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
+    monkeypatch.setattr(ConnectionParams, "connect", connect)
+    with pytest.raises(ServerUnreachable):
+        DriverSession(ConnectionParams()).connection  # noqa: B018
+    assert len(tried) == 1
+    if comes_back:
+        assert DriverSession(ConnectionParams(), retry_first_connect=True).connection.is_open()
+    else:
+        with pytest.raises(ServerUnreachable):
+            DriverSession(ConnectionParams(), retry_first_connect=True).connection  # noqa: B018
+        assert RECONNECT_TIMEOUT_S < tried[-1] - 100 < RECONNECT_TIMEOUT_S + 5
+
+
+def test_a_session_that_was_connected_waits_for_its_server_and_has_one_connection_at_a_time(monkeypatch):
+    small, refusals = FakeServer(), []
+
+    def connect():
+        if refusals:
+            raise refusals.pop()
+        return small.connect()
+
+    monkeypatch.setattr(driver_client, "time", SimpleNamespace(monotonic=lambda: 0, sleep=small.pauses.append))
+    session = DriverSession(SimpleNamespace(connect=connect))
+    first = session.connection
+    assert session.connection is first
+    first.close()
+    refusals += [ServerUnreachable("It does not answer.")] * 2
+    assert session.connection.is_open() and small.pauses == [0.2, 0.2]
+    session.close()
+    session.close()
+    assert [link.is_open() for link in small.connections] == [False, False]
+    refusals.append(ToolFailed("Wrong password."))
+    with pytest.raises(ToolFailed, match="Wrong password"):
+        session.run("look", r.expr(1))
+
+
+@pytest.mark.parametrize(("answer", "tries"), [(b"{", 2), (b"H", 1), (b"", 1)])
+def test_only_a_port_that_answers_a_greeting_as_a_server_does_gets_more_time(monkeypatch, answer, tries):
+    limits, heard = [], []
+
+    def connect(timeout, **options):
+        limits.append(timeout)
+        raise ReqlTimeoutError()
+
+    class Greeted(Port):
+        def _serve(self):
+            with self._socket.accept()[0] as link:
+                heard.append(link.recv(4))
+                link.sendall(answer)
+
+    monkeypatch.setattr(driver_client, "r", SimpleNamespace(connect=connect))
+    monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 10)
+    with Greeted() as port, pytest.raises(ServerUnreachable, match="does not answer as a driver port does"):
+        ConnectionParams("127.0.0.1", port.number).connect()
+    assert (heard, limits) == (
+        [HANDSHAKE_MAGIC],
+        [driver_client.CONNECT_TIMEOUT_S, driver_client.BUSY_CONNECT_TIMEOUT_S][:tries],
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "numbers"),
+    [
+        ("rethinkdb 2.3.6~0xenial (GCC 5.4.0)", (2, 3, 6)),
+        ("rebirthdb 2.4.10", (2, 4, 10)),
+        ("otherdb 2.4.4", None),
+        ("rethinkdb 2.4", None),
+    ],
+)
+def test_the_version_of_a_server(text, numbers):
+    session = DriverSession(FakeServer(version=text).target)
+    if numbers is None:
+        with pytest.raises(ToolFailed, match=f"invalid version string format: {text}"):
+            server_version(session)
+    else:
+        assert server_version(session) == (text, numbers)
+
+
+@in_thread
+def test_rows_are_read_as_texts_and_a_stream_that_is_left_is_ended(server):
+    cursors = []
+    with server.connect() as connection:
+        assert list(read_rows(connection, r.expr([{"a": 1}, 2]), {})) == [[b'{"a":1}', b"2"]]
+        batches = list(read_rows(connection, r.range(7), {"max_batch_rows": 3}))
+        assert [row for batch in batches for row in batch] == [b"%d" % at for at in range(7)] and len(batches) > 1
+        batches = read_rows(connection, r.range(), {"max_batch_rows": 3}, lambda _, cursor: cursors.append(cursor))
+        assert next(batches)[0] == b"0"
+        batches.close()
+        assert len(list(islice(cursors[0], 100))) < 100
+
+
+@in_thread
+def test_a_silent_connection_is_looked_after_and_can_be_broken_off(server):
+    connection = ConnectionParams("127.0.0.1", server.port).connect()
+    enable_keepalive(connection)
+    wire = get_socket(connection)
+    assert wire.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    expected = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
+    for name in expected.keys() & vars(socket).keys():
+        assert wire.getsockopt(socket.IPPROTO_TCP, getattr(socket, name)) == expected[name]
+    abort_connection(connection)
+    with pytest.raises(ReqlDriverError):
+        r.expr(1).run(connection)
+    connection.close(noreply_wait=False)
+    abort_connection(connection)
+
+
+@in_thread
+def test_a_password_is_its_utf_8(server):
+    server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": "süß €"}))
+    with ConnectionParams("127.0.0.1", server.port, "eve", "süß €").connect() as connection:
+        assert r.expr(1).run(connection) == 1

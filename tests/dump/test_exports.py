@@ -1,0 +1,105 @@
+"""What an export writes, and that there is no folder unless it is whole."""
+
+import errno
+import json
+import os
+import re
+
+import pytest
+from rethinkdb.errors import ReqlOpFailedError
+
+from rewinddb.cli import dump
+from rewinddb.dump import exports
+from tests.dump.fake_server import ORDERS, ROWS, FakeServer, fail_query, populated_server
+
+
+def files_in(folder):
+    return {str(path.relative_to(folder)): path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()}
+
+
+@pytest.mark.parametrize("has_views", [True, False])
+def test_a_folder_and_what_is_told_of_it(tmp_path, has_views):
+    server, folder = populated_server(has_views=has_views), tmp_path / "some" / "new" / "folder"
+    assert server.json_output(dump.export, "-d", folder) == {
+        "directory": str(folder),
+        "rows": 7,
+        "tables": 3,
+        "indexes": 1,
+        "hooks": 1,
+        "is_one_point": has_views,
+        "bytes": 0,
+        "seconds": len(server.queries),
+        "warnings": [],
+    }
+    files = files_in(folder)
+    names = ["logs/lines", "shop/empty", "shop/orders"]
+    assert list(files) == [f"{name}.{kind}" for name in names for kind in ("info", "json")]
+    assert [json.loads(files[f"{name}.json"]) for name in names] == [[{"id": "a"}, {"id": "b"}], [], ROWS]
+    assert list(folder.parent.iterdir()) == [folder] and folder.stat().st_mode & 0o777 == 0o755
+    assert server.views.rows() == []
+
+
+def test_all_is_on_the_disk_before_the_folder_has_its_name_and_then_the_name(tmp_path, monkeypatch):
+    folder, synced = tmp_path / "files", set()
+    monkeypatch.setattr(os, "fsync", lambda handle: synced.add((os.fstat(handle).st_ino, folder.exists())))
+    populated_server().command(dump.export, "-d", folder)
+    before = {(path.stat().st_ino, False) for path in tmp_path.rglob("*")}
+    assert len(before) == 9 and synced == {*before, (tmp_path.stat().st_ino, True)}
+
+
+def test_a_folder_without_a_name_is_called_by_its_date(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    FakeServer().command(dump.export)
+    [folder] = tmp_path.iterdir()
+    assert re.fullmatch(r"rethinkdb_export_\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d", folder.name)
+
+
+@pytest.mark.parametrize(
+    ("flags", "text"),
+    [
+        (("--fields", "b"), b'[\n{"b":"=1"},\n{"b":"=2"},\n{"b":"=3"}\n]\n'),
+        (("--fields", "b", "--format", "ndjson"), b'{"b":"=1"}\n{"b":"=2"}\n{"b":"=3"}\n'),
+        (("--fields", "b,id", "--format", "csv"), b"b,id\r\n=1,1\r\n=2,2\r\n=3,3\r\n"),
+        (("--fields", "b,id", "--format", "csv", "--delimiter", "\\t"), b"b\tid\r\n=1\t1\r\n=2\t2\r\n=3\t3\r\n"),
+        (("--fields", "b", "--format", "csv", "--spreadsheet"), b"\xef\xbb\xbfb\r\n'=1\r\n'=2\r\n'=3\r\n"),
+    ],
+)
+def test_flags_say_what_a_file_holds(tmp_path, flags, text):
+    server = FakeServer()
+    server.make_table("t", [{"id": at, "a": "long " * (4 - at), "b": f"={at}"} for at in (1, 2, 3)])
+    assert server.command(dump.export, "-d", tmp_path / "files", "-e", "test.t", *flags).stderr == ""
+    assert list(files_in(tmp_path / "files").values()).count(text) == 1
+
+
+def test_of_a_table_without_rows_no_field_is_missed(tmp_path):
+    flags = ("-e", "shop.empty", "--format", "csv", "--fields", "a,b")
+    assert populated_server().command(dump.export, "-d", tmp_path / "files", *flags).stderr == ""
+    assert files_in(tmp_path)["files/shop/empty.csv"] == b"a,b\r\n"
+
+
+def test_whichever_query_fails_nothing_is_left(tmp_path):
+    server = populated_server(has_views=False)
+    server.command(dump.export, "-d", tmp_path / "whole", "-e", "shop.orders")
+    for number in range(len(server.queries)):
+        server.before = fail_query(number, ReqlOpFailedError("Not now."))
+        done = server.command(dump.export, "-d", tmp_path / "files", "-e", "shop.orders", code=1)
+        assert "Not now." in done.stderr and [path.name for path in tmp_path.iterdir()] == ["whole"]
+
+
+def test_an_export_that_finds_no_space_stops_reading_and_leaves_nothing(tmp_path, monkeypatch):
+    server = populated_server()
+    server.run(ORDERS.insert([{"id": at} for at in range(5, 60)]))
+
+    def fail(row):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(exports, "remove_line_breaks", fail)
+    done = server.command(dump.export, "-d", tmp_path / "files", code=1)
+    assert done.stderr == f"Error: Cannot write {tmp_path}/files: No space left on device.\n"
+    assert list(tmp_path.iterdir()) == [] and server.views.rows() == []
+
+
+def test_a_place_that_cannot_be_written_is_told(tmp_path):
+    (tmp_path / "file").touch()
+    done = FakeServer().command(dump.export, "-d", tmp_path / "file" / "in" / "files", code=1)
+    assert done.stderr == f"Error: Cannot write {tmp_path}/file/in/files: Not a directory.\n"

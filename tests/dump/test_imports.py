@@ -1,0 +1,195 @@
+"""What flags and first rows make of a file, and what an import tells."""
+
+import errno
+import gzip
+import json
+
+import pytest
+from rethinkdb.errors import ReqlOpFailedError
+
+from rewinddb.cli import dump
+from rewinddb.dump import imports
+from rewinddb.dump.driver_client import r
+from tests.dump.fake_server import ORDERS, FakeServer, fail_query, populated_server
+
+ROWS = [{"id": "1", "a": "é"}, {"id": "2", "a": "x"}]
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load(server, name, content, *flags, code=0):
+        """-> what is said beside the summary."""
+        (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
+        into = ("-f", tmp_path / name, "--table", "test.t", "--clients", 1)
+        return server.command(dump.import_, *into, *flags, code=code).stderr
+
+    return load
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "flags"),
+    [
+        ("t.json", json.dumps(ROWS), []),
+        ("t.txt", "\n".join(map(json.dumps, ROWS)), ["--format", "ndjson"]),
+        ("t.json", json.dumps([row | {"b": 1} for row in ROWS]), ["--fields", "a,id"]),
+        ("t.csv.gz", gzip.compress("id,a\n1,é\n2,x\n".encode(), mtime=0), []),
+        ("t.csv", "sep=;\nid;a\n1;é\n2;x\n", []),
+        ("t.csv", "id;a\n1;é\n2;x\n".encode("cp1252"), ["--delimiter", ";", "--encoding", "windows-1252"]),
+        ("t.tsv", "id\ta\n1\té\n2\tx\n", []),
+        ("t.tsv", "id|a\n1|é\n2|x\n", ["--delimiter", "|"]),
+        ("t.csv", "one,two\n1,é\n2,x\n", ["--custom-header", "id, a"]),
+        ("t.csv", "1,é\n2,x\n", ["--no-header", "--custom-header", "id,a"]),
+    ],
+    ids=lambda value: " ".join(value) if isinstance(value, list) else "",
+)
+def test_name_and_flags_say_how_a_file_is_read(load, name, content, flags):
+    server = FakeServer()
+    assert load(server, name, content, *flags) == ""
+    assert server.run(r.table("t").order_by("id")) == ROWS
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "flags", "why"),
+    [
+        ("t.json", '{"id": {"0": 1, "1": 2}}', [], "t.json holds columns, not rows, as pandas writes them."),
+        ("t.json", '{"a": [{"n": 1}], "b": [{"n": 1}]}', ["--pkey", "n"], "give it a field 'n'"),
+        ("t.json", '[{"id": 1e400}]', [], "A row has a value that no server takes"),
+        ("t.ndjson", "", [], "The file t.ndjson is empty."),
+        ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
+        ("t.csv", b"id\nGen\xe8ve\n", [], "--encoding windows-1252"),
+        ("t.json", '[{" ID": 1}]', ["--pkey", "id"], "No row of t.json has the field 'id'. Use --pkey ' ID'."),
+        ("t.json", '[{"id": "too long"}]', ["--max-document-size", 10], "has a row of"),
+    ],
+)
+def test_what_the_first_rows_show_is_refused_before_a_table_is_made(load, name, content, flags, why):
+    server = FakeServer()
+    before = server.machine.applied_index
+    assert why in load(server, name, content, *flags, code=1)
+    assert server.machine.applied_index == before
+
+
+@pytest.mark.parametrize(
+    ("content", "flags", "notes"),
+    [
+        ('{"id": 1, "_id": 2}\n{"_id": 3}\n', [], []),
+        ('{"n": 1}\n', ["--pkey", "key"], []),
+        ('{"id": 1, "a": {"$oid": "5f", "b": 1}, "b": {"c": 1}, "c": ["$oid"]}\n', [], []),
+        ("[]", ["--fields", "a"], []),
+        ('{"id": 1, "a": {"$date": 1}, "b": {"$oid": "5f"}}\n', [], ["$date of MongoDB in 'a'"]),
+        ('{"id": 1, "a": 9007199254740993}\n{"id": 2, "a": 9007199254740995}', [], ["9007199254740993 in 'a'"]),
+        ('{"ID": 1}\n{"ID": 2}', [], ["'ID', not 'id'"]),
+    ],
+)
+def test_what_may_not_be_meant_is_told_once(load, content, flags, notes):
+    lines = load(FakeServer(), "t.json", content, *flags).splitlines()
+    assert len(lines) == len(notes)
+    assert all(line.startswith(f"NOTE: t.json has {note}") for line, note in zip(lines, notes, strict=True))
+
+
+@pytest.mark.parametrize(("content", "is_doubled"), [('{"id": 1}\n{"id": 2}', False), ('{"id": 1}\n{"a": 2}', True)])
+def test_who_is_advised_to_force_hears_of_rows_that_it_would_double(load, content, is_doubled):
+    server = FakeServer()
+    server.make_table("t", [])
+    assert ("would be there twice" in load(server, "t.json", content, code=1)) == is_doubled
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "notes"),
+    [
+        ("t.csv", "Sales, 2024\r\n\r\nid;a\r\n1;é\r\n2;x\r\n".encode("utf-16-le"), 3),
+        ("t.json", json.dumps({"people": {row["id"]: {"a": row["a"]} for row in ROWS}}), 1),
+        ("t.geojson", json.dumps({"type": "FeatureCollection", "name": "x", "features": ROWS}), 1),
+    ],
+    ids=["csv", "firebase", "geojson"],
+)
+def test_what_is_detected_is_used_and_reported_once(load, name, content, notes):
+    server = FakeServer()
+    assert len(load(server, name, content).splitlines()) == notes
+    assert server.run(r.table("t").order_by("id")) == ROWS
+
+
+def test_duplicate_key_suggests_another_primary_key(load):
+    server = FakeServer()
+    assert "--pkey" in load(server, "t.csv", "id,n\n1,a\n1,b\n", code=1)
+    assert server.is_untouched()
+
+
+@pytest.mark.parametrize("delimiter", [",", ";"])
+@pytest.mark.parametrize("row", [{"2024": "10", "id": "a"}, {"2024-01-01": "2024-02-02", "id": "a"}])
+def test_own_csv_export_is_imported_whatever_its_fields_are_named(tmp_path, row, delimiter):
+    old, new = FakeServer(), FakeServer()
+    old.make_table("t", [row])
+    flags = ("-e", "test.t", "--format", "csv", "--fields", ",".join(row), "--delimiter", delimiter)
+    old.command(dump.export, "-d", tmp_path / "files", *flags)
+    new.command(dump.import_, "-d", tmp_path / "files")
+    assert new.run(r.table("t").get("a")) == row
+
+
+def test_the_description_beside_a_file_names_its_key(load, tmp_path):
+    (tmp_path / "t.info").write_text('{"primary_key": "n"}')
+    server = FakeServer()
+    assert "t.json is empty" in load(server, "t.json", "", code=1)
+    assert load(server, "t.json", '{"n": 1, "items": [{"a": 1}]}') == ""
+    assert server.run(r.table("t").get(1)["items"]) == [{"a": 1}]
+    assert "twice" not in load(server, "t.json", '{"n": 1}', code=1)
+
+
+def test_a_folder_of_other_files_has_nothing_to_import(tmp_path):
+    (tmp_path / "notes.txt").touch()
+    assert "There is nothing to import" in FakeServer().command(dump.import_, "-d", tmp_path, code=1).stderr
+
+
+def test_rows_before_a_fault_are_kept_only_if_that_is_asked_for(load):
+    server, content = FakeServer(), "".join(f'{{"id": {at}}}\n' for at in range(6)) + '{"id": }'
+    assert "see line 7" in load(server, "t.json", content, code=1)
+    assert server.is_untouched()
+    assert "not whole: test.t." in load(server, "t.json", content, "--keep-partial", "--batch-size", 1, code=1)
+    assert server.run(r.table("t").count()) == 6
+
+
+def test_a_file_that_cannot_be_read_is_told(load, tmp_path, monkeypatch):
+    def fail(*arguments, **options):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(imports, "open_decompressed", fail)
+    assert load(FakeServer(), "t.json", "[]", code=1) == f"Error: Cannot read {tmp_path}/t.json: Input/output error.\n"
+
+
+@pytest.mark.parametrize("form", ["json", "ndjson"])
+def test_a_folder_and_what_is_told_of_it(tmp_path, form):
+    old, server = populated_server(), FakeServer()
+    old.command(dump.export, "-d", tmp_path / "files", "--format", form)
+    for flags in (["--clients", 1], ["--clients", 3, "--force"]):
+        assert server.json_output(dump.import_, "-d", tmp_path / "files", *flags) == {
+            "rows": 7,
+            "tables": 3,
+            "indexes": 1,
+            "hooks": 1,
+            "users": 0,
+            "is_verified": False,
+            "seconds": len(server.queries),
+            "warnings": [],
+        }
+        assert server.tables() == old.tables()
+        assert server.kinds().count("Sync") == 3 and "Insert" not in server.kinds()[server.kinds().index("Sync") :]
+    server = FakeServer()
+    (tmp_path / "files" / "notes.txt").touch()
+    told = server.json_output(dump.import_, "-d", tmp_path / "files", "-i", "shop", "--no-secondary-indexes", code=2)
+    assert (told["tables"], told["indexes"], told["warnings"]) == (2, 0, [f"Not imported: {tmp_path}/files/notes.txt"])
+    assert server.run(ORDERS.index_list()) == []
+    (tmp_path / "files" / "shop" / f"empty.{form}").write_text("x")
+    said = FakeServer().command(dump.import_, "-d", tmp_path / "files", code=1).stderr
+    assert f"The file {tmp_path}/files/shop/empty.{form} begins neither" in said
+
+
+def test_whichever_query_fails_all_rows_are_there_or_none(tmp_path):
+    populated_server().command(dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
+    server, arguments = FakeServer(), ("-d", tmp_path / "files", "--clients", 1)
+    server.command(dump.import_, *arguments)
+    kinds = server.kinds()
+    for number in range(len(kinds)):
+        server = FakeServer()
+        server.before = fail_query(number, ReqlOpFailedError("Not now."))
+        done = server.command(dump.import_, *arguments, code=None)
+        assert done.exit_code != 0 and "Not now." in done.stderr
+        assert server.is_untouched() if number <= kinds.index("Count") else server.run(ORDERS.count()) == 5

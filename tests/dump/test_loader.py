@@ -1,0 +1,116 @@
+"""Rows on their way into a table: in which batches, how they are counted, and what a failure leaves."""
+
+import threading
+
+import orjson
+import pytest
+from rethinkdb.errors import ReqlCompileError, ReqlDriverError, ReqlOpFailedError
+
+from rewinddb.dump import loader
+from rewinddb.dump.driver_client import MAX_ATTEMPTS, r
+from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import TableName
+from tests.dump.fake_server import FakeServer, fail_query
+
+
+@pytest.fixture
+def server():
+    server, threads = FakeServer(), set(threading.enumerate())
+    server.make_table("t", [])
+    yield server
+    assert set(threading.enumerate()) <= threads and not any(link.is_open() for link in server.connections)
+
+
+def load(server, *batches, has_hook=False, job=None, **options):
+    table, bar = (
+        LoadedTable(TableName("test", "t"), "id", is_new=True, has_hook=has_hook),
+        ProgressBar("", None, show=False),
+    )
+    loader = RowLoader(LoadOptions(target=server.target, **{"clients": 1, **options}), bar, job)
+    try:
+        for batch in batches:
+            loader.put(table, [row if isinstance(row, bytes) else orjson.dumps(row) for row in batch])
+        loader.finish()
+    finally:
+        loader.stop()
+    assert bar.rows == table.rows_written
+    return table
+
+
+def sent(server):
+    """The keys of the rows in each query."""
+    return [[row["id"] for _, row in asked.term[1][1][1]] for asked in server.queries]
+
+
+def test_each_load_has_a_label_of_its_own_where_the_server_knows_labels(server):
+    for number in range(2):
+        load(server, [{"id": number}], [{"id": number + 2}], job="import")
+    labels = [asked.options["query_label"] for asked in server.queries]
+    assert labels[0] == labels[1] != labels[2] == labels[3]
+    server.queries.clear()
+    server.before = fail_query(0, ReqlCompileError("Unrecognized global optional argument `query_label`."))
+    assert load(server, [{"id": 5}], [{"id": 6}], job="import").rows_written == 2
+    assert ["query_label" in asked.options for asked in server.queries] == [True, False, False]
+
+
+def test_a_batch_is_bounded_in_rows_and_in_bytes_and_no_smaller(server, monkeypatch):
+    monkeypatch.setattr(loader, "BATCH_BYTES", 100)
+    lengths = [200, 0, 0, 0, 0, 40, 40, 30, 200, 0]
+    rows = [{"id": at, "a": "x" * length} for at, length in enumerate(lengths)]
+    table = load(server, rows, [], [{"id": 10}], batch_rows=3)
+    assert sent(server) == [[0], [1, 2, 3], [4, 5], [6, 7], [8], [9], [10]]
+    assert (table.rows_read, table.rows_written, table.rows_replaced, table.has_generated_keys) == (11, 11, 0, False)
+
+
+@pytest.mark.parametrize("durability", ["soft", "hard"])
+def test_rows_are_written_as_durably_as_is_asked_for(server, durability):
+    load(server, [{"id": 1}], durability=durability)
+    assert server.queries[0].term[2]["durability"] == durability
+
+
+def test_with_force_rows_replace_others_and_pass_by_the_write_hook(server):
+    server.run(r.table("t").insert([{"id": at} for at in (1, 2, 3)]))
+    server.run(r.table("t").set_write_hook(lambda context, old, new: new.merge({"hooked": True})))
+    table = load(server, [{"a": 0}], [{"id": 1}, {"id": 2, "a": 2}], [{"id": 3}], force=True, has_hook=True)
+    assert (table.rows_written, table.rows_replaced, table.has_generated_keys) == (4, 3, True)
+    assert server.run(r.table("t").order_by("id").without("id")) == [{}, {"a": 2}, {}, {"a": 0}]
+
+
+def test_after_a_batch_that_failed_no_other_is_written_or_waited_for(server):
+    server.before = fail_query(1, ReqlOpFailedError("Not now."))
+    with pytest.raises(ToolFailed, match=r"Error when importing into table 'test\.t': Not now\."):
+        load(server, [{"id": at} for at in range(10)], batch_rows=1)
+    assert sent(server) == [[0], [1]]
+
+
+def test_a_batch_is_tried_again_on_a_new_connection_each_time(server):
+    def lose(asked):
+        if len(server.queries) < MAX_ATTEMPTS:
+            raise ReqlDriverError("Connection is closed.")
+
+    server.before = lose
+    assert load(server, [{"id": 1}]).rows_written == 1
+    assert len(server.connections) == MAX_ATTEMPTS
+
+
+@pytest.mark.parametrize(
+    ("row", "why"), [(b'{"a":1}', "repeating it could double it"), (b'{"id":1e400}', "a value that no server takes")]
+)
+@pytest.mark.parametrize("force", [False, True])
+def test_what_cannot_be_tried_again_is_told(server, monkeypatch, row, why, force):
+    def lose(*arguments):
+        raise ReqlDriverError("Connection is closed.")
+
+    monkeypatch.setattr(loader, "run_with_rows", lose)
+    with pytest.raises(ToolFailed, match=why):
+        load(server, [{"id": 0}, row], force=force)
+
+
+def test_what_was_handed_over_can_be_kept_as_far_as_the_server_takes_it(server):
+    table = LoadedTable(TableName("test", "t"), "id", is_new=True)
+    loader = RowLoader(LoadOptions(target=server.target, clients=1, batch_rows=1), ProgressBar("", None, show=False))
+    loader.put(table, [b'{"id":1}', b'{"id":2}', b'{"id":1}'])
+    loader.stop(keep=True)
+    assert (sent(server), table.rows_written) == ([[1], [2], [1]], 2)

@@ -1,0 +1,233 @@
+"""Archives of ours and of RethinkDB's, from a file and through a pipe: all comes back, or nothing stays."""
+
+import errno
+import json
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
+
+from rewinddb.cli import dump
+from rewinddb.dump import restore_archive
+from rewinddb.dump.driver_client import r
+from tests.dump.fake_server import LINES, ORDERS, FakeServer, fail_query, make_tar, populated_server, read_tar
+
+ALL = ["logs.lines", "shop.empty", "shop.orders"]
+NONSENSE = {"indexes": [{"index": "city", "function": {"$reql_type$": "BINARY", "data": "bm9uc2Vuc2U="}}]}
+
+
+@cache
+def dumped():
+    """A dump, and what it is of."""
+    server = populated_server()
+    members = read_tar(server.command(dump.dump, "-f", "-").stdout_bytes)
+    return SimpleNamespace(members=members, tables=server.tables(), accounts=server.accounts())
+
+
+def members(form="ours"):
+    """Those of the dump as it is, or without what RethinkDB does not write, in one of the orders that it may have."""
+    ours = dumped().members
+    if form == "ours":
+        return dict(ours)
+    order = {
+        "descriptions first": lambda name: name.endswith(".json"),
+        "rows first": lambda name: name.endswith(".info"),
+        "table by table": str,
+    }[form]
+    return {name: ours[name] for name in sorted(ours, key=order) if not name.endswith(".rewinddb")}
+
+
+@pytest.fixture
+def restore(tmp_path):
+    def restore(server, members, *flags, way="file", code=0):
+        archive = members if isinstance(members, bytes) else make_tar(members)
+        (tmp_path / "some.tar").write_bytes(archive)
+        file, standard_input = (tmp_path / "some.tar", None) if way == "file" else ("-", archive)
+        return server.command(dump.restore, file, "--clients", 1, *flags, code=code, standard_input=standard_input)
+
+    return restore
+
+
+@pytest.mark.parametrize("way", ["file", "pipe"])
+@pytest.mark.parametrize("form", ["ours", "descriptions first", "rows first", "table by table"])
+def test_all_comes_back_whatever_the_order(restore, tmp_path, form, way):
+    server, is_ours = FakeServer(), form == "ours"
+    told = json.loads(restore(server, members(form), "--json", way=way).stdout)
+    assert told == {
+        "file": str(tmp_path / "some.tar") if way == "file" else "-",
+        "rows": 7,
+        "tables": 3,
+        "indexes": 1,
+        "hooks": 1,
+        "users": int(is_ours),
+        "is_verified": is_ours,
+        "seconds": len(server.queries),
+        "warnings": [],
+    }
+    assert server.tables() == dumped().tables
+    assert server.accounts() == (dumped().accounts if is_ours else FakeServer().accounts())
+
+
+def test_an_archive_without_sums_is_told_of(restore):
+    assert restore(FakeServer(), members(), "-i", "logs").stderr == ""
+    assert "NOTE: the archive has no sums" in restore(FakeServer(), members("rows first"), "-i", "logs").stderr
+
+
+@pytest.mark.parametrize(
+    ("flags", "names", "has_users"),
+    [
+        (["--no-users"], dict(zip(ALL, ALL, strict=True)), False),
+        (["-i", "shop"], {"shop.empty": "shop.empty", "shop.orders": "shop.orders"}, False),
+        (["-i", "shop.orders", "--as", "shop.orders=test.old"], {"test.old": "shop.orders"}, False),
+        (["--as", "shop=logs"], dict(zip(["logs.lines", "logs.empty", "logs.orders"], ALL, strict=True)), True),
+    ],
+)
+def test_flags_say_what_comes_back_and_under_which_name(restore, flags, names, has_users):
+    server = FakeServer()
+    restore(server, members(), *flags)
+    assert server.tables() == {name: dumped().tables[old] for name, old in names.items()}
+    users, _, permissions = server.accounts()
+    assert [user["id"] for user in users] == ["ann"] * has_users
+    assert [row["database"] for row in permissions if row["user"] == "ann"] == ["logs"] * has_users
+
+
+def test_without_indexes_a_damaged_one_does_not_matter(restore):
+    server = FakeServer()
+    restore(server, members() | {"top/shop/orders.info": json.dumps(NONSENSE).encode()}, "--no-secondary-indexes")
+    assert (server.run(ORDERS.index_list()), server.run(ORDERS.count())) == ([], 5)
+
+
+@pytest.mark.parametrize(("form", "way"), [("ours", "file"), ("ours", "pipe"), ("table by table", "file")])
+@pytest.mark.parametrize(
+    ("flags", "changes", "code", "why"),
+    [
+        (["-i", "logs", "-i", "shop.order"], {}, 1, "does not have shop.order."),
+        (["-i", "logs", "-i", "ship"], {}, 1, "does not have ship."),
+        (["-i", "ship"], {}, 1, "does not have ship."),
+        (["--as", "ship=other"], {}, 2, "ship is given another name"),
+        (["--as", "shop.orders=shop.empty"], {}, 2, "would both become shop.empty"),
+        (["--as", "shop.orders=test.there"], {}, 1, "Table 'test.there' already exists, run with --force"),
+        (["--as", "shop.orders=test.there", "--force"], {}, 1, "different primary key: name (expected: id)"),
+        ([], {"top/shop/orders.info": json.dumps(NONSENSE).encode()}, 1, "The index `city` of shop.orders"),
+        ([], {"top/shop/orders.info": b"[]"}, 1, "shop.orders.info does not hold an object"),
+    ],
+)
+def test_what_can_be_known_before_is_refused_before_the_server_is_changed(
+    restore, form, way, flags, changes, code, why
+):
+    server = FakeServer()
+    server.make_table("there", [], "name")
+    before = server.machine.applied_index
+    assert why in restore(server, members(form) | changes, *flags, way=way, code=code).stderr
+    assert server.machine.applied_index == before
+
+
+@pytest.mark.parametrize(
+    ("flags", "code", "why"),
+    [(["-i", "logs", "-i", "ship"], 1, "does not have ship."), (["--as", "ship=a"], 2, "ship is given another name")],
+)
+def test_what_a_pipe_shows_only_at_its_end_leaves_nothing(restore, flags, code, why):
+    server = FakeServer()
+    assert why in restore(server, members("table by table"), *flags, way="pipe", code=code).stderr
+    assert server.is_untouched()
+
+
+def test_a_pipe_with_descriptions_and_no_rows_is_not_whole(restore):
+    server = FakeServer()
+    said = restore(server, {"top/shop/orders.info": b"{}"}, way="pipe", code=1).stderr
+    assert "describes shop.orders, but has no rows of it" in said and server.is_untouched()
+
+
+def test_rows_that_come_before_their_description_in_an_archive_of_ours_are_refused(restore):
+    late = members()
+    late["top/logs/lines.info"] = late.pop("top/logs/lines.info")
+    for way in ("file", "pipe"):
+        assert "has rows of logs.lines, but no logs.lines.info" in restore(FakeServer(), late, way=way, code=1).stderr
+
+
+@pytest.mark.parametrize("change", [{"rows": 3}, {"bytes": 1}, {"sha256": "00"}, None])
+def test_each_sum_is_compared_and_each_table_of_the_manifest_is_wanted(restore, change):
+    server, changed = FakeServer(), members()
+    manifest = json.loads(changed["top/manifest.rewinddb"])
+    if change is None:
+        del changed["top/shop/empty.info"], changed["top/shop/empty.json"]
+    manifest["tables"]["shop.empty"] |= change or {}
+    changed["top/manifest.rewinddb"] = json.dumps(manifest).encode()
+    assert "The rows of shop.empty are not those that were dumped" in restore(server, changed, code=1).stderr
+    assert server.is_untouched()
+
+
+@pytest.mark.parametrize("way", ["file", "pipe"])
+def test_of_an_archive_that_is_cut_off_the_rows_can_be_kept(restore, way):
+    server, whole = FakeServer(), make_tar(members())
+    cut = whole[: whole.index(b'"city":"Rome"')]
+    assert "The archive is cut off" in restore(server, cut, way=way, code=1).stderr
+    assert server.is_untouched()
+    said = restore(server, cut, "--keep-partial", "--batch-size", 1, way=way, code=1).stderr
+    assert f"These tables are there, but not whole: {', '.join(ALL)}." in said
+    assert server.run(LINES.count()) == 2
+
+
+@pytest.mark.parametrize("error", [ReqlOpFailedError("Not now."), ReqlDriverError("Connection is closed.")])
+def test_whichever_query_fails_all_rows_are_there_or_none_and_what_lacks_is_told(restore, error):
+    archive, server, flags = make_tar(members()), FakeServer(), ("-i", "shop.orders")
+    restore(server, archive, *flags)
+    whole, kinds = server.tables(), server.kinds()
+    for number, kind in enumerate(kinds):
+        server = FakeServer()
+        server.before = fail_query(number, error)
+        done = restore(server, archive, *flags, code=None)
+        if isinstance(error, ReqlDriverError):
+            assert (done.exit_code, done.stderr, server.tables()) == (0, "", whole)
+        elif number <= kinds.index("Count"):
+            assert (done.exit_code, done.stdout, server.is_untouched()) == (1, "", True)
+            assert "Not now." in done.stderr and "Warning" not in done.stderr
+        else:
+            assert "Not now." in done.stderr and server.run(ORDERS.count()) == 5
+            told = (2, False) if kind in ("IndexCreate", "SetWriteHook") else (1, True)
+            assert (done.exit_code, "All rows were loaded" in done.stderr) == told
+
+
+def test_rows_in_csv_and_in_other_encodings(restore):
+    server, info = FakeServer(), {"top/test/t.info": b"{}"}
+    said = restore(server, info | {"top/test/t.csv": b"id\nCaf\xe9\n"}, code=1).stderr
+    assert said == "Error: The file test.t.csv is not UTF-8: see line 2.\n", "restore has no --encoding"
+    restore(server, info | {"top/test/t.csv": "id,a\nCafé,1\n".encode("utf-16")})
+    assert server.run(r.table("t")) == [{"id": "Café", "a": "1"}]
+
+
+@pytest.mark.parametrize(
+    ("names", "why"),
+    [
+        ([], "Archive file had no files.\n"),
+        (["a.txt", "b.txt"], "no files of tables, but 'a.txt'. If it holds another archive, unpack it"),
+        (["a/shop/t.info", "a/shop/t.json", "b/shop/u.info"], "unexpected directory structure (b vs a)"),
+        (["a/shop/t.info", "a/shop/t.json", "a/shop/t.ndjson"], "has a/shop/t.ndjson twice"),
+        ([f"a/shop/{name}.{kind}" for name in "tuv" for kind in ("info", "json")], "has more than 2 tables"),
+    ],
+)
+def test_members_that_make_no_archive_of_tables(restore, monkeypatch, names, why):
+    monkeypatch.setattr(restore_archive, "MAX_TABLES", 2)
+    for way in ("file", "pipe"):
+        server = FakeServer()
+        assert why in restore(server, dict.fromkeys(names, b'{"id":1}'), way=way, code=1).stderr
+        assert server.is_untouched()
+
+
+def test_a_file_that_cannot_be_read_is_told(restore, tmp_path, monkeypatch):
+    def fail(*arguments):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(restore_archive, "open_decompressed", fail)
+    said = restore(FakeServer(), {}, code=1).stderr
+    assert said == f"Error: Cannot read {tmp_path}/some.tar: Input/output error.\n"
+
+
+def test_rows_from_a_pipe_wait_for_their_description_also_beyond_the_limit_for_memory(restore, tmp_path, monkeypatch):
+    monkeypatch.setattr(restore_archive, "SPOOL_BYTES", 1)
+    monkeypatch.setattr(restore_archive, "_READ_BYTES", 4)
+    server, archive = FakeServer(), {"top/test/t.json": b'{"n": 1}', "top/test/t.info": b'{"primary_key": "n"}'}
+    restore(server, archive, "--temp-dir", tmp_path, way="pipe")
+    assert server.run(r.table("t").get(1)) == {"n": 1}
+    assert [path.name for path in tmp_path.iterdir()] == ["some.tar"]

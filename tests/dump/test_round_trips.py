@@ -1,0 +1,871 @@
+"""What `dump`, `restore`, `export`, `import` and `index-rebuild` take out of a server comes back whole."""
+
+import errno
+import json
+import re
+import tarfile
+from base64 import b64encode
+from io import BytesIO
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+from rethinkdb import r
+from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
+
+from rewinddb.cli import dump
+from rewinddb.dump import cleanup, exports, index_rebuild, loader, progress, restore_archive
+from rewinddb.dump import dump as dump_module
+from rewinddb.dump import source as source_module
+from rewinddb.dump.accounts import _write_user
+from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
+from rewinddb.dump.index_rebuild import TEMPORARY_PREFIX
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.rethinkdb.function_blob import encode_index_function, encode_write_hook, from_func_term
+from tests.whole_server import in_thread, whole_server
+
+SHOP = r.db("shop")
+ORDERS = SHOP.table("orders")
+SYSTEM = r.db("rethinkdb")
+ROWS = [{"id": at, "city": ["Oslo", "Rome"][at % 2], "tags": [at % 5, "x"], "text": 'ü"\n\u2028'} for at in range(30)]
+KINDS = {"id": [1, "a"], "when": r.epoch_time(1.5), "raw": r.binary(b"\0\xff"), "at": r.point(1, 2), "no": None}
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with whole_server(tmp_path_factory.mktemp("server") / "data") as server:
+        yield server
+
+
+def fill(server):
+    """Rows of every kind, indexes, a write hook, and a user with a password and rights."""
+    server.ask(
+        r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)),
+        r.db_create("shop"),
+        SHOP.table_create("orders"),
+        SHOP.table_create("empty", primary_key="number", durability="soft"),
+        ORDERS.index_create("tags", multi=True),
+        ORDERS.index_create("pair", [r.row["city"], r.row["id"]]),
+        ORDERS.index_create("at", geo=True),
+        ORDERS.index_wait(),
+        ORDERS.insert([*ROWS, KINDS]),
+        ORDERS.set_write_hook(lambda context, old, new: new),
+        SYSTEM.table("users").insert({"id": "ann", "password": "secret"}, conflict="replace"),
+        r.grant("ann", {"read": True}),
+        ORDERS.grant("ann", {"write": True}),
+    )
+
+
+def state(server, database="shop"):
+    """All that a dump has to bring back."""
+    db = r.db(database)
+    orders = db.table("orders")
+    raw = {"time_format": "raw", "binary_format": "raw"}
+    return {
+        "rows": server.ask(orders.order_by(index="id").coerce_to("array"), **raw),
+        "tables": server.ask(db.table_list()),
+        "key": server.ask(db.table("empty").info()["primary_key"]),
+        "durability": server.ask(db.table("empty").config()["durability"]),
+        "indexes": server.ask(orders.index_status().pluck("index", "multi", "geo", "function"), **raw),
+        "hook": server.ask(orders.get_write_hook()["function"], **raw),
+        "found": server.ask(orders.index_wait(), orders.get_all(["Rome", 1], index="pair")["id"]),
+    }
+
+
+def command(server, verb, *arguments, code=0, standard_input=None):
+    """What a command prints."""
+    done = CliRunner().invoke(verb, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"], standard_input)
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+@in_thread
+def test_a_dump_brings_back_everything(server, tmp_path):
+    fill(server)
+    before = state(server)
+    assert len(before["rows"]) == 31 and before["found"] == [1]
+    said = command(server, dump.dump, "-f", tmp_path / "all.tar.gz")
+    assert "31 rows exported from 2 tables, with 3 secondary indexes, and 1 hook function" in said
+    server.ask(r.db_drop("shop"), SYSTEM.table("users").get("ann").delete())
+    said = command(server, dump.restore, tmp_path / "all.tar.gz")
+    assert "31 rows imported to 2 tables in" in said
+    assert state(server) == before
+    assert server.ask(SYSTEM.table("permissions").filter({"user": "ann"}).count()) == 2
+    with server.connect(user="ann", password="secret") as connection:
+        assert ORDERS.count().run(connection) == 31
+
+
+@in_thread
+def test_in_a_terminal_each_command_shows_how_far_it_is(server, tmp_path, monkeypatch):
+    fill(server)
+    monkeypatch.setattr(progress, "sys", SimpleNamespace(stderr=SimpleNamespace(isatty=lambda: True)))
+    monkeypatch.setenv("FORCE_COLOR", "1")  # so that rich writes as to a terminal
+    archive, folder = tmp_path / "shop.tar", tmp_path / "files"
+    for title, verb, *arguments in (
+        ("dump", dump.dump, "-f", archive, "-e", "shop"),
+        ("restore", dump.restore, archive, "--force"),
+        ("export", dump.export, "-d", folder, "-e", "shop"),
+        ("import", dump.import_, "-d", folder, "--force"),
+        ("index-rebuild", dump.index_rebuild, "-r", "shop", "--force"),
+    ):
+        shown = re.sub("\x1b[^a-zA-Z]*[a-zA-Z]", "", command(server, verb, *arguments))
+        assert re.search(rf"  {title} .* [1-9][0-9]+% ", shown), shown
+
+
+@in_thread
+def test_scripts_get_one_document_from_each_command(server, tmp_path):
+    fill(server)
+    place = ["-c", f"127.0.0.1:{server.port}", "--json"]
+    archive, folder = str(tmp_path / "shop.tar"), str(tmp_path / "files")
+    for verb, arguments, expected in (
+        (
+            dump.dump,
+            ["-f", archive, "-e", "shop", "--clients", "1"],
+            {"file": archive, "rows": 31, "tables": 2, "warnings": []},
+        ),
+        (dump.restore, [archive, "--force"], {"file": archive, "rows": 31, "tables": 2, "warnings": []}),
+        (dump.export, ["-d", folder, "-e", "shop"], {"directory": folder, "rows": 31, "tables": 2}),
+        (dump.import_, ["-d", folder, "--force"], {"rows": 31, "tables": 2, "warnings": []}),
+        (dump.index_rebuild, ["-r", "shop", "--force"], {"indexes": 3, "warnings": []}),
+    ):
+        done = CliRunner().invoke(verb, [*arguments, *place])
+        assert done.exit_code == 0, done.output
+        told = json.loads(done.stdout)
+        assert {name: told[name] for name in expected} == expected
+
+
+@in_thread
+def test_a_dump_under_another_name_and_over_rows_that_are_there(server, tmp_path):
+    fill(server)
+    before = state(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar.zst", "-e", "shop")
+    command(server, dump.restore, tmp_path / "shop.tar.zst", "--as", "shop=copy")
+    assert state(server, "copy") == before
+    server.ask(ORDERS.get(1).update({"city": "lost"}), ORDERS.get(2).delete())
+    said = command(server, dump.restore, tmp_path / "shop.tar.zst", code=1)
+    assert "shop.orders" in said and "--force" in said
+    command(server, dump.restore, tmp_path / "shop.tar.zst", "--force")
+    assert state(server) == before
+    assert "already exists" in command(server, dump.dump, "-f", tmp_path / "shop.tar.zst", code=2)
+
+
+@in_thread
+def test_rows_are_not_forced_into_a_table_with_another_primary_key(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(SHOP.table_drop("orders"), SHOP.table_drop("empty"), SHOP.table_create("empty", primary_key="name"))
+    said = command(server, dump.restore, tmp_path / "shop.tar", "--force", code=1)
+    assert "'shop.empty' already exists with a different primary key: name (expected: number)" in said
+    assert server.ask(SHOP.table_list()) == ["empty"], "nothing was made before this was known"
+
+
+@in_thread
+def test_an_archive_that_lacks_rows_is_told_of(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    whole = (tmp_path / "shop.tar").read_bytes()
+    (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
+    server.ask(r.db_drop("shop"))
+    said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "The rows of shop.orders are not those that were dumped" in said
+    assert "not whole" not in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"], "what was made is taken back"
+
+
+@in_thread
+def test_an_archive_that_lacks_a_part_is_refused_and_leaves_nothing(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(r.db_drop("shop"))
+    for lacks, why in (
+        ("orders.json", "describes shop.orders, but has no rows of it: it is not whole"),
+        ("orders.info", "has rows of shop.orders, but no shop.orders.info"),
+        ("manifest", "has no manifest at its end: it is not whole"),
+    ):
+        with tarfile.open(tmp_path / "shop.tar") as whole, tarfile.open(tmp_path / "part.tar", "w") as part:
+            members = [member for member in whole.getmembers() if member.isfile()]
+            left = [member for member in members if lacks not in member.name]
+            assert len(left) == len(members) - 1, [member.name for member in members]
+            for member in left:
+                part.addfile(member, whole.extractfile(member))
+        assert why in command(server, dump.restore, tmp_path / "part.tar", code=1)
+        assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+        said = command(server, dump.restore, "-", code=1, standard_input=(tmp_path / "part.tar").read_bytes())
+        assert why in said
+        assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+
+
+@in_thread
+def test_what_an_archive_or_a_folder_does_not_have_is_told(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar")
+    command(server, dump.export, "-d", tmp_path / "files")
+    server.ask(r.db_drop("shop"))
+    for wanted in ("shop.order", "ship"):
+        said = command(server, dump.restore, tmp_path / "shop.tar", "-i", wanted, "-i", "shop.empty", code=1)
+        assert f"does not have {wanted}" in said
+        said = command(server, dump.import_, "-d", tmp_path / "files", "-i", wanted, "-i", "shop.empty", code=1)
+        assert f"does not have {wanted}" in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+    (tmp_path / "files" / "shop" / "orders.info").unlink()
+    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "there is no orders.info beside it" in said and "imported to 1 table" in said
+    assert server.ask(SHOP.table_list()) == ["empty"]
+
+
+def broken_once(monkeypatch, after=lambda: None):
+    """The connection breaks after the first rows were written, before the answer comes."""
+    run, answers = loader.run_with_rows, []
+
+    def run_and_break(*arguments, **options):
+        answers.append(run(*arguments, **options))
+        if len(answers) == 1:
+            after()
+            raise ReqlDriverError("Connection is closed.")
+        return answers[-1]
+
+    monkeypatch.setattr(loader, "run_with_rows", run_and_break)
+    return answers
+
+
+@in_thread
+def test_rows_that_were_written_as_the_connection_broke_are_taken_once(server, tmp_path, monkeypatch):
+    fill(server)
+    before = state(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    answers = broken_once(monkeypatch)
+    assert "31 rows imported to 1 table" in command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1)
+    assert (answers[0]["inserted"], answers[1]["unchanged"]) == (31, 31)
+    assert state(server) == before
+
+
+@in_thread
+def test_what_another_wrote_as_the_connection_broke_is_not_written_over(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    broken_once(monkeypatch, lambda: server.ask(ORDERS.get(7).update({"city": "Paris"})))
+    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, "--keep-partial", code=1)
+    assert "Duplicate primary key" in said
+    assert server.ask(ORDERS.get(7)["city"]) == "Paris"
+
+
+@in_thread
+def test_a_table_that_lacks_rows_once_all_are_written_is_told_of(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    server.ask(r.db_drop("shop"))
+    run = loader.run_with_rows
+
+    def run_and_lose(*arguments, **options):
+        answer = run(*arguments, **options)
+        server.ask(ORDERS.get(7).delete())
+        return answer
+
+    monkeypatch.setattr(loader, "run_with_rows", run_and_lose)
+    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
+    assert "shop.orders holds 30 rows, but 31 were written to it" in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+
+
+@in_thread
+def test_an_object_around_all_rows_is_unwrapped_and_several_objects_are_rows(server, tmp_path):
+    fill(server)
+    wrapped = '{"data": [{"id": 1}, {"id": 2}]}\n'
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.wrapped")
+    (tmp_path / "rows.json").write_text(wrapped)
+    assert "2 rows imported" in command(server, dump.import_, *into)
+    (tmp_path / "rows.json").write_text(wrapped * 3)
+    assert "3 rows imported" in command(server, dump.import_, *into[:3], "shop.several")
+
+
+@in_thread
+def test_rows_with_the_same_key_are_told_of_when_they_replace_each_other(server, tmp_path):
+    (tmp_path / "rows.json").write_text('[{"id": 1, "a": 1}, {"id": 1, "a": 2}]')
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.twice")
+    said = command(server, dump.import_, *into, "--force", code=1)
+    assert (
+        "holds 1 rows, but 2 were written to it. Rows have the same primary key. Without --force one is named" in said
+    )
+    assert "Duplicate primary key" in command(server, dump.import_, *into, code=1)
+
+
+@in_thread
+def test_what_a_broken_file_has_left_in_a_table_is_told(server, tmp_path):
+    fill(server)
+    rows = "".join(f'{{"id": {number}}}\n' for number in range(100, 150))
+    (tmp_path / "rows.json").write_text(rows + '{"id": 150, "a": }')
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.orders", "--force", "--clients", 1, "--keep-partial")
+    said = command(server, dump.import_, *into, code=1)
+    count = server.ask(ORDERS.filter(r.row["id"].type_of() == "NUMBER").filter(r.row["id"] >= 100).count())
+    assert f"hold some of the new rows: shop.orders ({count})" in said
+    assert server.ask(SHOP.table_list()) == ["empty", "orders"], "what was there stays"
+
+
+@in_thread
+def test_rows_without_a_key_are_not_written_twice(server, tmp_path, monkeypatch):
+    server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
+    (tmp_path / "rows.json").write_text('[{"a": 1}, {"a": 2}]')
+    answers = broken_once(monkeypatch)
+    said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.rows", code=1)
+    assert "repeating it could double it" in said
+    assert len(answers) == 1
+
+
+@in_thread
+def test_an_archive_that_has_rows_twice_is_refused(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    with tarfile.open(tmp_path / "shop.tar") as archive:
+        rows = next(member for member in archive.getmembers() if "orders" in member.name and member.size > 1000)
+        content = archive.extractfile(rows).read()
+    with tarfile.open(tmp_path / "shop.tar", "a") as archive:
+        archive.addfile(rows, BytesIO(content))
+    server.ask(r.db_drop("shop"))
+    assert f"has {rows.name} twice" in command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+
+
+@in_thread
+def test_an_archive_that_comes_through_a_pipe_may_have_rows_before_what_describes_them(server, tmp_path):
+    fill(server)
+    before = state(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    text = BytesIO()
+    with tarfile.open(tmp_path / "shop.tar") as whole, tarfile.open(fileobj=text, mode="w") as other:
+        members = [member for member in whole.getmembers() if member.isfile() and member.name.count("/") > 1]
+        for member in sorted(members, key=lambda member: member.name.endswith(".info")):
+            other.addfile(member, whole.extractfile(member))
+    (tmp_path / "other.tar").write_bytes(text.getvalue())
+    for file, standard_input in (("-", text.getvalue()), (tmp_path / "other.tar", None)):
+        server.ask(r.db_drop("shop"))
+        said = command(server, dump.restore, file, standard_input=standard_input)
+        assert "31 rows imported to 2 tables" in said
+        assert state(server) == before
+
+
+@in_thread
+def test_folders_of_files(server, tmp_path):
+    fill(server)
+    before = state(server)
+    for form in ("json", "ndjson"):
+        command(server, dump.export, "-d", tmp_path / form, "--format", form)
+        server.ask(r.db_drop("shop"))
+        command(server, dump.import_, "-d", tmp_path / form)
+        assert state(server) == before
+
+
+@in_thread
+def test_one_table_as_a_file(server, tmp_path):
+    fill(server)
+    fields = ("--format", "csv", "--fields", "id,city,text")
+    command(server, dump.export, "-d", tmp_path / "csv", "-e", "shop.orders", *fields)
+    file = tmp_path / "csv" / "shop" / "orders.csv"
+    assert "already exists" in command(server, dump.import_, "-f", file, "--table", "shop.empty", code=1)
+    said = command(server, dump.import_, "-f", file, "--table", "shop.new")
+    assert "31 rows imported to 1 table" in said
+    assert server.ask(SHOP.table("new").get("7")) == {"id": "7", "city": "Rome", "text": ROWS[7]["text"]}
+
+
+@in_thread
+def test_a_field_that_no_row_has_is_told_of(server, tmp_path):
+    fill(server)
+    fields = ("-e", "shop.orders", "--format", "csv", "--fields")
+    said = command(server, dump.export, "-d", tmp_path / "one", *fields, "id,town,city")
+    assert "no row of shop.orders has the field 'town'." in said
+    assert "no row of" not in command(server, dump.export, "-d", tmp_path / "other", *fields, "id,city,at")
+    into = ("-f", tmp_path / "other" / "shop" / "orders.csv", "--table", "shop.new", "--fields")
+    assert "no row of orders.csv has the field 'town'." in command(server, dump.import_, *into, "id,town")
+
+
+@in_thread
+def test_indexes_are_built_anew(server):
+    fill(server)
+    before = state(server)
+    server.ask(ORDERS.index_create(TEMPORARY_PREFIX + "tags"))  # as a run leaves it that was broken off
+    assert "Rebuilding 0 indexes" in command(server, dump.index_rebuild, "-r", "shop")
+    assert state(server) == before
+    assert "Rebuilding 3 indexes" in command(server, dump.index_rebuild, "-r", "shop", "--force", "-n", 2)
+    assert state(server) == before
+
+
+@in_thread
+def test_a_progress_bar_is_full_when_all_indexes_are_there(server, monkeypatch):
+    """Also where they take a while, and a server counts a part of the work anew."""
+    fill(server)
+    run, add, parts = DriverSession.run, index_rebuild.ProgressBar.add, []
+    progress = [0.3, 0.2, 0.6]
+
+    def run_slowly(session, what, query, **options):
+        answer = run(session, what, query, **options)
+        return {"ready": False, "progress": progress.pop(0)} if what.startswith("progress") and progress else answer
+
+    monkeypatch.setattr(DriverSession, "run", run_slowly)
+    monkeypatch.setattr(
+        index_rebuild.ProgressBar, "add", lambda bar, **done: (parts.append(done["parts"]), add(bar, **done))
+    )
+    monkeypatch.setattr(index_rebuild, "_POLL_INTERVAL_S", 0)
+    command(server, dump.index_rebuild, "-r", "shop.orders", "--force")
+    assert sum(parts) == 300
+    assert parts[:4] == [30, 0, 30, 40]
+
+
+@in_thread
+def test_many_rows_in_batches_of_many(server, tmp_path):
+    fill(server)
+    server.ask(ORDERS.insert(r.range(1000, 3500).map(lambda at: {"id": at, "n": at})))
+    command(server, dump.dump, "-f", tmp_path / "shop.tar.gz", "-e", "shop.orders")
+    command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
+    for load in ((dump.restore, tmp_path / "shop.tar.gz"), (dump.import_, "-d", tmp_path / "files")):
+        server.ask(SHOP.table_drop("orders"))
+        assert "2531 rows imported to 1 table" in command(server, *load)
+        assert server.ask(ORDERS.count(), ORDERS.sum("n")) == sum(range(1000, 3500))
+
+
+@in_thread
+def test_a_dump_to_standard_output_is_the_archive_and_nothing_else(server, tmp_path):
+    fill(server)
+    before = state(server)
+    done = CliRunner().invoke(dump.dump, ["-f", "-", "-e", "shop", "-c", f"127.0.0.1:{server.port}"])
+    assert done.exit_code == 0 and "31 rows exported" in done.stderr
+    server.ask(r.db_drop("shop"))
+    command(server, dump.restore, "-", standard_input=done.stdout_bytes)
+    assert state(server) == before
+
+
+@in_thread
+def test_a_dump_that_finds_no_space_leaves_no_archive_and_the_older_one_as_it_was(server, tmp_path, monkeypatch):
+    fill(server)
+    (tmp_path / "shop.tar").write_bytes(b"of yesterday")
+
+    def full(handle):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(dump_module, "sync_file", full)
+    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
+    assert "No space left on device" in said
+    assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("shop.tar", b"of yesterday")]
+
+
+@in_thread
+def test_a_dump_of_a_server_without_views_goes_on_beside_writes_but_not_with_another_table(
+    server, tmp_path, monkeypatch
+):
+    """As RethinkDB is."""
+    fill(server)
+    monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
+    check, changes = dump_module.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
+    monkeypatch.setattr(dump_module, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
+    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    assert "not at one point in time" in said and "31 rows exported" in said
+    changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
+    said = command(server, dump.dump, "-f", tmp_path / "other.tar", "-e", "shop", code=1)
+    assert "shop.empty was dropped or replaced while it was read" in said
+    assert [path.name for path in tmp_path.iterdir()] == ["shop.tar"]
+
+
+@in_thread
+def test_an_index_that_cannot_be_made_keeps_no_other_from_being_made(server, tmp_path):
+    fill(server)
+    command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    info = tmp_path / "files" / "shop" / "orders.info"
+    described = json.loads(info.read_text())
+    first, *others = [index["index"] for index in described["indexes"]]
+    del described["indexes"][0]["function"]
+    info.write_text(json.dumps(described))
+    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert f"The index shop.orders:{first} was not restored" in said
+    assert server.ask(ORDERS.index_list()) == others and len(others) == 2
+
+
+@in_thread
+def test_a_part_of_an_archive_is_compared_with_what_was_dumped(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    whole = (tmp_path / "shop.tar").read_bytes()
+    (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
+    server.ask(r.db_drop("shop"))
+    assert "0 rows imported to 1 table" in command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.empty")
+    said = command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.orders", code=1)
+    assert "The rows of shop.orders are not those that were dumped" in said
+
+
+@in_thread
+def test_other_files_in_an_archive_are_passed_over(server, tmp_path):
+    fill(server)
+    before = state(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(r.db_drop("shop"))
+    with tarfile.open(tmp_path / "shop.tar") as whole, tarfile.open(tmp_path / "more.tar", "w") as more:
+        for member in filter(tarfile.TarInfo.isfile, whole.getmembers()):
+            more.addfile(tarfile.TarInfo("notes.txt"))
+            more.addfile(member, whole.extractfile(member))
+    command(server, dump.restore, tmp_path / "more.tar")
+    assert state(server) == before
+
+
+@in_thread
+def test_writers_that_wait_for_rows_or_keep_others_waiting_lose_none(server, tmp_path, monkeypatch):
+    fill(server)
+    before = state(server)
+    command(server, dump.export, "-d", tmp_path / "files")
+    server.ask(r.db_drop("shop"))
+
+    class Busy(loader.queue.Queue):
+        """Nothing is there, and nothing has room, at each first attempt."""
+
+        attempts = {"get": 0, "put": 0}  # noqa: RUF012
+
+        def _is_vain(self, name):
+            self.attempts[name] += 1
+            return self.attempts[name] % 2
+
+        def get(self, *arguments, **options):
+            if self._is_vain("get"):
+                raise loader.queue.Empty
+            return super().get(*arguments, **options)
+
+        def put(self, *arguments, **options):
+            if self._is_vain("put"):
+                raise loader.queue.Full
+            super().put(*arguments, **options)
+
+    monkeypatch.setattr(loader.queue, "Queue", Busy)
+    command(server, dump.import_, "-d", tmp_path / "files", "--clients", 1)
+    assert state(server) == before
+
+
+@in_thread
+def test_a_user_whose_limits_the_server_refuses_comes_back_without_them(server):
+    warnings, session = [], DriverSession(ConnectionParams("127.0.0.1", server.port))
+    _write_user(session, "eve", {"id": "eve", "password": False, "max_connections": 0}, warnings.append)
+    assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}
+    assert "does not take what limits the user `eve`: max_connections" in warnings[0]
+    with pytest.raises(ToolFailed, match="Empty username"):
+        _write_user(session, "", {"id": "", "password": False}, warnings.append)
+    session.close()
+
+
+@in_thread
+def test_what_is_no_archive_of_tables_is_told_apart(server, tmp_path):
+    def archive(*names):
+        with tarfile.open(tmp_path / "some.tar", "w") as made:
+            for name in names:
+                made.addfile(tarfile.TarInfo(name))
+        return command(server, dump.restore, tmp_path / "some.tar", code=1)
+
+    assert "no files of tables, but 'notes.txt'" in archive("notes.txt")
+    assert "unexpected directory structure (b vs a)" in archive("a/shop/t.json", "b/shop/u.json")
+    (tmp_path / "text.tar").write_text("no archive at all")
+    assert "This is a text, not an archive" in command(server, dump.restore, tmp_path / "text.tar", code=1)
+
+
+@in_thread
+def test_what_a_folder_lacks_or_has_too_much_is_told(server, tmp_path):
+    (tmp_path / "empty").mkdir()
+    assert "There is nothing to import" in command(server, dump.import_, "-d", tmp_path / "empty", code=1)
+    fill(server)
+    command(server, dump.export, "-d", tmp_path / "files")
+    for other in (tmp_path, tmp_path / "files" / "shop"):
+        assert f"Use -d {tmp_path}/files\n" in command(server, dump.import_, "-d", other, code=1)
+    (tmp_path / "files" / "shop" / "notes.txt").write_text("mine")
+    server.ask(r.db_drop("shop"))
+    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "Not imported" in said and "notes.txt" in said and "31 rows imported" in said
+
+
+@in_thread
+def test_a_primary_key_that_no_row_has_is_not_made_up(server, tmp_path):
+    server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
+    (tmp_path / "rows.csv").write_text("Number,city\n1,Oslo\n2,Rome\n")
+    into = ("-f", tmp_path / "rows.csv", "--table", "shop.rows")
+    said = command(server, dump.import_, *into, "--pkey", "number", code=1)
+    assert "No row of rows.csv has the field 'number'" in said and "--pkey Number" in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+    command(server, dump.import_, *into, "--pkey", "Number")
+    assert server.ask(SHOP.table("rows").get("2")) == {"Number": "2", "city": "Rome"}
+
+
+@in_thread
+def test_numbers_that_a_server_rounds_are_told_of(server, tmp_path):
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.long", "--force")
+    (tmp_path / "rows.json").write_text('[{"id": 9007199254740992, "a": 1e300, "b": true}]')
+    assert "NOTE" not in command(server, dump.import_, *into)
+    (tmp_path / "rows.json").write_text('[{"id": 175928847299117063}]')
+    assert "175928847299117063 in 'id', which is stored as 175928847299117056" in command(server, dump.import_, *into)
+
+
+@in_thread
+def test_values_of_mongodb_are_told_of(server, tmp_path):
+    (tmp_path / "rows.json").write_text('{"_id": {"$oid": "5f"}, "at": {"$date": "2020-01-01T00:00:00Z"}}')
+    said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.mongo", "--force")
+    assert "has $oid of MongoDB in '_id', which is stored as an object" in said
+
+
+@in_thread
+def test_flags_for_csv_are_refused_for_json(server, tmp_path):
+    (tmp_path / "rows.json").write_text('[{"id": 1}]')
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.flags")
+    for flags in (("--delimiter", ";"), ("--custom-header", "a,b"), ("--no-header", "--custom-header", "a")):
+        assert "only valid for CSV" in command(server, dump.import_, *into, *flags, code=2)
+
+
+@in_thread
+def test_a_key_with_another_spelling_is_told_of(server, tmp_path):
+    fill(server)
+    into = ("-f", tmp_path / "rows.json", "--table", "shop.rows", "--force")
+    for field in ("_id", "ID"):
+        (tmp_path / "rows.json").write_text(json.dumps([{field: 1}]))
+        said = command(server, dump.import_, *into)
+        assert f"has '{field}', not 'id', so each row gets a new key" in said and f"with --pkey {field}." in said
+    for row in ({"name": 1}, {"_id": {"$oid": "5f"}}):  # an object can be no key
+        (tmp_path / "rows.json").write_text(json.dumps([row]))
+        assert "new key" not in command(server, dump.import_, *into)
+
+
+@in_thread
+def test_with_force_rows_are_replaced_also_when_the_connection_breaks(server, tmp_path, monkeypatch):
+    fill(server)
+    before = state(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    server.ask(ORDERS.get(7).update({"city": "lost"}))
+    broken_once(monkeypatch, lambda: server.ask(ORDERS.get(7).update({"city": "lost again"})))
+    command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, "--force")
+    assert state(server) == before
+
+
+@in_thread
+def test_a_dump_that_cannot_read_a_table_to_its_end_leaves_no_archive(server, tmp_path, monkeypatch):
+    fill(server)
+    read = source_module.read_rows
+
+    def read_a_part(*arguments):
+        for batch in read(*arguments):
+            yield batch[:5]
+            raise ReqlOpFailedError("Its primary replica is away.")
+
+    monkeypatch.setattr(source_module, "read_rows", read_a_part)
+    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
+    assert "Reading shop.orders failed: Its primary replica is away." in said
+    assert list(tmp_path.iterdir()) == []
+
+
+@in_thread
+def test_a_dump_that_lacks_rows_is_not_made(server, tmp_path, monkeypatch):
+    fill(server)
+    read = source_module.read_rows
+    monkeypatch.setattr(source_module, "read_rows", lambda *arguments: (batch[1:] for batch in read(*arguments)))
+    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
+    assert "shop.orders has 31 rows, but 30 were read" in said
+    assert list(tmp_path.iterdir()) == []
+
+
+@in_thread
+def test_a_server_without_views_is_told_apart_from_one_that_gives_none(server, monkeypatch):
+    server.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}, conflict="replace"))
+    with pytest.raises(ToolFailed, match="The server gave no view"):
+        source_module._create_view(ConnectionParams("127.0.0.1", server.port, user="eve"), {})
+    monkeypatch.setattr(source_module, "SYSTEM_DATABASE", "test")  # which has no such table
+    assert source_module._create_view(ConnectionParams("127.0.0.1", server.port), {}) == (None, 0)
+
+
+@in_thread
+def test_what_goes_wrong_behind_the_rows_takes_none_of_them_back(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(r.db_drop("shop"))
+
+    def fail(*arguments, **options):
+        raise ToolFailed("The connection was lost.")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(restore_archive, "restore_indexes", fail)
+        said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "All rows were loaded" in said and "--force, which makes the rest" in said
+    assert server.ask(ORDERS.count()) == 31
+    command(server, dump.restore, tmp_path / "shop.tar", "--force")
+    assert server.ask(ORDERS.index_list()) == ["at", "pair", "tags"]
+
+
+@in_thread
+def test_a_server_that_takes_fewer_rows_or_none_is_told_of(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    run = loader.run_with_rows
+
+    def run_and_forget_one(*arguments, **options):
+        answer = run(*arguments, **options)
+        return {**answer, "inserted": answer["inserted"] - 1}
+
+    def run_without_the_table(*arguments, **options):
+        server.ask(SHOP.table_drop("orders"))
+        return run(*arguments, **options)
+
+    for run_wrongly, why in (
+        (run_and_forget_one, "The server took 30 of 31 rows for table 'shop.orders'"),
+        (run_without_the_table, "Error when importing into table 'shop.orders': Table `shop.orders` does not exist"),
+    ):
+        server.ask(SHOP.table_drop("orders"))
+        monkeypatch.setattr(loader, "run_with_rows", run_wrongly)
+        assert why in command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
+        assert server.ask(SHOP.table_list()) == ["empty"]
+        server.ask(SHOP.table_create("orders"))
+
+
+@in_thread
+def test_a_function_that_is_none_is_told_before_anything_is_made(server, tmp_path):
+    fill(server)
+    command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    info = tmp_path / "files" / "shop" / "orders.info"
+    whole = json.loads(info.read_text())
+    nonsense = {"$reql_type$": "BINARY", "data": "bm9uc2Vuc2U="}
+    for changed, why in (
+        ({"indexes": [{**whole["indexes"][0], "function": nonsense}]}, "The index `at` of shop.orders: Cannot create"),
+        ({"write_hook": {**whole["write_hook"], "function": nonsense}}, "The write hook of shop.orders: "),
+    ):
+        info.write_text(json.dumps({**whole, **changed}))
+        assert why in command(server, dump.import_, "-d", tmp_path / "files", code=1)
+        assert server.ask(SHOP.table_list()) == ["empty"]
+
+
+@in_thread
+def test_functions_that_the_server_refuses_are_told_of_and_keep_no_others_from_coming_back(server, tmp_path):
+    fill(server)
+    command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    info = tmp_path / "files" / "shop" / "orders.info"
+    described = json.loads(info.read_text())
+    random = [151, []]  # indexes and hooks have to give the same each time
+    index = encode_index_function(from_func_term([69, [[2, [1]], random]]))
+    hook = encode_write_hook(from_func_term([69, [[2, [1, 2, 3]], random]]))
+    for where, function in ((described["indexes"][0], index), (described["write_hook"], hook)):
+        where["function"] = {"$reql_type$": "BINARY", "data": b64encode(function).decode()}
+    info.write_text(json.dumps(described))
+    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "The index shop.orders:at was not restored: " in said
+    assert "The write hook of shop.orders was not restored: " in said
+    assert server.ask(ORDERS.index_list()) == ["pair", "tags"] and server.ask(ORDERS.count()) == 31
+
+
+@in_thread
+def test_whatever_ends_a_writer_or_a_reader_ends_the_command(server, tmp_path, monkeypatch):
+    """The others would wait for it for ever."""
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+
+    def fail(*arguments, **options):
+        raise ZeroDivisionError("This never happens.")
+
+    for place, name, verb, arguments in (
+        (loader, "run_with_rows", dump.restore, (tmp_path / "shop.tar", "--force")),
+        (source_module, "read_rows", dump.dump, ("-f", tmp_path / "other.tar", "-e", "shop")),
+    ):
+        with monkeypatch.context() as patched:
+            patched.setattr(place, name, fail)
+            done = CliRunner().invoke(verb, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"])
+        assert isinstance(done.exception, ZeroDivisionError)
+    assert [path.name for path in tmp_path.iterdir()] == ["shop.tar"]
+
+
+@in_thread
+def test_a_server_that_stays_away_ends_a_restore(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    server.ask(SHOP.table_drop("orders"))
+    tried = []
+
+    def lose(*arguments, **options):
+        tried.append(arguments)
+        raise ReqlDriverError("Connection is closed.")
+
+    monkeypatch.setattr(loader, "run_with_rows", lose)
+    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
+    assert "Connection error while writing to shop.orders: Connection is closed." in said
+    assert len(tried) == MAX_ATTEMPTS and server.ask(SHOP.table_list()) == ["empty"]
+
+
+@in_thread
+def test_readers_wait_for_a_slow_disk_and_lose_nothing(server, tmp_path, monkeypatch):
+    fill(server)
+    server.ask(ORDERS.insert(r.range(1000, 3500).map(lambda at: {"id": at, "text": "x" * 500})))
+    attempts = []
+
+    class Slow(source_module.queue.Queue):
+        """It has no room at each first attempt."""
+
+        def put(self, *arguments, **options):
+            attempts.append(arguments)
+            if len(attempts) % 2:
+                raise source_module.queue.Full
+            super().put(*arguments, **options)
+
+    monkeypatch.setattr(source_module.queue, "Queue", Slow)
+    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    assert "2531 rows exported" in said and len(attempts) > 4
+
+
+@in_thread
+def test_what_cannot_be_taken_back_is_told(server, tmp_path, monkeypatch):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    whole = (tmp_path / "shop.tar").read_bytes()
+    (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
+    server.ask(SHOP.table_drop("orders"))
+
+    def fail(made, target):
+        raise ToolFailed("The server is away.")
+
+    monkeypatch.setattr(cleanup.CreatedObjects, "drop", fail)
+    said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "What was loaded could not be dropped: The server is away." in said
+    assert "These tables are there, but not whole: shop.orders." in said
+
+
+@in_thread
+def test_rows_that_nothing_describes_are_refused_also_from_a_pipe(server, tmp_path):
+    """An archive of RethinkDB says only at its end what it lacks."""
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(r.db_drop("shop"))
+    text = BytesIO()
+    with tarfile.open(tmp_path / "shop.tar") as whole, tarfile.open(fileobj=text, mode="w") as part:
+        for member in filter(tarfile.TarInfo.isfile, whole.getmembers()):
+            if member.name.count("/") > 1 and not member.name.endswith("orders.info"):
+                part.addfile(member, whole.extractfile(member))
+    said = command(server, dump.restore, "-", code=1, standard_input=text.getvalue())
+    assert "The archive has rows of shop.orders, but no shop.orders.info" in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"]
+
+
+@in_thread
+def test_an_export_from_a_server_without_views_goes_on_beside_writes_but_not_with_another_table(
+    server, tmp_path, monkeypatch
+):
+    fill(server)
+    monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
+    check, changes = exports.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
+    monkeypatch.setattr(exports, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
+    said = command(server, dump.export, "-d", tmp_path / "files", "-e", "shop")
+    assert "not at one point in time" in said and "31 rows exported" in said
+    changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
+    said = command(server, dump.export, "-d", tmp_path / "others", "-e", "shop", code=1)
+    assert "shop.empty was dropped or replaced while it was read" in said
+
+
+@in_thread
+def test_two_tables_do_not_come_back_as_one_and_a_slip_in_a_name_renames_none(server, tmp_path):
+    fill(server)
+    command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
+    server.ask(r.db_drop("shop"))
+    whole = (tmp_path / "shop.tar").read_bytes()
+    for renames, why in (
+        ("shop.orders=shop.empty", "would both become shop.empty"),
+        ("ship=other", "ship is given another name"),
+    ):
+        for archive, standard_input in ((tmp_path / "shop.tar", None), ("-", whole)):
+            said = command(server, dump.restore, archive, "--as", renames, code=2, standard_input=standard_input)
+            assert why in said
+            assert server.ask(r.db_list()) == ["rethinkdb", "test"]

@@ -1,0 +1,126 @@
+"""What is in the way of a cut-over is told with its remedy, and what is not known is in the way."""
+
+import pytest
+
+from rewinddb.backup.service.summary import BackupSummary, VaultSummary
+from rewinddb.migration.cutover.checks import (
+    Problem,
+    backup_problems,
+    blocking_message,
+    cluster_problems,
+    format_names,
+    permission_problems,
+    replication_problems,
+    source_problems,
+    user_problems,
+)
+from rewinddb.migration.cutover.worker.inventory import Inventory, TableEntry, UserEntry
+from rewinddb.migration.replication.schema import REPLICATED_USERS
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
+from rewinddb.model.issue import Issue
+from rewinddb.proxy.auth import LOCKED
+
+NOW_S = 1_000_000.0
+EQUAL = {"time": {"epoch_time": NOW_S - 100}, "different": 0}
+TABLE = {"table": "shop.users", "state": "in step", "error": None, "compared": EQUAL}
+SOURCE = {"id": "main", "url": "rethinkdb://db1", "tables": [TABLE], "users_error": None}
+SURVEY = {"version": "rethinkdb 2.4.4", "can_fence": True, "clients": [], "connections": 0}
+VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
+
+
+def told(problems):
+    return [(problem.is_fatal, problem.message) for problem in problems]
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"tables": []}, "No table is in step."),
+        ({"tables": [{**TABLE, "state": "catching up"}]}, "Not in step: shop.users."),
+        ({"tables": [{**TABLE, "error": "The index is not copied."}]}, "is not as at the source: The index"),
+        ({"tables": [{**TABLE, "compared": None}]}, "Not found equal to the source within the last day: shop.users."),
+        ({"tables": [{**TABLE, "compared": {**EQUAL, "different": 1}}]}, "Not found equal"),
+        ({"tables": [{**TABLE, "compared": {**EQUAL, "time": {"epoch_time": NOW_S - 90_000}}}]}, "Not found equal"),
+        ({"users_error": "No permission."}, "Users and permissions are not copied: No permission."),
+    ],
+)
+def test_a_copy_that_is_not_known_to_be_equal_is_in_the_way(changes, message):
+    [(is_fatal, said)] = told(replication_problems({**SOURCE, **changes}, NOW_S))
+    assert is_fatal
+    assert message in said
+    assert told(replication_problems(SOURCE, NOW_S)) == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_fatal", "message"),
+    [
+        ({"can_fence": False}, False, "has no write hooks"),
+        ({"clients": [{"address": "10.0.0.3", "user": "app"}]}, False, "directly: 10.0.0.3 (app)."),
+        ({"connections": 4}, False, "4 connections to the source are not this server's"),
+    ],
+)
+def test_what_the_source_tells(changes, is_fatal, message):
+    [(found_fatal, said)] = told(source_problems({**SURVEY, **changes}))
+    assert found_fatal is is_fatal
+    assert message in said
+    assert told(source_problems(SURVEY)) == []
+
+
+def test_users_who_could_not_log_in_as_before():
+    catalog = Catalog()
+    for name, document in {"admin": {}, "a=b": {LOCKED: True}, "bob": {LOCKED: True}, "own": {}}.items():
+        catalog.apply((int(Kind.PUT_SYSTEM), "users", name, document))
+    for name in ("a=b", "bob"):
+        catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_USERS, name, {"source": "main"}))
+    [(is_fatal, message)] = told(user_problems(catalog))
+    assert is_fatal and "a=b" in message and "bob" not in message
+
+
+ALL = {"read": True, "write": True, "config": True}
+
+
+@pytest.mark.parametrize(
+    ("grants", "are_fatal"),
+    [
+        ({"": ALL, "rethinkdb": ALL}, []),
+        ({"": ALL, "rethinkdb": {"read": True}}, [False]),
+        ({"": ALL, "rethinkdb": ALL, "rethinkdb.users": {"write": False}}, [False]),
+        ({"": ALL, "rethinkdb": ALL, "shop.users": {"config": False}}, [True]),
+        ({"shop": ALL, "rethinkdb": ALL}, [True]),
+    ],
+)
+def test_permissions_of_the_replicating_user_are_checked_at_every_scope(grants, are_fatal):
+    source = Inventory({"shop": "db"}, {"shop.users": TableEntry("t")}, {"mover": UserEntry(True, grants)})
+    assert [problem.is_fatal for problem in permission_problems(source, "rethinkdb://mover@db1")] == are_fatal
+
+
+def test_without_a_new_backup_in_a_vault_that_works_nothing_begins():
+    issue = Issue("vault_unavailable", "main", True, "The vault is gone.", {})
+    assert told(backup_problems(BackupSummary([], 100.0, [VAULT]))) == []
+    assert told(backup_problems(BackupSummary([], None, []))) == [(True, "There is no vault, so there are no backups.")]
+    assert told(backup_problems(BackupSummary([issue], 90_000.0, [VAULT]))) == [
+        (True, "The vault is gone."),
+        (True, "There is no backup of the last day."),
+    ]
+
+
+def test_all_members_have_to_take_part():
+    able = {"name": "a", "features": ("x",), "is_silent": False}
+    members = [able, {**able, "name": "b", "features": ()}, {**able, "name": "c", "is_silent": True}]
+    assert told(cluster_problems(members, "x", is_in_front=True)) == [
+        (True, "Server b is too old to take part."),
+        (True, "Server c does not answer."),
+    ]
+    assert [is_fatal for is_fatal, _ in told(cluster_problems([able], "x", is_in_front=False))] == [False]
+
+
+def test_only_some_problems_can_be_accepted():
+    fatal, other = Problem(True, "A.", "Do a."), Problem(False, "B.", "Do b.")
+    assert blocking_message([other], are_accepted=True) == ""
+    assert blocking_message([fatal, other], are_accepted=True) == "A. Do a."
+    assert blocking_message([fatal, other], are_accepted=False) == "A. Do a. B. Do b."
+
+
+def test_long_lists_are_cut():
+    assert format_names([str(number) for number in range(12)]) == "0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more"

@@ -1,0 +1,132 @@
+"""A live copy from end to end: a server as the source, and a small world that follows it and writes rows back."""
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.migration.replication.wiring import wire_replication
+from rewinddb.migration.replication.worker import absence
+from rewinddb.model.errors import ReqlError
+from tests.backup.service.fake_server import SYSTEM, FakeServer
+from tests.whole_server import in_thread, whole_server
+
+SHOP = r.db("shop")
+USERS = SHOP.table("users")
+RAW = {"time_format": "raw", "binary_format": "raw"}
+ODD_KEYS = [0, -1.5, 2**53, "", "ü\x7f", "k" * 120, True, [1, ["a", 2.5]], r.binary(b"\1\2\xff"), r.epoch_time(1.25)]
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    with whole_server(tmp_path_factory.mktemp("source") / "data") as server:
+        yield server
+
+
+class Follower(FakeServer):
+    """It follows `source`."""
+
+    def __init__(self, path, monkeypatch, source, **fields):
+        super().__init__(path, monkeypatch)
+        scan = self.machine.store.scan_chunk
+        parts = (self.data, scan, self.fibers, self.service, self.system)
+        self.following = wire_replication((), *parts, lambda: ["me"], lambda: ())
+        self.machine.on_catalog = lambda effect: self.following.protect()
+        row = {"id": "main", "url": f"rethinkdb://127.0.0.1:{source.port}", **fields}
+        assert self.ask(SYSTEM.table("sources").insert(row))["inserted"] == 1
+
+    def turn(self, wait_s=0.01):
+        super().turn(wait_s)
+        if self._turns % 10 == 0:
+            self.following.tick()
+
+    def source_row(self):
+        return self.ask(SYSTEM.table("sources").get("main"))
+
+    def in_step(self, *names):
+        self.until(
+            lambda: (row := self.source_row())["in_step"] and {table["table"] for table in row["tables"]} == set(names)
+        )
+
+    def all_rows(self, table):
+        return self.ask(table.order_by(index="id").coerce_to("array"))
+
+
+@pytest.fixture
+def follow(tmp_path, monkeypatch, source):
+    """Makes the follower; in the thread of the test."""
+    followers = []
+
+    def begin(**fields):
+        followers.append(Follower(tmp_path, monkeypatch, source, **fields))
+        return followers[-1]
+
+    yield begin
+    for follower in followers:
+        follower.stop()
+
+
+def fill(source):
+    """A table with rows of every kind, a function of the database, and a table that is not followed."""
+    source.ask(
+        r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)),
+        r.db_create("shop"),
+        SHOP.table_create("users"),
+        SHOP.table_create("logs"),
+        USERS.index_create("n"),
+        USERS.insert([{"id": key, "n": at} for at, key in enumerate(ODD_KEYS)]),
+        USERS.insert(r.range(2000).map(lambda at: {"id": at.add(10), "n": at})),
+    )
+
+
+def rows_there(source):
+    return source.ask(USERS.order_by(index="id").coerce_to("array"), **RAW)
+
+
+@in_thread
+def test_a_copy_follows_its_source(source, follow):
+    fill(source)
+    here = follow(only="shop.users")
+    here.in_step("shop.users")
+    assert here.all_rows(USERS) == rows_there(source) and len(rows_there(source)) == 2010
+    assert here.ask(SHOP.table_list()) == ["users"]
+    assert here.ask(USERS.index_list()) == ["n"]
+    source.ask(
+        USERS.between(100, 200).delete(),
+        USERS.get(5).update({"n": "new"}),
+        USERS.insert({"id": "x"}),
+        USERS.get(3).delete(),
+    )
+    here.until(lambda: here.all_rows(USERS) == rows_there(source))
+    with pytest.raises(ReqlError, match="follow"):
+        here.ask(USERS.insert({"id": "mine"}))
+
+
+@pytest.mark.slow
+@in_thread
+def test_tables_come_are_renamed_and_go(source, follow, monkeypatch):
+    fill(source)
+    here = follow()
+    here.in_step("shop.users", "shop.logs")
+    source.ask(USERS.config().update({"name": "people"}), SHOP.table("people").insert({"id": "later"}))
+    source.ask(SHOP.table_create("more"), SHOP.table("more").insert({"id": 1}))
+    here.in_step("shop.people", "shop.logs", "shop.more")
+    assert here.ask(SHOP.table("people").get("later")) == {"id": "later"}
+    assert here.all_rows(SHOP.table("more")) == [{"id": 1}]
+    source.ask(SHOP.table_drop("logs"))
+    here.until(lambda: not here.source_row()["in_step"])
+    assert "logs" in here.ask(SHOP.table_list()), "it may only be missing in one answer"
+    monkeypatch.setattr(absence, "ABSENCE_GRACE_S", 1.0)
+    here.in_step("shop.people", "shop.more")
+    assert here.ask(SHOP.table_list()) == ["more", "people"]
+
+
+@in_thread
+def test_what_changed_while_nobody_followed_is_found_by_comparing(source, follow, tmp_path, monkeypatch):
+    fill(source)
+    here = follow(only="shop.users")
+    here.in_step("shop.users")
+    [child] = here.launcher.of("follow")
+    child.kill("The connection was lost.")
+    source.ask(USERS.between(300, 1200).delete(), USERS.get(1500).update({"n": None}), USERS.insert({"id": "x"}))
+    here.in_step("shop.users")
+    here.until(lambda: here.all_rows(USERS) == rows_there(source))
+    assert len(here.launcher.of("follow")) == 2

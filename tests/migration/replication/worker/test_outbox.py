@@ -1,0 +1,201 @@
+"""What waits for the server: changes are told at once, however fast rows are read."""
+
+import threading
+from queue import Queue
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.migration.replication.worker import outbox as packing
+from rewinddb.migration.replication.worker.outbox import (
+    CHANGES,
+    RATE_WINDOW_S,
+    READ_AHEAD_S,
+    DocumentTooLarge,
+    EventOutbox,
+    stored_row,
+    unpack_block,
+    unpack_changes,
+)
+from rewinddb.model.keys import primary_key_bytes
+
+MIB = 1 << 20
+
+
+class Pipe:
+    """To a server that takes what it is told when the test says so."""
+
+    def __init__(self):
+        self.sizes = []
+        self.events = []
+        self.now_s = 0.0
+
+    def send_event(self, event, size, **fields):
+        self.sizes.append(size)
+        self.events.append((event, fields))
+
+
+@pytest.fixture
+def pipe():
+    return Pipe()
+
+
+def test_rows_wait_for_no_longer_than_the_server_needs_for_them(pipe):
+    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    number = longest_s = 0
+    for _ in range(100):  # the server takes 2 MiB in a second
+        while outbox.has_capacity("told"):
+            outbox.send("told", [(b"%d" % number, bytes(MIB // 4))])
+            number += 1
+        assert outbox.has_capacity(CHANGES)
+        longest_s = max(longest_s, sum(pipe.sizes) / (2 * MIB))
+        pipe.now_s += 1 / 8
+        outbox.acknowledge(pipe.sizes.pop(0))
+    assert RATE_WINDOW_S < longest_s < READ_AHEAD_S + 0.5
+
+
+def test_a_fast_server_is_given_more_ahead(pipe):
+    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    for _ in range(200):
+        while outbox.has_capacity("told"):
+            outbox.send("told", [(b"key", bytes(MIB // 4))])
+        pipe.now_s += 0.01
+        outbox.acknowledge(pipe.sizes.pop(0))
+    assert sum(pipe.sizes) > 15 * MIB
+    outbox.acknowledge(sum(pipe.sizes))
+    assert outbox.has_capacity(CHANGES)
+
+
+def room_for_rows(outbox):
+    """How many bytes of rows may wait, in tens."""
+    size = 0
+    while outbox.has_capacity("told"):
+        outbox.send("told", [(b"", bytes(10))])
+        size += 10
+    return size - 10
+
+
+@pytest.fixture
+def small_limits(monkeypatch):
+    monkeypatch.setattr(packing, "MIN_READ_AHEAD_BYTES", 100)
+    monkeypatch.setattr(packing, "MAX_UNACKED_BYTES", 1000)
+
+
+@pytest.mark.parametrize(
+    ("taken", "room"),
+    [
+        ([(RATE_WINDOW_S / 2, 200)], 100),
+        ([(1.0, 200)], 400),
+        ([(0.125, 100), (0.125, 50), (0.75, 50)], 400),
+        ([(1.0, 400), (1.0, 100)], 200),
+        ([(1.0, 400), (RATE_WINDOW_S / 2, 10)], 800),
+        ([(1.0, 10)], 100),
+        ([(1.0, 900)], 1000),
+    ],
+)
+def test_room_for_rows_follows_how_fast_the_server_was_last(pipe, small_limits, taken, room):
+    pipe.now_s = 50.0
+    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    for seconds, size in taken:
+        outbox.send(CHANGES, [(b"", None, bytes(size))])
+        pipe.now_s += seconds
+        outbox.acknowledge(size)
+    assert room_for_rows(outbox) == room
+
+
+class Waits(Queue):
+    """lock: whoever holds it keeps those that wait from going on."""
+
+    def __init__(self):
+        super().__init__()
+        self.lock = threading.RLock()
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """Gets something whenever a thread begins to wait for the server."""
+    begun = Waits()
+
+    class Room(threading.Condition):
+        def __init__(self):
+            super().__init__(begun.lock)
+
+        def wait(self, timeout=None):
+            begun.put(timeout)
+            return super().wait(timeout)
+
+    monkeypatch.setattr(packing, "threading", SimpleNamespace(Condition=Room))
+    return begun
+
+
+def waiting(waits, call, *arguments):
+    """A thread that waits in a call."""
+    thread = threading.Thread(target=call, args=arguments, daemon=True)
+    thread.start()
+    waits.get(timeout=10)
+    return thread
+
+
+def test_who_has_no_room_waits_for_the_server_and_changes_go_before_rows(pipe, small_limits, waits):
+    outbox, change = EventOutbox(pipe, lambda: 0.0), [(b"k", None, b"new")]
+    outbox.send(CHANGES, [(b"", None, bytes(1002))])
+    sending = waiting(waits, outbox.send, CHANGES, change)
+    outbox.acknowledge(1)
+    waits.get(timeout=10)
+    assert pipe.sizes == [1002]
+    with waits.lock:
+        outbox.acknowledge(1001)
+        assert not outbox.has_capacity("told")
+    sending.join(10)
+    assert pipe.sizes == [1002, 4] and outbox.has_capacity("told")
+    outbox.send("told", [(b"", bytes(100))])
+    sending = waiting(waits, outbox.send_rows, {b"k": b"row"})
+    outbox.send(CHANGES, change)
+    outbox.acknowledge(8)
+    sending.join(10)
+    assert [event for event, _ in pipe.events] == [CHANGES, CHANGES, "told", CHANGES, "rows"]
+
+
+def test_the_server_is_waited_for_until_it_has_taken_all_but_not_for_ever(pipe, waits, monkeypatch):
+    outbox = EventOutbox(pipe, lambda: 0.0)
+    monkeypatch.setattr(packing, "DRAIN_TIMEOUT_S", 60.0)
+    outbox.send("told", [(b"k", b"1")])
+    settling = waiting(waits, outbox.settle)
+    outbox.acknowledge(1)
+    waits.get(timeout=10)
+    outbox.acknowledge(1)
+    settling.join(10)
+    assert not settling.is_alive()
+    monkeypatch.setattr(packing, "DRAIN_TIMEOUT_S", 0.0)
+    outbox.send("told", [(b"k", b"1")])
+    outbox.settle()
+
+
+@pytest.mark.parametrize(
+    ("sizes", "parts"),
+    [([], []), ([2] * 7, [3, 3, 1]), ([5, 5, 5], [2, 1]), ([6, 5, 5], [1, 2]), ([20, 2, 20, 20], [1, 1, 1, 1])],
+)
+def test_changes_are_told_in_order_in_parts_of_so_many_rows_and_bytes(pipe, monkeypatch, sizes, parts):
+    monkeypatch.setattr(packing, "CHUNK_ROWS", 3)
+    monkeypatch.setattr(packing, "CHUNK_BYTES", 10)
+    changes = [(b"%d" % at, None, bytes(size - 1)) for at, size in enumerate(sizes)]
+    EventOutbox(pipe).send(CHANGES, changes, table="t")
+    told = [unpack_changes(fields.pop("data")) for _, fields in pipe.events]
+    assert ([len(part) for part in told], [change for part in told for change in part]) == (parts, changes)
+    assert pipe.sizes == [sum(len(key) + len(new) for key, _, new in part) for part in told]
+    assert pipe.events == [(CHANGES, {"table": "t"})] * len(parts)
+
+
+def test_rows_are_told_by_their_keys_in_blocks_of_so_many_bytes(pipe, monkeypatch):
+    monkeypatch.setattr(packing, "BLOCK_BYTES", 6)
+    EventOutbox(pipe).send_rows({b"c": b"33", b"a": b"11", b"b": b"22"})
+    told = [unpack_block(fields["data"])[1:] for _, fields in pipe.events]
+    assert (told, pipe.sizes) == ([([b"a", b"b"], [b"11", b"22"]), ([b"c"], [b"33"])], [6, 3])
+
+
+def test_a_row_is_stored_in_this_servers_form_unless_it_is_too_large(monkeypatch):
+    text = b'{"n": 1.0, "key": "a"}'
+    monkeypatch.setattr(packing, "MAX_DOCUMENT_BYTES", len(text))
+    assert stored_row(text, "key") == (primary_key_bytes("a"), b'{"key":"a","n":1}')
+    with pytest.raises(DocumentTooLarge, match='The document with the key "a" has 23 bytes; a copy can have 22'):
+        stored_row(text + b" ", "key")

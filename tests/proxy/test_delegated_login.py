@@ -1,0 +1,110 @@
+"""Logins that another server checks: the official driver against two listeners, and a server that answers badly."""
+
+import asyncio
+
+import pytest
+import pytest_twisted
+from rethinkdb import r
+from rethinkdb.errors import ReqlAuthError, ReqlDriverError
+from twisted.internet import threads
+from twisted.internet.defer import Deferred
+
+from rewinddb.migration.upstream.servers import UpstreamServers
+from rewinddb.proxy.auth import make_credential
+
+in_thread = threads.deferToThread
+
+
+class There:
+    """The servers that have the passwords of `users`."""
+
+    def __init__(self, port, *users):
+        self._users = users
+        self.salt = None
+        self.connect = UpstreamServers((("127.0.0.1", port),)).connect
+
+    def have(self, user):
+        return user in self._users
+
+    def allows_local_fallback(self, user):
+        return user == "bob"
+
+    def is_trusted(self, user, salt):
+        return self.salt in (None, salt)
+
+
+def ask(port, user, password):
+    with r.connect("127.0.0.1", port, user=user, password=password, timeout=10) as conn:
+        return r.expr([user, 1]).run(conn)
+
+
+@pytest_twisted.ensureDeferred
+async def test_the_other_server_checks_the_password_and_this_one_answers(serving):
+    there = await serving()
+    there.users["ann"] = make_credential("of ann")
+    here = await serving(other_servers=There(there.port, "ann", "nobody"))
+    assert await in_thread(ask, here.port, "ann", "of ann") == ["ann", 1]
+    assert [context.user for context in here.evaluator.contexts] == ["ann"]
+    assert there.evaluator.contexts == []
+    for user, password in (("ann", "wrong"), ("nobody", "")):
+        with pytest.raises(ReqlAuthError, match="Wrong password"):
+            await in_thread(ask, here.port, user, password)
+    assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
+    assert here.clients.pending_logins == {}
+
+
+@pytest_twisted.ensureDeferred
+async def test_wrong_passwords_slow_down_further_attempts(serving):
+    there = await serving()
+    here = await serving(other_servers=There(there.port, "ann"))
+    for _ in range(5):
+        with pytest.raises(ReqlAuthError):
+            await in_thread(ask, here.port, "ann", "wrong")
+    assert here.clients.login.queue_attempt("127.0.0.1", "ann") > 0
+
+
+@pytest_twisted.ensureDeferred
+async def test_a_password_that_is_here_too_counts_while_nobody_else_can_be_asked(serving):
+    here = await serving(other_servers=There(1, "ann", "bob"))
+    assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
+    with pytest.raises(ReqlAuthError):
+        await in_thread(ask, here.port, "bob", "wrong")
+    with pytest.raises(ReqlDriverError, match="could not be checked"):
+        await in_thread(ask, here.port, "ann", "of ann")
+
+
+@pytest.mark.parametrize(
+    ("said", "why"),
+    [
+        (b"", "it closed the connection"),
+        (b"ERROR: no\n\0", "it does not answer as a driver port does"),
+        (b'{"success":true}\0[]\0', "it does not answer as a driver port does"),
+        (b"x" * 10_000, "it does not answer as a driver port does"),
+    ],
+)
+@pytest_twisted.ensureDeferred
+async def test_who_does_not_answer_properly_lets_nobody_in(serving, said, why):
+    async def answer(reader, writer):
+        await reader.read(4)
+        writer.write(said)
+        writer.close()
+
+    other = await Deferred.fromFuture(asyncio.ensure_future(asyncio.start_server(answer, "127.0.0.1", 0)))
+    here = await serving(other_servers=There(other.sockets[0].getsockname()[1], "ann"))
+    with pytest.raises(ReqlDriverError, match=why):
+        await in_thread(ask, here.port, "ann", "of ann")
+    other.close()
+
+
+@pytest_twisted.ensureDeferred
+async def test_server_with_another_salt_does_not_check_the_password(serving):
+    there = await serving()
+    there.users["bob"] = make_credential("")
+    servers = There(there.port, "bob")
+    servers.salt = "recorded earlier"
+    here = await serving(other_servers=servers)
+    with pytest.raises(ReqlAuthError):
+        await in_thread(ask, here.port, "bob", "")
+    assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
+    servers.salt = there.users["bob"].to_document()["salt"]
+    assert await in_thread(ask, here.port, "bob", "") == ["bob", 1]

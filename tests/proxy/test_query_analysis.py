@@ -1,0 +1,82 @@
+"""Which queries may be run twice, and which by any server."""
+
+import orjson
+import pytest
+from rethinkdb import ast, r
+
+from rewinddb.model.errors import ReqlError
+from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
+
+SYSTEM = r.db("rethinkdb")
+T = r.table("t")
+
+
+def body_of(query, **options):
+    return orjson.dumps([1, orjson.loads(ast.ReQLEncoder().encode(query)), options])
+
+
+def test_what_may_write_is_known_from_the_query():
+    assert may_write(body_of(T.insert({})))
+    assert may_write(body_of(r.expr([1]).map(lambda n: T.get(n).delete())))
+    assert may_write(body_of(r.expr([1]).for_each(lambda n: n)))
+    assert not may_write(body_of(T.get(1)))
+    assert not may_write(body_of({"a": ["insert"]}))
+
+
+def test_an_emergency_repair_is_known_by_its_option():
+    assert is_emergency_repair(body_of(T.reconfigure(emergency_repair="unsafe_rollback")))
+    assert not is_emergency_repair(body_of(T.reconfigure(shards=1, replicas=1)))
+    assert not is_emergency_repair(body_of(T.insert({"emergency_repair": "unsafe_rollback"})))
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        r.expr(1),
+        r.db_list(),
+        SYSTEM.table("current_issues").pluck("type", "critical").group("type").count(),
+        SYSTEM.table("stats").eq_join(r.row["id"].nth(1), SYSTEM.table("server_config")),
+        T.status(),
+        r.db("test").table("t").config()["shards"],
+        r.db("test").wait(timeout=3),
+        r.expr([T.wait(), r.db("test").config()]),
+        T.info()["doc_count_estimates"].sum(),
+        T.index_list(),
+        T.index_status(),
+        T.get_write_hook(),
+    ],
+)
+def test_what_looks_at_no_rows_of_users_is_for_anybody(query):
+    assert orjson.loads(rewrite_for_any_member(body_of(query, profile=True))) == [
+        1,
+        orjson.loads(ast.ReQLEncoder().encode(query)),
+        {"profile": True, "read_mode": "outdated"},
+    ]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        T,
+        r.db("test").table("t"),
+        T.config().update({"name": "u"}),
+        r.expr([T.status(), T.count()]),
+        T.get(1).info(),
+        SYSTEM.table("stats").merge(lambda row: {"n": T.count()}),
+        SYSTEM.table("stats").changes(),
+        SYSTEM.table("jobs").delete(),
+    ],
+)
+def test_all_else_needs_the_leader(query):
+    assert rewrite_for_any_member(body_of(query)) is None
+
+
+def test_who_wants_a_majority_to_agree_gets_no_less():
+    query = body_of(SYSTEM.table("table_config"), read_mode="majority")
+    assert b"outdated" not in rewrite_for_any_member(query)
+
+
+def test_what_is_no_query_is_told_so():
+    with pytest.raises(ReqlError):
+        rewrite_for_any_member(b"{")
+    assert rewrite_for_any_member(b"[1,[15]]") is None

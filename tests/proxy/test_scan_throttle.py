@@ -1,0 +1,174 @@
+"""Long reads give way to others on this machine, and to nobody else; and no row is lost or told twice on the way."""
+
+import itertools
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from rewinddb.proxy.scan_throttle import (
+    LONG_READ_RESPONSES,
+    MIN_CHUNK_BYTES,
+    PAUSE_S,
+    SAMPLE_INTERVAL_S,
+    THROTTLE_DURATION_S,
+    ScanThrottle,
+    ThrottledCursor,
+)
+from rewinddb.reql.responses import Response
+
+ROW = b"x" * 1024
+
+
+class Rows:
+    """A stream of numbered rows; its reader takes a second for what is in `batch` rows."""
+
+    def __init__(self, count, batch):
+        self.rows = [b"%06d" % number + ROW for number in range(count)]
+        self.batch = batch
+        self.asked = 0
+        self.is_closed = False
+
+    def next_batch(self):
+        self.asked += 1
+        rows, self.rows = self.rows[: self.batch], self.rows[self.batch :]
+        return Response("partial", rows, cursor=self) if self.rows else Response("sequence", rows)
+
+    def close(self):
+        self.is_closed = True
+
+
+class Machine:
+    """Where a reader, the server and others share the processors."""
+
+    def __init__(self):
+        self.now_s = 1000.0
+        self.rested_s = 0.0
+        self.asked = 0
+        self.waited_s = 0.0
+        self.is_short = True  # of processors
+        self.others_per_s = 200
+        self.throttle = ScanThrottle(self, lambda: self.asked, lambda: self.waited_s)
+
+    def seconds(self):
+        return self.now_s
+
+    def sleep(self, seconds):
+        self.rested_s += seconds
+        self.pass_by(seconds)
+
+    def pass_by(self, seconds):
+        self.now_s += seconds
+        self.asked += seconds * self.others_per_s
+        self.waited_s += seconds * 0.05 * self.is_short
+
+    def read(self, cursor, responses=None, work_s=0.03):
+        """Asks for batch after batch, and gives their rows; the reader works on each before it asks again."""
+        batches = []
+        for _ in itertools.count() if responses is None else range(responses):
+            self.pass_by(work_s)
+            self.asked += 1
+            answer = cursor.next_batch()
+            batches.append(answer.items)
+            if answer.cursor is None:
+                break
+            assert answer.cursor is cursor
+        return batches
+
+
+@pytest.fixture
+def machine():
+    return Machine()
+
+
+def sizes(batches):
+    return [len(rows) for rows in batches]
+
+
+def test_a_long_read_comes_in_pieces_with_rests_between_while_others_wait(machine):
+    batches = machine.read(ThrottledCursor(Rows(6000, 1000), machine.throttle))
+    begin, rest = batches[:LONG_READ_RESPONSES], batches[LONG_READ_RESPONSES:]
+    assert sizes(begin) == [1000] * LONG_READ_RESPONSES
+    assert max(sizes(rest)) <= 20  # 0.6 of the 30 ms that the reader takes for 1000 rows
+    assert machine.rested_s > 100 * PAUSE_S
+
+
+def test_a_read_that_is_not_long_is_left_alone(machine):
+    machine.read(ThrottledCursor(Rows(LONG_READ_RESPONSES * 100, 100), machine.throttle))
+    assert machine.rested_s == 0
+
+
+@pytest.mark.parametrize("name, value", [("others_per_s", 0), ("others_per_s", 5), ("is_short", False)])
+def test_without_others_or_with_processors_enough_nothing_is_slower(machine, name, value):
+    setattr(machine, name, value)
+    batches = machine.read(ThrottledCursor(Rows(20_000, 1000), machine.throttle))
+    assert sizes(batches) == [1000] * 20
+    assert machine.rested_s == 0
+
+
+def test_long_reads_do_not_give_way_to_each_other(machine):
+    machine.others_per_s = 0
+    cursors = [ThrottledCursor(Rows(20_000, 1000), machine.throttle) for _ in range(3)]
+    for _ in range(19):
+        for cursor in cursors:
+            assert sizes(machine.read(cursor, 1, work_s=0.01)) == [1000]
+    assert machine.rested_s == 0
+
+
+def test_once_the_others_are_gone_it_goes_on_at_full_size(machine):
+    cursor = ThrottledCursor(Rows(20_000, 1000), machine.throttle)
+    machine.read(cursor, LONG_READ_RESPONSES + 10)
+    machine.others_per_s = 0
+    machine.pass_by(SAMPLE_INTERVAL_S)
+    machine.read(cursor, 1)
+    machine.pass_by(THROTTLE_DURATION_S)
+    left, *others = machine.read(cursor)
+    assert 0 < len(left) < 1000
+    assert set(sizes(others)) == {1000}
+
+
+def test_a_fast_reader_is_given_more_at_a_time(machine):
+    slow, fast = (ThrottledCursor(Rows(9000, 1000), machine.throttle) for _ in range(2))
+    slow_sizes = sizes(machine.read(slow, LONG_READ_RESPONSES + 20, work_s=0.05))
+    fast_sizes = sizes(machine.read(fast, LONG_READ_RESPONSES + 20, work_s=0.002))
+    assert slow_sizes[-1] == -(-MIN_CHUNK_BYTES // (6 + len(ROW)))
+    assert max(fast_sizes[LONG_READ_RESPONSES:]) > 10 * slow_sizes[-1]
+
+
+def test_the_end_of_a_batch_is_its_own_end(machine):
+    """Notes and kinds of answers stay what they were."""
+    rows = Rows(5000, 1000)
+    cursor = ThrottledCursor(rows, machine.throttle)
+    machine.read(cursor, 20)
+    cursor.close()
+    assert rows.is_closed
+
+
+@given(
+    count=st.integers(1, 9000),
+    batch=st.integers(1, 2000),
+    turns=st.lists(st.tuples(st.booleans(), st.integers(1, 60)), max_size=12),
+)
+def test_all_rows_come_once_and_in_order(count, batch, turns):
+    machine = Machine()
+    rows = Rows(count, batch)
+    cursor, expected = ThrottledCursor(rows, machine.throttle), list(rows.rows)
+    found = []
+    for is_short, responses in [*turns, (True, None)]:
+        machine.is_short = is_short
+        machine.pass_by(THROTTLE_DURATION_S)
+        batches = machine.read(cursor, responses)
+        found += batches
+        if len(list(itertools.chain(*found))) == count:
+            break
+    assert list(itertools.chain(*found)) == expected
+
+
+def test_what_its_reader_asked_before_does_not_slow_a_read_down(machine):
+    machine.others_per_s = 0
+    machine.read(ThrottledCursor(Rows(6000, 1000), machine.throttle))
+    machine.others_per_s = 200  # short queries of the only client
+    machine.pass_by(1.0)
+    machine.others_per_s = 0
+    machine.read(ThrottledCursor(Rows(20_000, 1000), machine.throttle))
+    assert machine.rested_s == 0

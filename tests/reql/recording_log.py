@@ -1,0 +1,24 @@
+"""A log whose entries can be looked at, for a `SmallWorld`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.model.effect import decode_stored
+from rewinddb.reql.index_functions import index_function
+from rewinddb.storage.machine import Machine
+from tests.memory_engine import MemoryEngine
+from tests.reql.conftest import InstantLog
+
+
+class RecordingLog(InstantLog):
+    """entries: (log index, effects as they are read from the disk)."""
+
+    def __init__(self) -> None:
+        super().__init__(Machine(MemoryEngine(), index_function))
+        self.entries: list[tuple[int, list[Any]]] = []
+
+    def propose(self, payload: bytes) -> tuple[int, int]:
+        place = super().propose(payload)
+        self.entries.append((place[0], decode_stored(payload).effects))
+        return place

@@ -1,0 +1,276 @@
+"""Alerts arrive at real servers, with TLS and a login; what they refuse is said in words."""
+
+import socket
+import ssl
+
+import pytest
+import pytest_twisted
+from twisted.internet.ssl import CertificateOptions, PrivateCertificate
+
+from rewinddb.server.alerts import delivery
+from rewinddb.server.alerts.delivery import DeliveryFailed, proxy_for, send
+from rewinddb.server.alerts.messages import AlertSource
+from rewinddb.server.alerts.targets_table import target_document
+from tests import pem
+from tests.server.alerts.receivers import Post, Web
+from tests.whole_server import in_thread
+
+SENDER = AlertSource("alpha", "c1")
+ALARM = {
+    "id": "a1",
+    "type": "backup_gap",
+    "critical": True,
+    "description": "Vault main lacks <many> changes.\nFor long.",
+    "info": {"vault": "main"},
+    "since": 1_700_000_000_000,
+    "until": None,
+    "is_new": True,
+}
+OVER = {**ALARM, "id": "a2", "critical": False, "until": 1_700_000_060_000, "is_new": False}
+
+
+def tell(kind, url, *records, **fields):
+    send(target_document("oncall", {"kind": kind, "url": url, **fields}), SENDER, records or [ALARM, OVER])
+
+
+@pytest.fixture
+def web():
+    web = Web()
+    yield web
+    web.close()
+
+
+@pytest.fixture
+def post():
+    """Starts mail servers."""
+    from twisted.internet import reactor
+
+    posts = []
+
+    def begin(*arguments):
+        posts.append(Post(*arguments))
+        return posts[-1], posts[-1].listen(reactor)
+
+    yield begin
+    for each in posts:
+        pytest_twisted.blockon(each.close())
+
+
+def test_plain_json(web):
+    tell("webhook", f"http://me:secret@127.0.0.1:{web.port}/hook?x=1")
+    [(path, header, document)] = web.requests
+    assert (path, header["Content-Type"]) == ("/hook?x=1", "application/json")
+    assert header["Authorization"].startswith("Basic ")
+    assert (document["server"], document["cluster_id"]) == ("alpha", "c1")
+    began, over = document["alarms"]
+    assert began == {
+        "id": "a1",
+        "type": "backup_gap",
+        "critical": True,
+        "status": "firing",
+        "description": ALARM["description"],
+        "info": {"vault": "main"},
+        "since": "2023-11-14T22:13:20.000Z",
+        "until": None,
+    }
+    assert (over["status"], over["until"]) == ("resolved", "2023-11-14T22:14:20.000Z")
+
+
+def test_slack(web):
+    tell("slack", web.url)
+    assert web.documents == [
+        {
+            "text": ":red_circle: *alpha* Vault main lacks &lt;many&gt; changes.\n"
+            ":white_check_mark: *alpha* Over: Vault main lacks &lt;many&gt; changes."
+        }
+    ]
+    tell("slack", web.url, *[ALARM] * 25)
+    assert web.documents[1]["text"].endswith("\nand 5 more: `rewinddb status` lists all alarms")
+
+
+def test_pagerduty_hears_of_each_alarm_under_one_key(web):
+    tell("pagerduty", web.url, ALARM, OVER, {**OVER, "id": "a3", "is_new": True}, routing_key="k")
+    events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
+    assert events == [("trigger", "c1 a1"), ("resolve", "c1 a2"), ("trigger", "c1 a3"), ("resolve", "c1 a3")]
+    trigger = web.documents[0]
+    assert trigger["routing_key"] == "k"
+    assert trigger["payload"] == {
+        "summary": "Vault main lacks <many> changes.",
+        "source": "alpha",
+        "severity": "critical",
+        "timestamp": "2023-11-14T22:13:20.000Z",
+        "class": "backup_gap",
+        "group": "c1",
+        "custom_details": {"description": ALARM["description"], "vault": "main"},
+    }
+
+
+def test_alertmanager(web):
+    tell("alertmanager", f"{web.url}/prefix/")
+    [(path, _, [began, over])] = web.requests
+    assert path == "/prefix/api/v2/alerts"
+    assert began["labels"] == {"alertname": "backup_gap", "severity": "critical", "cluster": "c1", "alarm": "a1"}
+    assert began["annotations"]["summary"] == "Vault main lacks <many> changes."
+    assert began["endsAt"] > began["startsAt"] == "2023-11-14T22:13:20.000Z"
+    assert (over["labels"]["severity"], over["endsAt"]) == ("warning", "2023-11-14T22:14:20.000Z")
+
+
+def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
+    certificate, key = pem.make(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    web = Web(context)
+    try:
+        with pytest.raises(DeliveryFailed, match="certificate"):
+            tell("webhook", web.url)
+        tell("webhook", web.url, tls_ca_file=str(certificate))
+        assert len(web.documents) == 1
+    finally:
+        web.close()
+
+
+def test_what_a_web_server_refuses(web):
+    web.answers = [404, 302]
+    with pytest.raises(DeliveryFailed, match=r"status 404: because of this$"):
+        tell("webhook", f"{web.url}/secret")
+    with pytest.raises(DeliveryFailed, match="status 302"):
+        tell("webhook", f"{web.url}/secret")
+    with socket.create_server(("127.0.0.1", 0)) as gone:
+        port = gone.getsockname()[1]
+    with pytest.raises(DeliveryFailed, match="could not connect to server") as failure:
+        tell("webhook", f"http://127.0.0.1:{port}/secret")
+    assert "secret" not in str(failure.value)
+
+
+@in_thread
+def test_mail(post):
+    box, port = post()
+    tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "b@example.com"], **{"from": "db@example.com"})
+    [mail, copy] = box.mails
+    assert mail["Subject"] == "[alpha] Vault main lacks <many> changes. (and 1 more)"
+    assert (mail["From"], mail["To"]) == ("db@example.com", "a@example.com, b@example.com")
+    assert mail["Message-ID"] == copy["Message-ID"] and mail["Date"] and mail["Auto-Submitted"] == "auto-generated"
+    text = mail.get_content().replace("\r\n", "\n")
+    assert "Critical, since 2023-11-14 22:13:20 UTC:\n\nVault main lacks <many> changes.\nFor long.\n" in text
+    assert "Over, since 2023-11-14 22:13:20 UTC until 2023-11-14 22:14:20 UTC:" in text
+    tell("mail", f"smtp://127.0.0.1:{port}", {**OVER, "description": "ü\r\nBcc: x@example.com"}, to="a@example.com")
+    assert box.mails[2]["Subject"] == "[alpha] Over: ü\\r" and box.mails[2]["Bcc"] is None
+    with pytest.raises(DeliveryFailed, match=r"refuses the recipients nobody@example\.com"):
+        tell("mail", f"smtp://127.0.0.1:{port}", to="nobody@example.com")
+
+
+@in_thread
+def test_a_password_goes_over_an_encrypted_line_only(post, tmp_path):
+    certificate, key = pem.make(tmp_path)
+    both = PrivateCertificate.loadPEM(certificate.read_bytes() + key.read_bytes())
+    options = CertificateOptions(privateKey=both.privateKey.original, certificate=both.original)
+    password = tmp_path / "password"
+    fields = {"to": "a@example.com", "password_file": str(password), "tls_ca_file": str(certificate)}
+    box, port = post(b"secret", options)
+    url = f"smtp://ops@127.0.0.1:{port}"
+    with pytest.raises(DeliveryFailed, match=r"password file .* cannot be read"):
+        tell("mail", url, **fields)
+    password.write_text("wrong\n")
+    with pytest.raises(DeliveryFailed, match="answered 535: Authentication failed"):
+        tell("mail", url, **fields)
+    password.write_text("secret\n")
+    with pytest.raises(DeliveryFailed, match="certificate verify failed"):
+        tell("mail", url, **{**fields, "tls_ca_file": ""})
+    tell("mail", url, **fields)
+    assert len(box.mails) == 1 and box.were_encrypted == [True, True]
+    plain, port = post(b"secret")
+    with pytest.raises(DeliveryFailed, match="STARTTLS"):
+        tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    assert plain.were_encrypted == []
+
+
+@in_thread
+def test_a_mail_server_that_says_nothing(monkeypatch):
+    monkeypatch.setattr(delivery, "TIMEOUT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="timed out"):
+        tell("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
+
+
+def test_a_change_of_severity_ends_the_alert_with_the_other_one(web):
+    escalated = {**ALARM, "is_new": False, "replaces_severity": True, "cluster_id": "c0"}
+    tell("alertmanager", web.url, escalated)
+    warning, critical = web.documents[0]
+    assert [alert["labels"]["severity"] for alert in (warning, critical)] == ["warning", "critical"]
+    assert warning["endsAt"] < critical["endsAt"] and critical["labels"]["cluster"] == "c0"
+    tell("pagerduty", web.url, escalated, routing_key="k")
+    events = [(event["event_action"], event["dedup_key"]) for event in web.documents[1:]]
+    assert events == [("resolve", "c0 a1"), ("trigger", "c0 a1")]
+
+
+def test_requests_go_through_a_proxy(web, monkeypatch):
+    """The receiver acts as the proxy, which gets the whole URL as the path."""
+    url = "http://hooks.invalid/x"
+    tell("webhook", url, proxy=web.url)
+    monkeypatch.setenv("http_proxy", web.url)
+    monkeypatch.setenv("no_proxy", "")
+    tell("webhook", url)
+    assert [path for path, _, _ in web.requests] == [url, url]
+
+
+@pytest.mark.parametrize(
+    ("url", "configured", "expected"),
+    [
+        ("https://hooks.example.com/x", "", "http://proxy:3128"),
+        ("https://hooks.example.com/x", "none", ""),
+        ("http://hooks.example.com/x", "", ""),
+        ("https://user:word@am.corp.example:9093/", "", ""),
+        ("https://10.1.2.3/", "", ""),
+        ("https://[::1]/", "", ""),
+        ("https://alertmanager/", "", ""),
+        ("https://alertmanager/", "socks5://other", "socks5://other"),
+    ],
+)
+def test_which_proxy_is_used(monkeypatch, url, configured, expected):
+    monkeypatch.setattr("os.environ", {"https_proxy": "http://proxy:3128", "no_proxy": ".corp.example"})
+    assert proxy_for(url, configured) == expected
+
+
+@in_thread
+def test_one_refused_recipient_is_an_error_and_the_others_need_no_repeat(post):
+    box, port = post()
+    with pytest.raises(DeliveryFailed, match=r"nobody@example\.com \(550") as failure:
+        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (1, 2, [])
+    with pytest.raises(DeliveryFailed) as failure:
+        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "later@example.com", "nobody@example.com"])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (2, 0, ["later@example.com"])
+
+
+def tls_options(certificate, key):
+    both = PrivateCertificate.loadPEM(certificate.read_bytes() + key.read_bytes())
+    return CertificateOptions(privateKey=both.privateKey.original, certificate=both.original)
+
+
+@in_thread
+def test_a_local_relay_with_a_self_signed_certificate(post, tmp_path):
+    certificate, key = pem.make(tmp_path)
+    (tmp_path / "other").mkdir()
+    other, _ = pem.make(tmp_path / "other")
+    box, port = post(b"", tls_options(certificate, key))
+    url = f"smtp://127.0.0.1:{port}"
+    tell("mail", url, to="a@example.com")
+    tell("mail", url, to="a@example.com", tls_ca_file=str(certificate))
+    with pytest.raises(DeliveryFailed, match="certificate verify failed"):
+        tell("mail", url, to="a@example.com", tls_ca_file=str(other))
+    tell("mail", url, to="a@example.com", tls_ca_file=str(other), starttls=False)
+    assert len(box.mails) == 3
+
+
+@in_thread
+def test_a_password_that_is_not_ascii(post, tmp_path):
+    certificate, key = pem.make(tmp_path)
+    password = tmp_path / "password"
+    fields = {"to": "a@example.com", "password_file": str(password), "tls_ca_file": str(certificate)}
+    box, port = post("Straße".encode(), tls_options(certificate, key))
+    password.write_text("Maß\n", encoding="utf-8")
+    with pytest.raises(DeliveryFailed, match="535") as failure:
+        tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    assert "ß" not in str(failure.value) and "xdf" not in str(failure.value)
+    password.write_text("Straße\n", encoding="utf-8")
+    tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    assert len(box.mails) == 1

@@ -1,0 +1,83 @@
+"""What a data folder and the secret's file say of the cluster that a server looks for."""
+
+import msgspec
+import pytest
+
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import ConfState, HardState
+from rewinddb.model.errors import BadSetting
+from rewinddb.server.cluster.discovery import founding_proposal, peer_for_hostname, read_peer_key
+from rewinddb.server.cluster.discovery_protocol import AcceptorState, Ballot, ClusterProposal, FoundingMember
+from rewinddb.server.cluster.discovery_state import DiscoveryState
+from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
+from rewinddb.server.host.data_directory import DataDirectory
+
+
+def test_only_the_first_line_of_the_secrets_file_counts(tmp_path):
+    file = tmp_path / "secret"
+    file.write_text("sixteen letters!\n")
+    key = read_peer_key(str(file))
+    file.write_text("  sixteen letters!\r\nand a remark\n")
+    assert read_peer_key(str(file)) == key
+    for text, said in (("short\n", "has 5 characters; allowed: 16 or more"), ("", "has 0 characters")):
+        file.write_text(text)
+        with pytest.raises(BadSetting, match=said):
+            read_peer_key(str(file))
+    with pytest.raises(BadSetting, match=r"gone cannot be read: No such file"):
+        read_peer_key(f"{tmp_path}/gone")
+
+
+@pytest.mark.parametrize(
+    ("host", "own"),
+    [("db-1", "db-1.db:1"), ("db-1.db.example.org", "db-1.db:1"), ("twice", ""), ("3f2a", ""), ("server", "")],
+)
+def test_a_pod_has_one_of_the_names(monkeypatch, host, own):
+    monkeypatch.setattr("socket.gethostname", lambda: host)
+    assert peer_for_hostname(("db-0.db:1", "db-1.db:1", "twice.a:1", "twice.b:1", "10.0.0.1:1", "10.0.0.2:1")) == own
+
+
+@pytest.fixture
+def founded(tmp_path):
+    """The folder of the second of three servers that have founded a cluster."""
+    folder = DataDirectory(tmp_path / "data")
+    assert not folder.has_cluster
+    ids = ("a", folder.identity.server_id, "c")
+    first = ClusterProposal(
+        "k", b"secret", tuple(FoundingMember(one, f"db{at}", f"db{at}:1") for at, one in enumerate(ids, 1))
+    )
+    folder.store_peer_state(
+        msgspec.json.encode(DiscoveryState("db2:1", AcceptorState(Ballot(1, "a"), Ballot(1, "a"), first))).decode()
+    )
+    assert founding_proposal(folder) is None  # it is accepted, not begun
+    entered = first.admission_of(folder.identity.server_id)
+    folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, entered.addresses)
+    yield folder
+    folder.close()
+
+
+@pytest.mark.parametrize("entries", [0, 1, 2])
+def test_a_founders_log_begins_with_all_voters_wherever_it_was_interrupted(founded, entries):
+    """entries: how many were on disk when the server ended, without the hard state behind them."""
+    write_initial_entries(founded)
+    whole = LogStore(founded.log)
+    first = whole.entries(1, 3, 1 << 20)
+    whole.close()
+    for file in founded.log.iterdir():
+        file.unlink()
+    half = LogStore(founded.log)
+    half.bootstrap(ConfState(voters=(1, 2, 3)))
+    if entries:
+        half.append(first[:entries], None, None)
+    half.close()
+    write_initial_entries(founded)
+    store = LogStore(founded.log)
+    assert store.initial_state() == (HardState(1, 0, 2), ConfState(voters=(1, 2, 3)))
+    assert store.entries(1, 3, 1 << 20) == first
+    store.close()
+
+
+def test_all_founders_have_documents(founded):
+    names = [effect[3]["name"] for effect in founding_member_effects(founded, 5)]
+    assert names == ["db1", "db2", "db3"]
+    founded.separate()
+    assert list(founding_member_effects(founded, 5)) == []  # a copy that became a cluster of its own

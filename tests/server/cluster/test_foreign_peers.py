@@ -1,0 +1,29 @@
+"""Servers that should be one cluster and are two are told of, whoever is silent."""
+
+from contextlib import suppress
+
+from rewinddb.server.cluster.discovery_protocol import PeerState
+from rewinddb.server.cluster.foreign_peers import ForeignPeerMonitor
+
+
+class Caller:
+    """Gives these answers; None: nobody is there."""
+
+    def __init__(self, answers):
+        self.answers = answers
+
+    async def ask(self, name, question):
+        if self.answers[name] is None:
+            raise ConnectionRefusedError
+        return PeerState(name, "", (), self.answers[name])
+
+
+def test_a_server_of_another_cluster_is_told_of_until_it_is_in_this_one():
+    answers = {"a": "own", "b": "other", "c": None, "d": ""}
+    others = ForeignPeerMonitor(tuple(answers), Caller(answers), "own")
+    assert not [*others.issues()]
+    for change, told in (({}, ["b"]), ({"b": None}, ["b"]), ({"b": "own", "c": "third"}, ["c"])):
+        answers.update(change)
+        with suppress(StopIteration):  # it waits for nothing
+            others.look().send(None)
+        assert [issue.about for issue in others.issues()] == told

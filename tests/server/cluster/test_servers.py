@@ -1,0 +1,70 @@
+"""From what members say of themselves to the servers that system tables show."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from rewinddb.consensus.messages import ConfState
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
+from rewinddb.server.cluster.members import LEARNER, REMOVED, Member
+from rewinddb.server.cluster.servers import cluster_servers
+from rewinddb.server.cluster.service import server_details
+from rewinddb.server.system_tables import ServerInfo
+
+SITE = ServerInfo("id-1", "one", "host1", "v", 7, ("a",), 1.0, 2.0, 3, 4, 5, ("10.0.0.1",))
+OTHER = ServerInfo("id-2", "two", "host2", "v", 8, ("b",), 1.5, 2.5, 6, 7, 8, ("10.0.0.2",))
+
+
+class View:
+    """What member 1 knows."""
+
+    member_id = 1
+    leader_id = 2
+
+    def __init__(self, members: Mapping[int, Member], conf: ConfState, links: Mapping[int, list[int]]) -> None:
+        self.members = members
+        self.conf = conf
+        self._links = links
+
+    def linked_members(self, member_id: int) -> list[int] | None:
+        return self._links.get(member_id)
+
+
+def member(member_id: int, **more: Any) -> Member:
+    return Member(member_id, "c", f"id-{member_id}", f"name{member_id}", f"10.0.0.{member_id}:29015", **more)
+
+
+def test_all_that_is_known_of_each() -> None:
+    members = {
+        1: member(1),
+        2: member(2, about=server_details(OTHER)),
+        3: member(3, wanted=LEARNER),
+        4: member(4, wanted=REMOVED),
+        5: member(5),
+    }
+    view = View(
+        members,
+        ConfState(voters=(1, 2, 4), learners=(3,)),
+        {1: [2], 2: [1, 9]},
+    )
+    first, second, third = cluster_servers(view, SITE, Catalog())
+    assert first.site == SITE
+    assert (first.is_leader, first.is_voter, first.is_reachable, first.connected_to) == (False, True, True, {"id-2"})
+    assert (second.site.hostname, second.site.driver_port, second.site.addresses) == ("host2", 6, ("10.0.0.2",))
+    assert (second.name, second.is_leader, second.is_reachable, second.connected_to) == ("name2", True, True, {"id-1"})
+    assert (third.name, third.is_voter, third.is_reachable) == ("name3", False, False)
+    assert third.site.addresses == ("10.0.0.3",)
+
+
+def test_a_name_that_was_given_later_counts() -> None:
+    catalog = Catalog()
+    catalog.apply((Kind.PUT_SYSTEM, "servers", "id-1", {"name": "new", "tags": ["x"], "cache_size_mb": 5}))
+    (server,) = cluster_servers(View({1: member(1)}, ConfState(voters=(1,)), {}), SITE, catalog)
+    assert (server.name, server.site.name, server.tags, server.cache_size_mb) == ("new", "new", ("x",), 5)
+
+
+def test_before_there_are_any_documents() -> None:
+    (server,) = cluster_servers(View({}, ConfState(voters=(1,)), {}), SITE, Catalog())
+    assert (server.server_id, server.is_leader) == ("id-1", True)

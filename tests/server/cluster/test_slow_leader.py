@@ -1,0 +1,79 @@
+"""A leader that is slow for long gives the lead away, where another member is better."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.server.cluster.slow_leader import MAX_SLOW_S, SlowLeaderDetector
+from rewinddb.wal.async_sync import SyncTimer
+
+
+class Cluster:
+    def __init__(self):
+        self.member_id = self.leader_id = 1
+        self.stall_ms = 0.0
+        self.other_ms = self.other_sync_ms = 5.0
+        self.stalls = SimpleNamespace(newest_ms=lambda: self.stall_ms)
+        self.reasons = []
+
+    def active(self):
+        return [1, 2]
+
+    def status_of(self, member):
+        return SimpleNamespace(stall_ms=self.other_ms, sync_ms=self.other_sync_ms)
+
+    def step_down(self, why):
+        self.reasons.append(why)
+
+
+@pytest.fixture
+def cluster():
+    return Cluster()
+
+
+def test_stalls_most_of_the_time_move_the_lead(cluster):
+    slowness = SlowLeaderDetector(cluster, lambda: 0.005)
+    for second in range(40):
+        cluster.stall_ms = 400.0 if second % 3 else 0.0
+        slowness.tick()
+        if cluster.reasons:
+            break
+    assert "slow" in cluster.reasons[0] and second >= MAX_SLOW_S
+
+
+def test_a_disk_that_needs_a_second_for_each_sync_moves_it_too(cluster):
+    now = [0.0]
+    syncs = SyncTimer(lambda: now[0])
+    slowness = SlowLeaderDetector(cluster, syncs.longest_s)
+    ended = syncs.told(lambda error: None)
+    for _ in range(MAX_SLOW_S + 1):
+        now[0] += 0.9
+        ended(None)
+        ended = syncs.told(lambda error: None)
+        slowness.tick()
+    assert cluster.reasons
+    assert slowness.longest_sync_ms() >= 900
+
+
+def test_a_disk_that_does_not_answer_moves_it_too(cluster):
+    now = [0.0]
+    syncs = SyncTimer(lambda: now[0])
+    slowness = SlowLeaderDetector(cluster, syncs.longest_s)
+    syncs.told(lambda error: None)
+    for _ in range(MAX_SLOW_S + 1):
+        now[0] += 1
+        slowness.tick()
+    assert cluster.reasons
+
+
+@pytest.mark.parametrize(
+    "change", [{"other_ms": 400.0}, {"other_sync_ms": 400.0}, {"leader_id": 2}, {"stall_ms": 60.0}]
+)
+def test_else_it_stays(cluster, change):
+    """Where all are slow, where another one leads, and where it is a little slow."""
+    cluster.stall_ms = 400.0
+    vars(cluster).update(change)
+    slowness = SlowLeaderDetector(cluster, lambda: 0.005)
+    for _ in range(100):
+        slowness.tick()
+    assert not cluster.reasons

@@ -1,0 +1,165 @@
+"""The data folder: one server at a time, an identity that stays, nothing foreign taken over."""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse
+from rewinddb.server.host.data_directory import STAGING, DataDirectory
+
+
+def test_a_new_folder_gets_an_identity_that_stays(tmp_path):
+    first = DataDirectory(tmp_path / "data")
+    assert first.is_new
+    first.close()
+    again = DataDirectory(tmp_path / "data")
+    assert not again.is_new
+    assert again.identity == first.identity
+    assert again.identity.server_id != again.identity.cluster_id
+    again.close()
+
+
+def test_only_the_owner_may_look_inside(tmp_path):
+    folder = DataDirectory(tmp_path / "data")
+    assert folder.path.stat().st_mode & 0o077 == 0
+    folder.close()
+
+
+def test_a_second_holder_is_refused_and_told_who_has_it(tmp_path):
+    folder = DataDirectory(tmp_path)
+    with pytest.raises(FolderInUse, match=f"in use by process {os.getpid()}") as caught:
+        DataDirectory(tmp_path)
+    assert "--data-dir" in caught.value.hint
+    folder.close()
+    DataDirectory(tmp_path).close()
+
+
+def test_the_lock_goes_with_its_process(tmp_path):
+    code = """if True:
+        import os, pathlib, sys
+        from rewinddb.server.host.data_directory import DataDirectory
+        DataDirectory(pathlib.Path(sys.argv[1]))
+        os._exit(9)
+    """
+    assert subprocess.run([sys.executable, "-c", code, str(tmp_path)], check=False).returncode == 9
+    DataDirectory(tmp_path).close()
+
+
+def test_a_folder_with_other_things_in_it_is_not_taken_over(tmp_path):
+    (tmp_path / "thesis.txt").write_text("years of work")
+    with pytest.raises(Corrupt, match=r"holds thesis\.txt but no identity\.json"):
+        DataDirectory(tmp_path)
+    assert [entry.name for entry in tmp_path.iterdir()] == ["thesis.txt"]
+
+
+def test_a_folder_of_rethinkdb_is_known(tmp_path):
+    for name in ("metadata", "log_file", "0a7f0b7c-9b5d-4c5c-8d0c-2f6f0f5f6a11"):
+        (tmp_path / name).touch()
+    with pytest.raises(Corrupt, match=r"is RethinkDB's.*`rewinddb follow rethinkdb://"):
+        DataDirectory(tmp_path)
+
+
+def test_a_log_without_identity_is_not_begun_anew(tmp_path):
+    (tmp_path / "log").mkdir()
+    (tmp_path / "log" / "1").write_bytes(b"records")
+    with pytest.raises(Corrupt, match=r"holds log but no identity\.json"):
+        DataDirectory(tmp_path)
+
+
+@pytest.mark.parametrize("text", ["", "{", "{}", '{"format": 1}', "[]"])
+def test_a_damaged_identity_stops_the_start(tmp_path, text):
+    (tmp_path / "identity.json").write_text(text)
+    with pytest.raises(Corrupt, match=r"identity\.json cannot be read"):
+        DataDirectory(tmp_path)
+
+
+def test_a_newer_format_is_refused(tmp_path):
+    DataDirectory(tmp_path).close()
+    identity = json.loads((tmp_path / "identity.json").read_text())
+    (tmp_path / "identity.json").write_text(json.dumps({**identity, "format": 2}))
+    with pytest.raises(Corrupt, match="says format 2; this version reads 1"):
+        DataDirectory(tmp_path)
+
+
+def test_a_place_that_cannot_be_used_is_named(tmp_path):
+    (tmp_path / "file").write_text("")
+    with pytest.raises(DiskFull, match="Cannot use the data folder"):
+        DataDirectory(tmp_path / "file" / "data")
+
+
+def test_a_name_that_was_asked_for_keeps_no_earlier_version_out(tmp_path):
+    """The first release refuses an identity.json with a field that it does not know."""
+    folder = DataDirectory(tmp_path / "data")
+    folder.store_requested_name("alpha")
+    folder.begun()
+    told = json.loads((folder.path / "identity.json").read_text())
+    assert set(told) == {
+        *("format", "server_id", "cluster_id", "created", "login_secret", "member_id", "cluster_secret", "is_begun"),
+        *("name", "peers"),
+    }
+    folder.close()
+    (folder.path / "identity.json").write_text(json.dumps({**told, "asked_name": "beta"}))
+    again = DataDirectory(folder.path)
+    assert again.requested_name == "alpha"
+    again.close()
+
+
+class Crash(BaseException):
+    """The process is gone."""
+
+
+def with_data(path):
+    folder = DataDirectory(path)
+    (folder.log / "segment").write_text("log")
+    (folder.rows / "file").write_text("rows")
+    return folder
+
+
+def crash_in(action, monkeypatch, after_renames):
+    left = [after_renames]
+
+    def counted(rename):
+        def run(*arguments):
+            left[0] -= 1
+            if left[0] < 0:
+                raise Crash
+            return rename(*arguments)
+
+        return run
+
+    with monkeypatch.context() as patch, suppress(Crash):
+        patch.setattr(Path, "rename", counted(Path.rename))
+        patch.setattr(Path, "replace", counted(Path.replace))
+        action()
+
+
+@pytest.mark.parametrize("after_renames", range(1, 7))
+def test_staged_data_are_adopted_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+    folder = DataDirectory(tmp_path / "data")
+    staged = with_data(folder.path / STAGING)
+    staged.close()
+    crash_in(folder.adopt_staged, monkeypatch, after_renames)
+    folder.close()
+    folder = DataDirectory(tmp_path / "data")
+    assert folder.has_cluster and folder.identity.cluster_id == staged.identity.cluster_id
+    assert ((folder.log / "segment").read_text(), (folder.rows / "file").read_text()) == ("log", "rows")
+    folder.close()
+
+
+@pytest.mark.parametrize("after_renames", range(6))
+def test_data_are_set_aside_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+    folder = with_data(tmp_path / "data")
+    before = folder.identity
+    crash_in(folder.set_aside, monkeypatch, after_renames)
+    folder.close()
+    folder = DataDirectory(tmp_path / "data")
+    assert not folder.has_cluster and not any(folder.rows.iterdir()) and folder.identity != before
+    [kept] = map(DataDirectory, folder.path.glob("superseded-*"))
+    assert kept.identity == before and (kept.log / "segment").exists() and (kept.rows / "file").exists()
+    for one in (folder, kept):
+        one.close()

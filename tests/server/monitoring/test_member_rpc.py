@@ -1,0 +1,103 @@
+"""Three servers that ask each other for what each knows only of itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from twisted.internet.task import Clock
+
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.server.monitoring.member_rpc import RPC_TIMEOUT_S, MemberRpc
+
+
+class Item:
+    fiber: Any = None
+
+
+class Three:
+    """Members 1 to 3, on the servers a to c; what they send waits until it is delivered. Member 1 asks."""
+
+    def __init__(self) -> None:
+        self.clock = Clock()
+        self.pool = FiberPool(self.clock, self.clock.seconds)
+        self.wire: list[tuple[int, int, bytes]] = []
+        self.unlinked: set[int] = set()
+        self.ends = {me: End(self, me) for me in (1, 2, 3)}
+        self.inquiries = {me: MemberRpc(end) for me, end in self.ends.items()}
+        for me in (1, 2, 3):
+            self.inquiries[me].publish("names", lambda about, me=me: {about: f"of {me}"})
+
+    def deliver(self, silent: int = 0) -> None:
+        while self.wire:
+            sender, receiver, message = self.wire.pop(0)
+            if receiver != silent:
+                self.ends[receiver].hearers[message[:2]](sender, message)
+
+    def ask(self, subject: str, *server_ids: str) -> list[Any]:
+        """The list gets what they told."""
+        out: list[Any] = []
+        env = SimpleNamespace(fibers=self.pool)
+
+        def work(item: Item) -> Any:
+            return self.inquiries[1].ask(env, subject, "x", server_ids)
+
+        self.pool.run(work, Item(), lambda item, told, error: out.append(told if error is None else error))
+        return out
+
+
+class End:
+    """One member's links."""
+
+    def __init__(self, three: Three, me: int) -> None:
+        self._three = three
+        self._me = me
+        self.members = {member: SimpleNamespace(server_id=name) for member, name in ((1, "a"), (2, "b"), (3, "c"))}
+        self.hearers: dict[bytes, Callable[[int, bytes], None]] = {}
+
+    def send(self, member: int, message: bytes) -> bool:
+        if member in self._three.unlinked:
+            return False
+        self._three.wire.append((self._me, member, message))
+        return True
+
+    def add_handler(self, kind: bytes, hear: Callable[[int, bytes], None]) -> None:
+        self.hearers[kind] = hear
+
+
+def test_all_that_are_asked_tell() -> None:
+    three = Three()
+    out = three.ask("names", "b", "c")
+    assert not out
+    three.deliver()
+    assert out == [{"b": {"x": "of 2"}, "c": {"x": "of 3"}}]
+    assert three.ask("names") == [{}]
+    assert not three.wire
+
+
+def test_who_is_silent_is_left_out_after_a_while() -> None:
+    three = Three()
+    out = three.ask("names", "b", "c")
+    three.deliver(silent=3)
+    assert not out
+    three.clock.advance(RPC_TIMEOUT_S)
+    assert out == [{"b": {"x": "of 2"}}]
+    late = three.ask("names", "b")
+    three.inquiries[3]._links.send(1, b"\xc1T\x92\x01\xa1x")  # an answer to the first question
+    three.deliver()
+    assert late == [{"b": {"x": "of 2"}}]
+
+
+def test_who_cannot_be_reached_is_not_waited_for() -> None:
+    three = Three()
+    three.unlinked = {2, 3}
+    assert three.ask("names", "b", "c") == [{}]
+
+
+def test_a_subject_of_a_newer_version_is_not_answered() -> None:
+    three = Three()
+    out = three.ask("weather", "b")
+    three.deliver()
+    three.clock.advance(RPC_TIMEOUT_S)
+    assert out == [{}]

@@ -1,0 +1,74 @@
+"""Readers accept connections while many clients connect, and only then."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.server.readers.connection_bursts import BURST_CONNECTIONS_PER_S, ConnectionBurstDetector
+
+
+class Reader:
+    """As the server sees one."""
+
+    is_available, is_scanner, is_accepting = True, False, False
+
+    def accept(self, listening):
+        self.is_accepting, self.listening = True, list(listening)
+
+    def stop_accepting(self):
+        self.is_accepting = False
+
+
+@pytest.fixture
+def server():
+    """`second(opened)` lets one pass in which so many clients connect."""
+    clients = SimpleNamespace(connections_total=0, connection_count=1, limits=SimpleNamespace(max_connections=100))
+    crowd, reader = ConnectionBurstDetector(clients, lambda: [7, 8]), Reader()
+
+    def second(opened, leads=True):
+        clients.connections_total += opened
+        crowd.update()
+        crowd.share_listening_sockets([reader], leads)
+        return reader.is_accepting
+
+    return SimpleNamespace(second=second, clients=clients, reader=reader)
+
+
+def test_a_reader_helps_until_few_connect(server):
+    assert [
+        server.second(opened)
+        for opened in (
+            BURST_CONNECTIONS_PER_S - 1,
+            BURST_CONNECTIONS_PER_S,
+            BURST_CONNECTIONS_PER_S - 1,
+            BURST_CONNECTIONS_PER_S // 2,
+            BURST_CONNECTIONS_PER_S // 2 - 1,
+            BURST_CONNECTIONS_PER_S - 1,
+        )
+    ] == [
+        False,
+        True,
+        True,
+        True,
+        False,
+        False,
+    ]
+    assert server.reader.listening == [7, 8]
+
+
+def test_it_helps_no_server_that_does_not_lead(server):
+    assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
+    assert server.second(BURST_CONNECTIONS_PER_S)
+    assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
+
+
+def test_near_the_limit_the_server_counts_by_itself(server):
+    assert server.second(BURST_CONNECTIONS_PER_S)
+    server.clients.connection_count = 50
+    assert not server.second(BURST_CONNECTIONS_PER_S)
+
+
+@pytest.mark.parametrize("state", [{"is_able": False}, {"is_scanner": True}])
+def test_a_reader_that_hangs_or_is_kept_for_long_scans_gets_none(server, state):
+    vars(server.reader).update(state)
+    assert not server.second(BURST_CONNECTIONS_PER_S)

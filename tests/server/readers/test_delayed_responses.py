@@ -1,0 +1,92 @@
+"""Answers of writes wait until the feeds of readers have been told, and not for ever."""
+
+from types import SimpleNamespace
+
+from rewinddb.server.readers.delayed_responses import DelayedResponses, WatchedTables
+
+
+class World:
+    def __init__(self):
+        self.asked, self.own, self.changes, self.noted = [], {}, [], []
+        self.tables = WatchedTables()
+        self.held = DelayedResponses(
+            self.tables,
+            lambda *told: self.changes.append(told),
+            lambda log_index: self.own.get(log_index),
+            lambda reader, log_index: self.asked.append((reader, log_index)),
+            self.noted.append,
+        )
+        self.answered = []
+
+    def write(self, log_index, table_id):
+        self.held.on_changes(log_index, 0, [SimpleNamespace(table_id=table_id)])
+        later = self.held.pending_delivery(log_index)
+        if later is None:
+            self.answered.append(log_index)
+        else:
+            later.append(lambda: self.answered.append(log_index))
+
+
+def test_tables_are_watched_as_long_as_anybody_wants_to():
+    world = World()
+    world.tables.add(1)
+    world.held.watch("a", [1, 2])
+    world.held.watch("b", [2])
+    assert world.tables.tables == {1, 2}
+    world.held.watch("a", [])
+    world.tables.discard(1)
+    assert world.tables.tables == {2}
+    world.held.remove_reader("b")
+    assert world.tables.tables == set()
+
+
+def test_an_answer_waits_for_the_readers_that_have_feeds_of_the_table():
+    world = World()
+    world.held.watch("a", [1])
+    world.held.watch("b", [1, 2])
+    world.write(5, 1)
+    world.write(6, 2)
+    world.write(7, 3)
+    assert world.answered == [7]
+    assert sorted(world.asked) == [("a", 5), ("b", 5), ("b", 6)]
+    assert len(world.changes) == 3 and world.noted == [5, 6]
+    world.held.on_delivered("b", 5)
+    assert world.answered == [7]
+    world.held.on_delivered("a", 5)
+    assert world.answered == [7, 5]
+    world.held.on_delivered("b", 9)
+    assert world.answered == [7, 5, 6]
+
+
+def test_a_reader_that_ends_holds_nobody_up():
+    world = World()
+    world.held.watch("a", [1])
+    world.write(5, 1)
+    world.held.remove_reader("a")
+    assert world.answered == [5]
+
+
+def test_the_servers_own_feeds_are_waited_for_too():
+    world = World()
+    world.held.watch("a", [1])
+    world.own[5] = []
+    world.write(5, 1)
+    world.held.on_delivered("a", 5)
+    assert world.answered == []
+    for call in world.own.pop(5):
+        call()
+    assert world.answered == [5]
+
+
+def test_own_feeds_that_still_evaluate_when_readers_are_done_are_waited_for():
+    """Their hub then knows nothing more of the entry."""
+    world = World()
+    world.own[5] = own = []
+    world.held.watch("a", [1])
+    world.write(5, 1)
+    del world.own[5]
+    world.held.on_delivered("a", 5)
+    assert world.answered == []
+    for call in own:
+        call()
+    assert world.answered == [5]

@@ -1,0 +1,91 @@
+"""The feeds of a reader: the server knows of each before its driver does, and is told when they have a change."""
+
+from types import SimpleNamespace
+
+from rewinddb.server.readers.channel import MessageKind
+from rewinddb.server.readers.feeds import ReaderFeeds
+
+
+class World:
+    def __init__(self):
+        self.sent, self.turns, self.starts_on_demand, self.watched = [], [], [], set()
+        self.feeds = ReaderFeeds(
+            self.watched,
+            SimpleNamespace(send=lambda kind, body: self.sent.append((kind, body))),
+            SimpleNamespace(wait_for=lambda begin: begin(self.starts_on_demand.append)),
+            self.turns.append,
+            lambda delay, call: self.turns.append(call),
+            lambda: 0.0,
+            lambda up_to: self.follow(up_to),
+        )
+        self.left = 0  # turns that following takes
+
+    def follow(self, up_to):
+        self.left -= 1
+        return self.left < 0
+
+    def turn(self):
+        turns, self.turns[:] = self.turns.copy(), []
+        for call in turns:
+            call()
+
+
+def test_a_feed_is_open_once_the_server_knows_of_it():
+    world = World()
+    feed = world.feeds.hub.subscribe(3, 100)
+    assert world.sent == [(MessageKind.WATCH, [3])] and world.watched == {3}
+    world.feeds.wait_for_watch_ack()
+    assert world.starts_on_demand == []
+    world.feeds.on_watch_ack()
+    assert world.starts_on_demand == [None]
+    world.feeds.wait_for_watch_ack()
+    assert world.starts_on_demand == [None]
+    world.feeds.hub.leave(feed)
+    assert world.sent[-1] == (MessageKind.WATCH, []) and world.watched == set()
+
+
+def test_the_server_is_told_once_all_is_applied():
+    world = World()
+    world.left = 2
+    world.feeds.deliver_up_to(7)
+    world.feeds.deliver_up_to(9)
+    world.turn()
+    world.turn()
+    assert world.sent == []
+    world.turn()
+    world.turn()
+    assert world.sent == [(MessageKind.DELIVERED, 9)]
+
+
+def test_the_server_is_told_after_waiting_feeds():
+    world = World()
+    feed = world.feeds.hub.subscribe(3, 100)
+    heard = []
+    feed.listen(lambda: heard.append(len(world.sent)))
+    world.feeds.on_changes(7, 0, [SimpleNamespace(table_id=3, key=b"k", old=None, new=b"{}")])
+    world.feeds.deliver_up_to(7)
+    assert world.sent == [(MessageKind.WATCH, [3])]
+    world.turn()
+    assert heard == [1] and len(world.sent) == 1
+    world.turn()
+    world.turn()
+    assert world.sent == [(MessageKind.WATCH, [3]), (MessageKind.DELIVERED, 7)]
+
+
+def test_the_server_is_not_told_while_a_feed_still_evaluates_a_change():
+    """It asks when the hub's round is over, and only the feed's fiber is not."""
+    world = World()
+    feed = world.feeds.hub.subscribe(3, 100)
+    working = [True]
+    feed.listen(lambda: lambda: working[0])
+    world.feeds.on_changes(7, 0, [SimpleNamespace(table_id=3, key=b"k", old=None, new=b"{}")])
+    for _ in range(5):
+        world.turn()
+    world.feeds.deliver_up_to(7)
+    for _ in range(5):
+        world.turn()
+    assert world.sent == [(MessageKind.WATCH, [3])]
+    working[0] = False
+    for _ in range(5):
+        world.turn()
+    assert world.sent == [(MessageKind.WATCH, [3]), (MessageKind.DELIVERED, 7)]

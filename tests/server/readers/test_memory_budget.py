@@ -1,0 +1,41 @@
+"""Several processes have one limit for their memory."""
+
+import os
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.server.readers.memory_budget import SharedMemoryBudget
+from rewinddb.server.readers.shared_page import MEMORY, SHARED_RING_SLOTS, SharedPage, new_page
+
+
+@pytest.fixture
+def page():
+    handle = new_page()
+    page = SharedPage(handle)
+    yield page
+    page.close()
+    os.close(handle)
+
+
+def test_one_may_take_what_the_others_leave_and_gives_it_back(page):
+    taken = [100, 100, 100]
+    processes = [
+        SharedMemoryBudget(SimpleNamespace(used_bytes=lambda slot=slot: taken[slot]), page, slot, 3, 1200)
+        for slot in range(3)
+    ]
+    assert processes[0].max_bytes == 1200  # the others have not started
+    assert [process.used_bytes() for process in processes] == taken
+    assert [process.max_bytes for process in processes] == [1000, 1000, 1000]
+    taken[0] = 900
+    processes[0].used_bytes()
+    assert [process.max_bytes for process in processes] == [1000, 400, 400]  # an equal part in any case
+    taken[1] = 350
+    processes[1].used_bytes()
+    assert processes[0].max_bytes == 750 < taken[0]  # so the first one ends a query
+
+
+def test_nothing_else_is_where_the_sizes_are(page):
+    for log_index in range(1, SHARED_RING_SLOTS + 1):
+        page.mark_shared(log_index)
+    assert not any(page.slots[MEMORY:])

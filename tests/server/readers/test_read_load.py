@@ -1,0 +1,90 @@
+"""Readers that wait are started for drivers that would gain by them, and for nobody else."""
+
+from types import SimpleNamespace
+
+import pytest
+from twisted.internet.task import Clock
+
+from rewinddb.proxy.connection import Connection
+from rewinddb.server.readers.read_load import SUSTAINED_S, ReadLoadDetector
+
+
+class Counted(Connection):
+    """A connection of which only the counts matter."""
+
+    query_count = write_count = 0
+
+    def __init__(self):
+        pass
+
+
+@pytest.fixture
+def server():
+    """A server with two connections. `second` lets one pass, and tells whether readers start."""
+    clock, worked, waited = Clock(), SimpleNamespace(s=0.0), SimpleNamespace(s=0.0)
+    drivers = [Counted(), Counted()]
+    clients = SimpleNamespace(connections=dict(enumerate(drivers)))
+    need = ReadLoadDetector(clients, clock.seconds, lambda: worked.s, lambda: waited.s)
+
+    def second(work_s=0.8, reads=(0, 0), writes=(0, 0), can_help=True, wait_s=0.0, is_burst=False):
+        worked.s += work_s
+        waited.s += wait_s
+        clock.advance(1)
+        for driver, read, written in zip(drivers, reads, writes, strict=True):
+            driver.query_count += read + written
+            driver.write_count += written
+        return need.is_sustained(can_help, is_burst)
+
+    return SimpleNamespace(second=second, need=need, clients=clients)
+
+
+def test_several_drivers_that_read_for_some_seconds_start_them(server):
+    assert [server.second(reads=(100, 1)) for _ in range(SUSTAINED_S)] == [False] * (SUSTAINED_S - 1) + [True]
+
+
+def test_many_clients_that_log_in_start_them(server):
+    assert [server.second(is_burst=True) for _ in range(SUSTAINED_S)][-1]
+
+
+def test_a_server_that_always_has_work_and_seldom_a_processor_starts_them(server):
+    assert any(server.second(0.2, (100, 100), wait_s=0.7) for _ in range(SUSTAINED_S))
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        {"reads": (100, 100), "work_s": 0.3},  # the server is not busy
+        {"reads": (100, 100), "work_s": 0.1, "wait_s": 0.6},  # but other programs are
+        {"reads": (1000, 0)},  # one driver, whose queries come one after the other
+        {"reads": (100, 100), "writes": (200, 200)},
+        {"reads": (100, 100), "can_help": False},  # another server leads
+        {},
+    ],
+)
+def test_others_do_not(server, asked):
+    assert not any(server.second(**asked) for _ in range(10 * SUSTAINED_S))
+
+
+def test_one_driver_whose_scans_could_run_elsewhere_starts_them(server):
+    started = []
+    for _ in range(SUSTAINED_S):
+        server.need.scan_offered()
+        started.append(server.second(reads=(1, 0)))
+    assert started == [False] * (SUSTAINED_S - 1) + [True]
+
+
+def test_short_loads_far_apart_do_not_add_up(server):
+    for _ in range(10):
+        assert not any(server.second(reads=(100, 100)) for _ in range(SUSTAINED_S - 1))
+        assert not any(server.second(work_s=0.1) for _ in range(SUSTAINED_S - 1))
+
+
+def test_queries_of_new_connections_count(server):
+    """Some programs open one for each request."""
+    for number in range(SUSTAINED_S):
+        fresh = {number * 2 + at: Counted() for at in range(2)}
+        for connection in fresh.values():
+            connection.query_count = 1
+        server.clients.connections = fresh
+        started = server.second()
+    assert started

@@ -1,0 +1,112 @@
+"""Two processes that do parts of each other's scans, as far as they have time."""
+
+import msgspec
+from twisted.internet.task import Clock
+
+from rewinddb.model.errors import NotLeader
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
+from rewinddb.server.readers.scan_peer import DECLINE_BACKOFF_S, IGNORED_QUERIES, ScanPeer, SpareCapacity
+
+PART = ScanPartRequest(b"[]", "admin", 1.0, (3, 0), 0, (b"a", b"b"))
+
+
+class Pair:
+    """This process, and another one whose drivers have asked `asked` queries."""
+
+    def __init__(self):
+        self.reactor = Clock()
+        fibers = FiberPool(self.reactor, self.reactor.seconds)
+        self.asked = 0
+        self.is_open = True
+        self.here = ScanPeer(lambda message: self.carry(self.there, message), None, SpareCapacity(fibers, int), fibers)
+        spare_capacity = SpareCapacity(fibers, lambda: self.asked)
+        self.there = ScanPeer(lambda message: self.carry(self.here, message), self.do, spare_capacity, fibers)
+        self.began, self.ended, self.answers = [], [], []
+
+    def carry(self, to, message):
+        if self.is_open:
+            body = msgspec.msgpack.decode(msgspec.msgpack.encode(message))
+            self.reactor.callLater(0, to.handle_message, body)
+        return self.is_open
+
+    def do(self, part, fibers):
+        self.began.append(part)
+        if part.user == "behind":
+            raise NotLeader("this reader is behind")
+        try:
+            fibers.sleep(1.0)
+        finally:
+            self.ended.append(part)
+        return ScanPartResult(b"\x07", (b"aa", b"b"))
+
+    def request_part(self, part=PART):
+        return self.here.request_part(part, self.answers.append)
+
+    def go_on(self, seconds=0.0):
+        for _ in range(4):
+            self.reactor.advance(0)
+        self.reactor.advance(seconds)
+        for _ in range(4):
+            self.reactor.advance(0)
+
+
+def test_a_part_is_done_by_the_other_process():
+    pair = Pair()
+    pair.request_part()
+    pair.go_on()
+    assert pair.began == [PART] and pair.answers == []
+    pair.go_on(1.0)
+    assert pair.answers == [ScanPartResult(b"\x07", (b"aa", b"b"))]
+
+
+def test_a_process_that_is_asked_a_lot_by_its_own_drivers_refuses():
+    pair = Pair()
+    pair.reactor.advance(1.0)
+    pair.asked = 1000
+    pair.request_part()
+    pair.go_on()
+    assert pair.answers == [None] and pair.began == []
+    assert not pair.here.is_free
+    pair.reactor.advance(DECLINE_BACKOFF_S)
+    assert pair.here.is_free
+    pair.request_part()
+    pair.go_on(1.0)
+    assert pair.answers[1:] == [ScanPartResult(b"\x07", (b"aa", b"b"))]
+
+
+def test_a_process_refuses_as_soon_as_its_drivers_ask_a_lot():
+    pair = Pair()
+    for _ in range(1, 5):
+        pair.request_part()
+        pair.go_on(0.001)
+        pair.asked += 1
+    assert pair.answers == [None] and len(pair.began) == IGNORED_QUERIES + 1
+
+
+def test_a_reader_that_is_behind_does_not_do_it():
+    pair = Pair()
+    pair.request_part(msgspec.structs.replace(PART, user="behind"))
+    pair.go_on()
+    assert pair.answers == [None]
+
+
+def test_a_part_that_is_not_needed_ends_at_once():
+    pair = Pair()
+    number = pair.request_part()
+    pair.go_on()
+    pair.here.stop(number)
+    pair.go_on()
+    assert pair.ended == [PART] and pair.answers == []
+
+
+def test_parts_of_a_process_that_is_gone_are_done_by_others():
+    pair = Pair()
+    pair.request_part()
+    pair.go_on()
+    pair.here.lost()
+    pair.there.lost()
+    pair.go_on()
+    assert pair.answers == [None] and pair.ended == [PART]
+    pair.is_open = False
+    assert pair.request_part() is None

@@ -1,0 +1,67 @@
+"""How many readers there are."""
+
+import os
+
+import pytest
+
+from rewinddb.server.readers import sizing
+from rewinddb.server.readers.sizing import max_unshared_bytes, reader_count, unshared_and_total_bytes
+
+GIB = 1 << 30
+
+
+@pytest.mark.parametrize(
+    ("wanted", "cache", "available", "cores", "count"),
+    [
+        (0, GIB, 8 * GIB, 8, 0),
+        (3, GIB, 8 * GIB, 1, 3),  # who names a number gets it
+        ("auto", 3 * GIB, 8 * GIB, 8, 7),
+        ("auto", 3 * GIB, 8 * GIB, 1, 0),
+        ("auto", 3 * GIB, 8 * GIB, 2, 1),
+        ("auto", 200 * GIB, 400 * GIB, 64, 7),
+        ("auto", 100 << 20, GIB, 8, 0),
+        ("auto", 400 << 20, 4 * GIB, 8, 3),
+        ("auto", 7 * GIB, 7 * GIB + (600 << 20), 8, 1),
+    ],
+)
+def test_there_are_as_many_as_there_is_room_for(wanted, cache, available, cores, count):
+    assert reader_count(wanted, cache, available, cores) == count
+
+
+@pytest.mark.parametrize(("available", "count"), [(8 * GIB, 7), (GIB, 4), (100 << 20, 0)])
+def test_fewer_start_where_other_programs_have_taken_the_memory_meanwhile(available, count):
+    assert sizing.count_that_fits(7, available) == count
+
+
+def test_a_folder_without_hard_links_is_told_apart_and_nothing_is_left_there(tmp_path, monkeypatch):
+    assert sizing.has_hard_links(tmp_path)
+
+    def refuse(*names):
+        raise PermissionError("this file system has none")
+
+    monkeypatch.setattr(sizing.os, "link", refuse)
+    assert not sizing.has_hard_links(tmp_path)
+    assert not sizing.has_hard_links(tmp_path / "none")
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("files", "free", "most"),
+    [
+        (GIB, 100 * GIB, GIB // 4),
+        (40 * GIB, 100 * GIB, 10 * GIB),
+        (40 * GIB, 4 * GIB, GIB),
+        (40 * GIB, 0, 16 << 20),
+    ],
+)
+def test_a_reader_keeps_less_for_itself_where_the_disk_is_full(files, free, most):
+    assert max_unshared_bytes(files, free) == most
+
+
+def test_a_file_that_vanishes_between_list_and_look_counts_nothing(tmp_path):
+    for name in ("1.sst", "2.sst", "3.sst"):
+        (tmp_path / name).write_bytes(bytes(100))
+    (tmp_path / "linked.sst").hardlink_to(tmp_path / "2.sst")
+    entries = list(os.scandir(tmp_path))
+    (tmp_path / "1.sst").unlink()
+    assert unshared_and_total_bytes(entries) == (100, 300)

@@ -1,0 +1,40 @@
+"""Connections between two processes: each with what is known of it, however many wait."""
+
+import socket
+
+import pytest
+
+from rewinddb.proxy.connection import HandoffState
+from rewinddb.server.readers.socket_passing import SocketPassing
+
+
+def test_connections_come_in_order_and_with_what_is_known_of_them():
+    server, reader = map(SocketPassing, socket.socketpair())
+    known = [None, HandoffState("admin", False), HandoffState("ü" * 3000, True), None, 7]
+    drivers = [socket.socketpair() for _ in known]
+    for (end, _), about in zip(drivers, known, strict=True):
+        assert server.send(end.fileno(), about)
+        end.close()
+    for (_, driver), about in zip(drivers, known, strict=True):
+        connection, told = reader.receive()
+        assert told == about
+        connection.send(b"hello")
+        assert driver.recv(100) == b"hello"
+        connection.close()
+        driver.close()
+    assert reader.receive() is None
+    server.close()
+    with pytest.raises(EOFError):
+        reader.receive()
+    reader.close()
+
+
+def test_a_process_that_takes_nothing_is_not_waited_for():
+    server, reader = map(SocketPassing, socket.socketpair())
+    with socket.socket() as driver:
+        sent = 0
+        while server.send(driver.fileno()):
+            sent += 1
+    assert sent > 10
+    reader.close()
+    server.close()

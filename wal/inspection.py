@@ -1,0 +1,183 @@
+"""Lists the effects in a WAL and verifies its integrity, for `rewinddb log show` and `rewinddb log verify`.
+
+Read-only, and safe to use while a server writes the log. A write in progress is left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+from rewinddb.model.effect import Effect, Kind, decode
+from rewinddb.model.errors import Corrupt, RewindError
+from rewinddb.model.keys import key_from_bytes
+from rewinddb.wal.files import Files, OsFiles
+from rewinddb.wal.log_state import LogState
+from rewinddb.wal.reader import EntryReader, OpenedLog, add_segment, decode_file, list_segments
+from rewinddb.wal.record import DecodedSegment, Record, StopReason
+from rewinddb.wal.record import Kind as RecordKind
+from rewinddb.wal.segment import Segment
+from rewinddb.wal.synced_end import read_synced_end
+
+_ATTEMPTS: Final = 4
+_CHUNK_BYTES: Final = 1 << 20
+_ROW_KINDS: Final = (Kind.PUT_ROW, Kind.DELETE_ROW)
+_OF_TABLE: Final = frozenset(range(Kind.CREATE_TABLE, Kind.PUT_SYSTEM)) | set(_ROW_KINDS)
+
+
+def scan(directory: Path, files: Files | None = None) -> OpenedLog:
+    """Scans the log in `directory` without modifying it. Raises Corrupt.
+
+    The scan is retried on failure, because a running server may release or recycle a segment while it is read.
+    """
+    for _ in range(_ATTEMPTS - 1):
+        with suppress(Corrupt, FileNotFoundError):
+            return _scan(directory, files or OsFiles())
+    return _scan(directory, files or OsFiles())
+
+
+def _scan(directory: Path, files: Files) -> OpenedLog:
+    synced = read_synced_end(files, directory)  # read first: a running server may advance it during the scan
+    opened = OpenedLog(directory, None, [], [], LogState(), synced)
+    segments = list_segments(files, directory, synced)
+    for segment in segments:
+        add_segment(opened, segment, _decode(files, segment), segment is segments[-1])
+    return opened
+
+
+def _decode(files: Files, segment: Segment) -> DecodedSegment:
+    handle = files.open(segment.path, writable=False)
+    try:
+        return decode_file(files, handle, segment.number)
+    finally:
+        files.close(handle)
+
+
+def describe(directory: Path, from_index: int | None = None, limit: int | None = None) -> Iterator[dict[str, Any]]:
+    """Yields one dict per effect of the valid entries, starting at `from_index`, up to `limit` dicts.
+
+    Keys: index, raft_term, time (ISO 8601; None for Raft's own entries), kind (lower case), table ("database.table" if
+    the log contains the name, else the table ID; None if not applicable), key, bytes (row size), detail (a dict, for
+    effects other than row writes). Raises Corrupt.
+    """
+    opened = scan(directory)
+    reader = EntryReader(opened.log_state.map, {segment.number: segment.path for segment in opened.segments})
+    names = _Names()
+    low, high, shown = opened.log_state.first_index, opened.log_state.last_index + 1, 0
+    while low < high:
+        for record in reader.read(low, high, _CHUNK_BYTES):
+            low = record.log_index + 1
+            for line in _lines(record, names):
+                if from_index is not None and record.log_index < from_index:
+                    continue
+                if limit is not None and shown >= limit:
+                    return
+                shown += 1
+                yield line
+
+
+class _Names:
+    """Tracks database and table names from the effects seen so far."""
+
+    def __init__(self) -> None:
+        self._databases: dict[str, str] = {}
+        self._tables: dict[int, tuple[str, str]] = {}
+
+    def add_effect(self, effect: Effect) -> None:
+        kind, first, *rest = effect
+        if kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
+            self._databases[first] = rest[0]
+        elif kind == Kind.CREATE_TABLE:
+            self._tables[first] = (rest[1], rest[2])
+        elif kind == Kind.ALTER_TABLE and first in self._tables:
+            database, name = self._tables[first]
+            self._tables[first] = (rest[0].get("database", database), rest[0].get("name", name))
+
+    def table(self, table_id: int) -> str | int:
+        if table_id not in self._tables:
+            return table_id
+        database, name = self._tables[table_id]
+        return f"{self._databases.get(database, database)}.{name}"
+
+
+def _lines(record: Record, names: _Names) -> Iterator[dict[str, Any]]:
+    line: dict[str, Any] = {"index": record.log_index, "raft_term": record.raft_term, "time": None}
+    line |= {"kind": "leader", "table": None, "key": None, "bytes": len(record.payload), "detail": None}
+    if record.kind != RecordKind.ENTRY:
+        yield line | {"kind": "membership"}
+    elif not record.payload:
+        yield line
+    else:
+        batch = decode(record.payload)
+        line["time"] = datetime.fromtimestamp(batch.time_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        for effect in batch.effects:
+            names.add_effect(effect)
+            yield line | _of_effect(effect, names)
+
+
+def _of_effect(effect: Effect, names: _Names) -> dict[str, Any]:
+    kind = Kind(effect[0])
+    table = names.table(effect[1]) if kind in _OF_TABLE else None
+    told: dict[str, Any] = {"kind": kind.name.lower(), "table": table, "bytes": 0}
+    if kind in _ROW_KINDS:
+        return told | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
+    if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
+        # Never show the document: it may contain vault keys and password verifiers.
+        return told | {"key": effect[2], "detail": {"collection": effect[1]}}
+    return told | {"detail": {"fields": list(effect[1:])}}
+
+
+def _printable(key: bytes) -> Any:
+    try:
+        datum = key_from_bytes(key)
+    except (ValueError, IndexError, KeyError, RewindError):
+        return f"0x{key.hex()}"
+    return datum if datum is None or isinstance(datum, str | int | float | bool | list | dict) else str(datum)
+
+
+def verify(directory: Path) -> dict[str, Any]:
+    """Checks the whole log. Returns {"folder", "segments", "first_index", "last_index", "records", "bytes",
+    "problems"}.
+
+    Each segment and each problem is a dict. The log is intact if there are no problems. A torn tail is reported in
+    "torn_tail" and is not a problem, because the server truncates it at startup.
+    """
+    files = OsFiles()
+    report: dict[str, Any] = {"folder": str(directory), "segments": [], "first_index": None, "last_index": None}
+    report |= {"records": 0, "bytes": 0, "torn_tail": None, "problems": []}
+    try:
+        opened = scan(directory)
+        segments = opened.segments
+        report |= {"first_index": opened.log_state.first_index, "last_index": opened.log_state.last_index}
+    except (Corrupt, OSError) as error:
+        report["problems"].append({"what": str(error)})
+        try:
+            segments = list_segments(files, directory)
+        except (Corrupt, OSError):
+            return report
+    for segment in segments:
+        _verify_segment(files, segment, report)
+    return report
+
+
+def _verify_segment(files: Files, segment: Segment, report: dict[str, Any]) -> None:
+    """Adds one segment to the report, independently of the other segments."""
+    try:
+        decoded = _decode(files, segment)
+    except OSError as error:
+        report["problems"].append({"file": segment.path.name, "what": str(error)})
+        return
+    entries = [record.log_index for record in decoded.records if record.kind >= RecordKind.ENTRY]
+    told = {"file": segment.path.name, "records": len(decoded.records), "bytes": decoded.valid_end}
+    told |= {"first_index": min(entries, default=None), "last_index": max(entries, default=None)}
+    report["segments"].append(told)
+    report["records"] += len(decoded.records)
+    report["bytes"] += decoded.valid_end
+    place = {"file": segment.path.name, "offset": decoded.valid_end, "what": decoded.stop_reason.value}
+    if decoded.stop_reason is StopReason.DAMAGED:
+        report["problems"].append(place)
+    elif decoded.stop_reason is StopReason.TORN:
+        report["torn_tail"] = place

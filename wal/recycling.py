@@ -1,0 +1,59 @@
+"""Disposes of released WAL segments: hands them over for retention, recycles a few and deletes the rest.
+
+A file is recycled only under a new name, and only if it was not handed over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from rewinddb.wal.files import Files
+from rewinddb.wal.segment import Segment, spare_name
+
+RetainSegment = Callable[[Segment], bool]
+"""Moves a released segment's file elsewhere, or returns False to decline. Called on the writer thread."""
+
+
+def retain_none(segment: Segment) -> bool:
+    """The default `RetainSegment`: retains no segment."""
+    return False
+
+
+class SegmentRecycler:
+    """The pool of spare files kept for reuse. Only `stop_recycling` may be called from outside the writer thread."""
+
+    def __init__(
+        self, files: Files, directory: Path, spares: Sequence[Path], max_spares: int, take: RetainSegment
+    ) -> None:
+        self._files = files
+        self._directory = directory
+        self._spares = list(spares)
+        self._max_spares = max_spares
+        self._take = take
+
+    def stop_recycling(self) -> None:
+        """Stops keeping spares. The next `trim` deletes the existing ones."""
+        self._max_spares = 0
+
+    def trim(self) -> None:
+        while len(self._spares) > self._max_spares:
+            self._files.remove(self._spares.pop())
+
+    def reuse(self, path: Path) -> bool:
+        """Renames a spare file to `path`. Returns False if there is none."""
+        if not self._spares:
+            return False
+        self._files.rename(self._spares.pop(), path)
+        return True
+
+    def add(self, segment: Segment, has_usual_size: bool) -> None:
+        """Hands over, recycles or deletes the file of a released segment. The caller syncs the directory."""
+        if self._take(segment):
+            return
+        if len(self._spares) < self._max_spares and has_usual_size:
+            spare = self._directory / spare_name(segment.number)
+            self._files.rename(segment.path, spare)
+            self._spares.append(spare)
+        else:
+            self._files.remove(segment.path)
