@@ -182,7 +182,7 @@ class _ArchiveLoop:
         )
 
     def _tell_sign(self, key: str, token: str) -> None:
-        self._pipe.send_event("sign", key=key, token=token)
+        self._pipe.send_event("sign", key=key, sign=token)
 
 
 def _now_ms() -> int:
