@@ -11,9 +11,8 @@ parsed.
 
 from __future__ import annotations
 
-import json
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import takewhile
 from typing import Any, Final
 
@@ -22,20 +21,13 @@ import orjson
 
 from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, loads_large, never_yield
+from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, SERVER_INFO, START, STOP, parse_query
 from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, Response
-
-START: Final = 1
-CONTINUE: Final = 2
-STOP: Final = 3
-NOREPLY_WAIT: Final = 4
-SERVER_INFO: Final = 5
 
 MAX_QUERY_BYTES: Final = 128 << 20  # a query of this size is refused
 DRAIN_LIMIT_BYTES: Final = 1 << 30  # a query of this size is refused without being drained
 MAX_RESPONSE_BYTES: Final = (1 << 32) - 1
 
-UNPARSEABLE: Final = "Client is buggy (failed to deserialize query)."
 
 _HEADER = struct.Struct("<qI")  # RethinkDB prints tokens as signed numbers
 HEADER_BYTES: Final = _HEADER.size
@@ -199,78 +191,6 @@ def is_noreply(body: bytes) -> bool:
     return option is True
 
 
-def parse_query(body: bytes, maybe_yield: Callable[[], object] = never_yield) -> list[Any]:
-    """Parses a query into [type, term, optargs], omitting absent parts. Validates the envelope but not the term.
-
-    Args:
-        maybe_yield: Called periodically while a large query is parsed.
-
-    Raises:
-        ReqlClientError: The query is malformed. The message is RethinkDB's.
-        ReqlResourceLimitError: The JSON is nested too deeply.
-    """
-    try:
-        query = orjson.loads(body) if len(body) < LARGE_QUERY_BYTES else loads_large(body, maybe_yield)
-    except orjson.JSONDecodeError as error:
-        if "depth" not in str(error) and "ecursion" not in str(error):
-            raise ReqlClientError(UNPARSEABLE) from None
-        query = _parse_deep(body)
-    is_list = query.__class__ is list
-    if is_list and len(query) == 3 and query[0].__class__ is int and query[0] == START and query[2].__class__ is dict:
-        return query  # type: ignore[no-any-return]  # the usual shape
-    problem = _shape_problem(query)
-    if problem:
-        raise ReqlClientError(f"Server could not parse query: {problem}")
-    assert isinstance(query, list)
-    return query
-
-
-def _parse_deep(body: bytes) -> Any:
-    """Parses JSON nested beyond orjson's 1024 levels, as in long chains such as r.expr(1).add(1).add(1)..."""
-    try:
-        query = json.loads(body, parse_constant=_refuse_constant)
-        json.dumps(query, ensure_ascii=False).encode()  # raises for invalid Unicode, as orjson does
-    except RecursionError:
-        raise ReqlResourceLimitError("Query is nested too deeply.") from None
-    except ValueError:
-        raise ReqlClientError(UNPARSEABLE) from None
-    return query
-
-
-def _refuse_constant(name: str) -> None:
-    raise ValueError(f"{name} is no JSON")
-
-
-def _shape_problem(query: object) -> str:
-    if not isinstance(query, list):
-        return f"Expected a query to be an array, but found {_json_type(query)}."
-    if not 1 <= len(query) <= 3:
-        return f"Expected 1 to 3 elements in the top-level query, but found {len(query)}."
-    kind = query[0]
-    if isinstance(kind, bool) or not isinstance(kind, int | float):
-        return f"Expected a query type as a number, but found {_json_type(kind)}."
-    if not START <= kind <= SERVER_INFO or kind != int(kind):
-        return f"Unrecognized QueryType: {int(kind)}."
-    query[0] = int(kind)
-    if len(query) == 3 and not isinstance(query[2], dict):
-        return f"Expected global optargs as an object, but found {_json_type(query[2])}."
-    if kind == START and len(query) < 2:
-        return "Expected a term to run, but found none."
-    return ""
-
-
-def _json_type(value: object) -> str:
-    if value is None:
-        return "NULL"
-    if isinstance(value, bool):
-        return "BOOL"
-    if isinstance(value, int | float):
-        return "NUMBER"
-    if isinstance(value, str):
-        return "STRING"
-    return "ARRAY" if isinstance(value, list) else "OBJECT"
-
-
 CHUNK_ITEMS: Final = 256
 MIN_CHUNKED_BYTES: Final = 4 << 20  # responses from this size on are sent in chunks
 
@@ -358,11 +278,6 @@ def as_atom(answer: Response) -> Response:
     if answer.kind != ARRAY:
         return answer
     return Response(ATOM, [b"[%b]" % b",".join(answer.items)], profile=answer.profile)
-
-
-def partial_body(items: list[bytes], notes: list[int]) -> bytes:
-    """Builds the body of a SUCCESS_PARTIAL response, which can be shared by several frames."""
-    return b'{"t":3,"r":[%b],"n":[%b]}' % (b",".join(items), ",".join(map(str, notes)).encode())
 
 
 def frame(token: int, body: bytes) -> bytes:

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rewinddb.model.datum import dumps
-from rewinddb.proxy.frames import parse_query
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.terms import has_trait
 from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITES_ROWS
 

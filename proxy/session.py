@@ -25,12 +25,8 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpIndeterminateError
 from rewinddb.proxy.frames import (
-    CONTINUE,
     HEADER_BYTES,
     MAX_QUERY_BYTES,
-    NOREPLY_WAIT,
-    START,
-    STOP,
     ChunkedFrame,
     FrameReader,
     answer_frame,
@@ -45,6 +41,7 @@ from rewinddb.proxy.frames import (
     unpack_header,
     wait_complete_frame,
 )
+from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 from rewinddb.reql.responses import Cursor, Interrupted, QueryContext, Response
 
 MAX_RUNNING: Final = 1024

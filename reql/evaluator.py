@@ -15,7 +15,6 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import WritingQuery
-from rewinddb.proxy.frames import parse_query
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.batches import ResponseBatch, batch_limits
 from rewinddb.reql.call_runners import call_runner
@@ -30,7 +29,7 @@ from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.parallel_scan import ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, Trace, describe, is_profile_requested
-from rewinddb.reql.query_parser import LARGE_QUERY_BYTES
+from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import ROOT_TERMS, has_trait
 from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response

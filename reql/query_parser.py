@@ -1,20 +1,30 @@
-"""Parses a large query in chunks. Such a query is nearly always one term with a long array, such as an insert.
+"""Parses the JSON text of a query and validates its envelope: [type], [type, term] or [type, term, optargs].
 
-orjson builds a tree of the whole text besides the Python objects, so a 60 MB insert would briefly need another 60 MB.
+A large query is nearly always one term with a long array, such as an insert, and is parsed in chunks. orjson builds a
+tree of the whole text besides the Python objects, so a 60 MB insert would briefly need another 60 MB.
 
-Invariant: the result or error equals that of `orjson.loads` on the whole text.
+Invariant: parsing in chunks gives the same result or error as `orjson.loads` on the whole text.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
 import orjson
 
-from rewinddb.model.errors import ReqlResourceLimitError
+from rewinddb.model.errors import ReqlClientError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
+
+START: Final = 1
+CONTINUE: Final = 2
+STOP: Final = 3
+NOREPLY_WAIT: Final = 4
+SERVER_INFO: Final = 5
+
+UNPARSEABLE: Final = "Client is buggy (failed to deserialize query)."
 
 LARGE_QUERY_BYTES: Final = 4 << 20
 CHUNK_BYTES: Final = 256 << 10
@@ -55,6 +65,78 @@ def never_yield() -> None:
     """A no-op `maybe_yield`, for callers that cannot yield."""
 
 
+def parse_query(body: bytes, maybe_yield: Callable[[], object] = never_yield) -> list[Any]:
+    """Parses a query into [type, term, optargs], omitting absent parts. Validates the envelope but not the term.
+
+    Args:
+        maybe_yield: Called periodically while a large query is parsed.
+
+    Raises:
+        ReqlClientError: The query is malformed. The message is RethinkDB's.
+        ReqlResourceLimitError: The JSON is nested too deeply.
+    """
+    try:
+        query = orjson.loads(body) if len(body) < LARGE_QUERY_BYTES else loads_large(body, maybe_yield)
+    except orjson.JSONDecodeError as error:
+        if "depth" not in str(error) and "ecursion" not in str(error):
+            raise ReqlClientError(UNPARSEABLE) from None
+        query = _parse_deep(body)
+    is_list = query.__class__ is list
+    if is_list and len(query) == 3 and query[0].__class__ is int and query[0] == START and query[2].__class__ is dict:
+        return query  # type: ignore[no-any-return]  # the usual shape
+    problem = _shape_problem(query)
+    if problem:
+        raise ReqlClientError(f"Server could not parse query: {problem}")
+    assert isinstance(query, list)
+    return query
+
+
+def _parse_deep(body: bytes) -> Any:
+    """Parses JSON nested beyond orjson's 1024 levels, as in long chains such as r.expr(1).add(1).add(1)..."""
+    try:
+        query = json.loads(body, parse_constant=_reject_constant)
+        json.dumps(query, ensure_ascii=False).encode()  # raises for invalid Unicode, as orjson does
+    except RecursionError:
+        raise ReqlResourceLimitError("Query is nested too deeply.") from None
+    except ValueError:
+        raise ReqlClientError(UNPARSEABLE) from None
+    return query
+
+
+def _reject_constant(name: str) -> None:
+    raise ValueError(f"{name} is not valid JSON")
+
+
+def _shape_problem(query: object) -> str:
+    if not isinstance(query, list):
+        return f"Expected a query to be an array, but found {_json_type(query)}."
+    if not 1 <= len(query) <= 3:
+        return f"Expected 1 to 3 elements in the top-level query, but found {len(query)}."
+    kind = query[0]
+    if isinstance(kind, bool) or not isinstance(kind, int | float):
+        return f"Expected a query type as a number, but found {_json_type(kind)}."
+    if not START <= kind <= SERVER_INFO or kind != int(kind):
+        return f"Unrecognized QueryType: {int(kind)}."
+    query[0] = int(kind)
+    if len(query) == 3 and not isinstance(query[2], dict):
+        return f"Expected global optargs as an object, but found {_json_type(query[2])}."
+    if kind == START and len(query) < 2:
+        return "Expected a term to run, but found none."
+    return ""
+
+
+def _json_type(value: object) -> str:
+    if value is None:
+        return "NULL"
+    if isinstance(value, bool):
+        return "BOOL"
+    if isinstance(value, int | float):
+        return "NUMBER"
+    if isinstance(value, str):
+        return "STRING"
+    return "ARRAY" if isinstance(value, list) else "OBJECT"
+
+
 def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) -> Any:
     """Decodes the query's JSON, yielding between chunks.
 
@@ -64,7 +146,7 @@ def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
         raise ReqlResourceLimitError(f"The query has more than {MAX_CONTAINERS} arrays and objects.")
     try:
         query = _decode(body)
-    except UNDECODABLE:  # another shape, or no JSON
+    except UNDECODABLE:  # another shape, or invalid JSON
         whole = orjson.loads(body)
         maybe_yield()
         return whole

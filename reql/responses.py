@@ -121,15 +121,20 @@ class Response:
         return f"Answer({self.kind}, {len(self.items)} items, notes={self.notes}, open={self.cursor is not None})"
 
 
+def partial_body(items: list[bytes], notes: list[int]) -> bytes:
+    """Builds the body of a SUCCESS_PARTIAL response, which can be shared by several frames."""
+    return b'{"t":3,"r":[%b],"n":[%b]}' % (b",".join(items), ",".join(map(str, notes)).encode())
+
+
 DoneCallback = Callable[..., Any]
 """Completion callback, called once on the reactor thread with `(error | None, value=None)`."""
 
 
 class DeferredResponse:
-    """A deferred response, sent once `begin(done)` has called `done(None)`.
+    """A response that is sent once `begin(done)` has called `done(None)`.
 
-    If `done` receives an error, the query fails with it. Only used if the query's context sets `accepts_deferred`. It is
-    not a subclass of Answer, so it cannot be sent early by mistake.
+    If `done` receives an error, the query fails with it. Only used if the query's context sets `accepts_deferred`. It
+    is not a subclass of Response, so it cannot be sent early by mistake.
     """
 
     __slots__ = ("answer", "begin")
@@ -230,6 +235,6 @@ class Evaluator(Protocol):
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """Runs a query without a fiber if possible. Never raises.
 
-        Returns the result as JSON, or a `DeferredResponse` for a write that only waits for the log. None means that nothing was
-        executed; call `start`.
+        Returns the result as JSON, or a `DeferredResponse` for a write that only waits for the log. None means that
+        nothing was executed; call `start`.
         """

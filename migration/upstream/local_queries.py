@@ -10,10 +10,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.frames import parse_query
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.query_parser import parse_query
 
 RETHINKDB_SYSTEM_TABLES: Final = frozenset(
     {

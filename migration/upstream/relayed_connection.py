@@ -25,18 +25,10 @@ from rewinddb.model.errors import ReqlClientError, ReqlOpFailedError
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, ConnectionTransport
 from rewinddb.proxy.delegated_login import DelegatedLogin
-from rewinddb.proxy.frames import (
-    CONTINUE,
-    NOREPLY_WAIT,
-    START,
-    STOP,
-    end_frame,
-    error_frame,
-    frame,
-    unpack_header,
-)
+from rewinddb.proxy.frames import end_frame, error_frame, frame, unpack_header
 from rewinddb.proxy.handshake import MAGIC_V1_0, Handshake, HandshakeDone
 from rewinddb.proxy.session import Query, Session
+from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 log = logging.getLogger("rewinddb.proxy")
 

@@ -55,7 +55,7 @@ class FeedCursor:
                 return answer
 
     def listen(self, wake: WakeCallback, is_woken: bool = False) -> bytes | object | None:
-        """See `proxy.answers.ChangefeedCursor`."""
+        """See `responses.ChangefeedCursor`."""
         if self._was_full or self._squash_s > 0 or self._empty_after_s is not None:
             return NEEDS_FIBER
         direct = self._direct
@@ -78,12 +78,12 @@ class FeedCursor:
         return None
 
     def unlisten(self) -> None:
-        """See `proxy.answers.ChangefeedCursor`."""
+        """See `responses.ChangefeedCursor`."""
         for feed in self._env.feeds:
             feed.feed.unlisten()
 
     def next_changes(self) -> Response | None:
-        """See `proxy.answers.ChangefeedCursor`."""
+        """See `responses.ChangefeedCursor`."""
         if self._squash_s > 0 or self._empty_after_s is not None:
             return self.next_batch()
         answer = self._collect(*self._limits.later()[:2])

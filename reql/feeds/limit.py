@@ -16,13 +16,12 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.keys import key_range, primary_key_bytes
-from rewinddb.proxy.frames import partial_body
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription
 from rewinddb.reql.feeds.row_feeds import squashed
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED
+from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED, partial_body
 from rewinddb.reql.row_sources import Operation, Rows, slice_stream
 from rewinddb.reql.stored_tables import IndexScan, TableScan
 from rewinddb.reql.values import TableSlice

@@ -11,12 +11,11 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
-from rewinddb.proxy.frames import partial_body
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription, pair_text
 from rewinddb.reql.feeds.resume import position_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
-from rewinddb.reql.responses import ATOM_FEED
+from rewinddb.reql.responses import ATOM_FEED, partial_body
 from rewinddb.reql.row_sources import Operation, Rows, Stream
 from rewinddb.reql.row_writer import is_changed
 

@@ -189,9 +189,9 @@ class FeedStream(Stream):
 class PolledFeed(FeedStream):
     """A feed of a system table, which recomputes the rows and diffs them. `read(env)` returns rows by identity.
 
-    A write to the table triggers a diff immediately (`poll_source`), so every step is reported even to a slow reader. Other
-    changes are detected when the feed is read, at most once per `FeedHub.poll`. With `is_append_only`, removed rows are not
-    reported.
+    A write to the table triggers a diff immediately (`poll_source`), so every step is reported even to a slow reader.
+    Other changes are detected when the feed is read, at most once per `FeedHub.poll`. With `is_append_only`, removed
+    rows are not reported.
     """
 
     def __init__(

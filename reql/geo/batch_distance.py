@@ -44,9 +44,9 @@ class DistanceFromPoint:
         self._unit = 1.0 / unit
 
     def to_each(self, env: Env, values: list[Any], is_unconditional: bool) -> list[int | float | None]:
-        """Returns the distance to each value. Lines and polygons are slower, and are measured only if `is_unconditional`.
+        """Returns the distance to each value.
 
-        `is_unconditional` means that every distance will be needed.
+        Lines and polygons are slower, and are measured only if every distance will be needed (`is_unconditional`).
         """
         if self._point is None or not values:
             return [None] * len(values)

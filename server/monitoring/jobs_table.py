@@ -13,9 +13,9 @@ from uuid import UUID, uuid5
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
-from rewinddb.proxy.frames import parse_query
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
 from rewinddb.server.system_tables.server_info import database_identifier

@@ -14,13 +14,13 @@ import msgspec
 
 from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.proxy.forward import LinkLost
-from rewinddb.proxy.frames import parse_query
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.env import World
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
 from rewinddb.reql.parallel_scan import NotParallelizable, PartDone, PartScan
 from rewinddb.reql.profile import is_profile_requested
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.registry import NEVER, TERMS
 from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
 from rewinddb.server.readers.messages import READER, ScanPartRequest, ScanPartResult

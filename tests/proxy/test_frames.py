@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlClientError, ReqlNonExistenceError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.proxy import frames
+from rewinddb.reql.query_parser import UNPARSEABLE
 from rewinddb.reql.responses import ARRAY, Response
 
 TOKENS = st.integers(-(2**63), 2**63 - 1)
@@ -113,10 +114,10 @@ def test_query_types(body, kind):
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        (b"", frames.UNPARSEABLE),
-        (b"{", frames.UNPARSEABLE),
-        (b"[5] x", frames.UNPARSEABLE),
-        (b"\xff\xfe", frames.UNPARSEABLE),
+        (b"", UNPARSEABLE),
+        (b"{", UNPARSEABLE),
+        (b"[5] x", UNPARSEABLE),
+        (b"\xff\xfe", UNPARSEABLE),
         (b"5", "Server could not parse query: Expected a query to be an array, but found NUMBER."),
         (b'"x"', "Server could not parse query: Expected a query to be an array, but found STRING."),
         (b"null", "Server could not parse query: Expected a query to be an array, but found NULL."),

@@ -17,7 +17,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     ReqlUserError,
 )
-from rewinddb.proxy.frames import parse_query
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.responses import PARTIAL, SEQUENCE
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 

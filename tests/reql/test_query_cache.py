@@ -45,8 +45,8 @@ def test_what_is_known_is_bounded(run, world):
     for number in range(3 * MAX_CACHED_QUERIES):
         assert world.evaluator.start(b"[1,%d]" % number, world_context(world)).items == [b"%d" % number]
     assert run(r.expr("x" * MAX_CACHED_QUERY_BYTES)) == "x" * MAX_CACHED_QUERY_BYTES
-    assert len(known._known) + len(known._old_cache) <= 2 * MAX_CACHED_QUERIES
-    assert max(map(len, [*known._known, *known._old_cache])) <= MAX_CACHED_QUERY_BYTES
+    assert len(known._cache) + len(known._old_cache) <= 2 * MAX_CACHED_QUERIES
+    assert max(map(len, [*known._cache, *known._old_cache])) <= MAX_CACHED_QUERY_BYTES
 
 
 def world_context(world):

@@ -10,9 +10,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlClientError, ReqlResourceLimitError
-from rewinddb.proxy.frames import parse_query
 from rewinddb.reql import query_parser
-from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, loads_large
+from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, loads_large, parse_query
 
 JSON = st.recursive(
     st.one_of(st.none(), st.booleans(), st.integers(-(1 << 70), 1 << 70), st.floats(allow_nan=False), st.text()),

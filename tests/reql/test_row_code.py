@@ -205,7 +205,7 @@ def test_code_gives_what_the_closures_give(make: Any) -> None:
         by_itself += not kept[1]
         if not kept[1]:
             assert bool(kept[0]) == (expected not in ("None", "False")), row
-        is_absent = expected[0] in ("ReqlNonExistenceError", "NoAttribute")
+        is_absent = expected[0] in ("ReqlNonExistenceError", "MissingFieldError")
         found = outcome(lambda row: code.each([row], func.env, func.datum, "absent")[0][0], row)
         assert found == expected or (is_absent and found == "'absent'"), row
     assert by_itself > 3

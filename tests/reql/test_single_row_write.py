@@ -12,9 +12,9 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import NotLeader, Overloaded, ReqlError, ReqlOpFailedError
-from rewinddb.proxy.frames import parse_query
 from rewinddb.reql import evaluator
 from rewinddb.reql.evaluator import MAX_CACHED_QUERY_BYTES
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.responses import DeferredResponse, QueryContext
 from rewinddb.reql.terms import writes
 from tests.reql.conftest import SmallWorld
