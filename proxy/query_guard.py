@@ -28,12 +28,12 @@ MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
 
 _ROOT: Final = __name__.rpartition("proxy.")[0]
-_ABORTABLE_PREFIXES: Final = (f"{_ROOT}proxy.", f"{_ROOT}model.")
-_STATEFUL_PREFIXES: Final = (f"{_ROOT}proxy.reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
+_ABORTABLE_PREFIXES: Final = (f"{_ROOT}proxy.", f"{_ROOT}reql.", f"{_ROOT}model.")
+_STATEFUL_PREFIXES: Final = (f"{_ROOT}reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
 _PURE_MODULES: Final = frozenset(
     {"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"}
 )
-_ENTRY_MODULES: Final = frozenset({f"{_ROOT}proxy.reql.evaluator", f"{_ROOT}proxy.reql.feeds.cursor"})
+_ENTRY_MODULES: Final = frozenset({f"{_ROOT}reql.evaluator", f"{_ROOT}reql.feeds.cursor"})
 """The modules that are entry points to term evaluation."""
 
 

@@ -76,8 +76,8 @@ class ResponseBatch:
     """The rows of one response, as JSON texts; a `parts.Reading`. `items` are left over from the previous batch."""
 
     __slots__ = (
-    """The rows of one response, as JSON texts; a `StreamConsumer`. `items` are left from the previous batch."""
-        "items",
+        "_began_s", "_ended_early", "_is_parallelizable", "_is_read", "_limits", "_min_rows", "_now_s", "_size",
+        "_stream", "items",
     )  # fmt: skip
     streams_rows = True
 
