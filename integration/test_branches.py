@@ -1,4 +1,4 @@
-"""Branches on real servers: what they share with their server, what they never do, and what is left of them."""
+"""Branches on real servers: isolation, lifecycle, commands and disk use."""
 
 import hashlib
 import itertools
@@ -87,7 +87,7 @@ def said(server, *arguments):
     return process.returncode, output, complaints
 
 
-def test_a_branch_has_all_rows_and_neither_side_sees_what_the_other_one_writes(serve):
+def test_branch_has_all_rows_and_is_isolated(serve):
     conn = serve().connect()
     r.table_create("t").run(conn)
     r.table("t").index_create("n").run(conn)
@@ -104,7 +104,7 @@ def test_a_branch_has_all_rows_and_neither_side_sees_what_the_other_one_writes(s
     assert "makes no branches" in refusal(BRANCHES.insert({"name": "x"}), inside)
 
 
-def test_a_reset_takes_the_present_and_keeps_the_port(serve):
+def test_reset_takes_current_data_and_keeps_port(serve):
     conn = serve().connect()
     r.table_create("t").run(conn)
     row = make(conn, "staging")
@@ -116,7 +116,7 @@ def test_a_reset_takes_the_present_and_keeps_the_port(serve):
     assert r.table("t").count().run(inside) == 1
 
 
-def test_dropped_branches_leave_neither_files_nor_processes(serve):
+def test_drop_leaves_no_files_or_processes(serve):
     server = serve()
     conn = server.connect()
     row = make(conn, "staging")
@@ -131,7 +131,7 @@ def test_dropped_branches_leave_neither_files_nor_processes(serve):
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
-def test_branches_end_with_their_server_and_are_there_again_with_it(serve, how):
+def test_branches_stop_and_restart_with_server(serve, how):
     server = serve()
     conn = server.connect()
     row = make(conn, "staging")
@@ -146,7 +146,7 @@ def test_branches_end_with_their_server_and_are_there_again_with_it(serve, how):
     assert r.table("t").count().run(enter(row)) == 100
 
 
-def test_a_process_that_nobody_uses_or_that_is_killed_comes_back_with_the_next_connection(serve):
+def test_idle_or_killed_process_restarts_on_connect(serve):
     conn = serve(branches={"idle_ms": 1000}).connect()
     row = make(conn, "staging")
     inside = enter(row)
@@ -162,7 +162,7 @@ def test_a_process_that_nobody_uses_or_that_is_killed_comes_back_with_the_next_c
     assert r.table_list().run(enter(row)) == ["t"]
 
 
-def test_a_branch_is_dropped_at_its_time(serve):
+def test_branch_expires(serve):
     server = serve()
     conn = server.connect()
     make(conn, "short", expires=r.now().add(1))
@@ -171,7 +171,7 @@ def test_a_branch_is_dropped_at_its_time(serve):
     until(lambda: [folder.name for folder in (server.data_dir / "branches").iterdir()] == ["long"])
 
 
-def test_all_users_have_one_new_password_and_keep_their_rights(serve):
+def test_users_get_new_password_and_keep_permissions(serve):
     conn = serve(admin={"initial_password": "theirs"}).connect(password="theirs")
     r.table_create("t").run(conn)
     SYSTEM.table("users").insert({"id": "ann", "password": "anns"}).run(conn)
@@ -194,7 +194,7 @@ def test_all_users_have_one_new_password_and_keep_their_rights(serve):
     assert r.table("t").count().run(enter(kept, user="ann", password="anns")) == 0
 
 
-def test_a_branch_reaches_nothing_of_its_server(serve, tmp_path):
+def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
     conn = serve().connect()
     vault = tmp_path / "vault"
     SYSTEM.table("vaults").insert({"name": "main", "url": f"file://{vault}"}).run(conn)
@@ -213,7 +213,7 @@ def test_a_branch_reaches_nothing_of_its_server(serve, tmp_path):
     assert SYSTEM.table("server_status")[0]["network"]["cluster_port"].run(inside) == 0
 
 
-def test_write_hooks_and_requests_are_off_until_they_are_allowed(serve):
+def test_write_hooks_and_http_are_off_unless_allowed(serve):
     server = serve(reql={"http_enabled": True, "http_private_addresses": True})
     url = re.sub(r".* port (\d+)", r"http://127.0.0.1:\1/health/live", next(filter(HTTP_PORT.search, server.lines)))
     conn = server.connect()
@@ -233,7 +233,7 @@ def test_write_hooks_and_requests_are_off_until_they_are_allowed(serve):
                 r.http(url).run(inside)
 
 
-def test_a_branch_of_a_branch_has_what_that_holds_and_stays_without_it(serve):
+def test_branch_of_branch_is_independent(serve):
     conn = serve().connect()
     row = make(conn, "first")
     inside = enter(row)
@@ -259,7 +259,7 @@ sys.exit(7)
 
 
 @pytest.mark.parametrize("password", ["", "theirs"])
-def test_a_command_runs_with_a_branch_of_its_own_that_is_gone_afterwards(serve, tmp_path, password):
+def test_run_uses_temporary_branch(serve, tmp_path, password):
     server = serve(admin={"initial_password": password})
     conn = server.connect(password=password)
     r.table_create("t").run(conn)
@@ -275,7 +275,7 @@ def test_a_command_runs_with_a_branch_of_its_own_that_is_gone_afterwards(serve, 
 PORT_PROBE = "import os, socket; socket.create_connection(('127.0.0.1', os.environ['RETHINKDB_DRIVER_PORT'])).close()"
 
 
-def test_run_fails_if_the_command_never_logs_in_to_the_branch(serve):
+def test_run_fails_if_command_never_logs_in(serve):
     server = serve()
     assert said(server, "run", "--", sys.executable, "-c", PORT_PROBE)[0] == 1
     assert said(server, "run", "--", "sh", "-c", "exit 5")[0] == 5
@@ -289,7 +289,7 @@ def test_run_fails_if_the_command_never_logs_in_to_the_branch(serve):
     assert BRANCHES.get("a")["used"].run(conn) is False
 
 
-def test_reset_of_a_before_drop_branch_ignores_later_drops(serve):
+def test_reset_of_before_drop_branch_ignores_later_drops(serve):
     conn = serve().connect()
     for value in ("first", "second"):
         r.table_create("t").run(conn)
@@ -301,7 +301,7 @@ def test_reset_of_a_before_drop_branch_ignores_later_drops(serve):
     assert list(r.table("t").run(enter(row))) == [{"id": "first"}]
 
 
-def test_a_command_that_is_ended_leaves_no_branch(serve):
+def test_terminated_run_leaves_no_branch(serve):
     server = serve()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -314,7 +314,7 @@ def test_a_command_that_is_ended_leaves_no_branch(serve):
     assert names(conn) == []
 
 
-def test_the_commands_say_what_there_is_and_what_is_wrong(serve):
+def test_command_output_and_errors(serve):
     server = serve()
     code, output, _ = said(server, "create", "staging", "--expires", "90m")
     port = int(re.search(r"staging is ready on port (\d+), with the data of ", output)[1])
@@ -341,7 +341,7 @@ r.table("notes").get(1).delete()
 """
 
 
-def test_a_prepared_branch_has_nothing_of_the_old_values_and_without_success_there_is_none(serve, tmp_path):
+def test_prepare_wipes_old_values_or_creates_nothing(serve, tmp_path):
     server = serve()
     conn = server.connect()
     r.table_create("users").run(conn)
@@ -370,7 +370,7 @@ def test_a_prepared_branch_has_nothing_of_the_old_values_and_without_success_the
     assert [path.name for path in folder.iterdir()] == ["masked"]
 
 
-def test_a_branch_of_a_past_moment_has_the_rows_and_indexes_of_then_also_after_a_reset(serve):
+def test_branch_at_past_target_survives_reset(serve):
     server = serve()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -392,7 +392,7 @@ def test_a_branch_of_a_past_moment_has_the_rows_and_indexes_of_then_also_after_a
     assert names(conn) == ["incident"]
 
 
-def test_methods_of_the_python_driver(serve):
+def test_python_driver_methods(serve):
     conn = serve().connect()
     r.table_create("t").run(conn)
     r.table("t").insert([{"id": n} for n in range(10)]).run(conn)
@@ -410,7 +410,7 @@ def test_methods_of_the_python_driver(serve):
             query.run(conn)
 
 
-def test_where_files_cannot_be_linked_it_says_what_to_do(serve, small_disk):
+def test_missing_hard_links_are_explained(serve, small_disk):
     server = serve(data_dir=small_disk.folder / "data", command=small_disk.server)
     small_disk.run("mkdir", str(server.data_dir / "branches"))
     small_disk.run("mount", "-t", "tmpfs", "none", str(server.data_dir / "branches"))
@@ -418,7 +418,7 @@ def test_where_files_cannot_be_linked_it_says_what_to_do(serve, small_disk):
     assert "cannot be linked" in error and "one file system" in error
 
 
-def test_on_a_member_that_does_not_lead_a_branch_has_the_newest_data_and_is_alone(tmp_path):
+def test_branch_on_follower_has_newest_data(tmp_path):
     cluster = Cluster(tmp_path)
     try:
         cluster.grow(2)
@@ -439,7 +439,7 @@ def test_on_a_member_that_does_not_lead_a_branch_has_the_newest_data_and_is_alon
         cluster.close()
 
 
-def test_a_copy_of_another_database_can_be_written_to_in_a_branch(serve, source, there):
+def test_replicated_table_is_writable_in_branch(serve, source, there):
     r.db("shop").table_create("orders").run(there)
     r.db("shop").table("orders").insert({"id": 1}).run(there)
     conn = serve().connect()
@@ -452,7 +452,7 @@ def test_a_copy_of_another_database_can_be_written_to_in_a_branch(serve, source,
     assert list(r.db("shop").table("orders").run(inside)) == [{"id": 1, "paid": True}]
 
 
-def test_a_server_that_only_passes_drivers_on_has_nothing_to_branch(serve, source):
+def test_proxy_only_server_cannot_branch(serve, source):
     conn = serve(driver={"upstream": {"servers": f"127.0.0.1:{source.port}"}}).connect()
     assert "`rewinddb follow`" in refusal(BRANCHES.insert({"name": "x"}), conn)
 
@@ -467,7 +467,7 @@ def contents(folder):
     return found
 
 
-def test_a_hundred_branches_come_and_go_while_clients_write(serve):
+def test_hundred_branches_under_write_load(serve):
     server = serve(branches={"limit": 200})
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -510,7 +510,7 @@ def test_a_hundred_branches_come_and_go_while_clients_write(serve):
     assert sorted(r.table("t")["id"].run(serve().connect())) == sorted(acknowledged)
 
 
-def test_a_full_disk_stops_branches_before_their_server(serve, small_disk):
+def test_full_disk_stops_branches_before_server(serve, small_disk):
     server = serve(data_dir=small_disk.folder / "data", command=small_disk.server)
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -530,7 +530,7 @@ def test_a_full_disk_stops_branches_before_their_server(serve, small_disk):
     until(lambda: not refused())
 
 
-def test_at_shows_a_moment_of_a_running_server_until_it_is_stopped(serve):
+def test_at_serves_past_state_until_stopped(serve):
     server = serve()
     conn = server.connect()
     r.table_create("t").run(conn)

@@ -1,4 +1,4 @@
-"""A server that has no vault goes back in time by itself: with real processes, kills, and a log that was released."""
+"""Point-in-time recovery from local checkpoints, with real processes, kills and a released log."""
 
 import json
 import sys
@@ -21,7 +21,7 @@ def rewinddb(server, *arguments, expect=0):
     return run_cli(*arguments, "-c", f"127.0.0.1:{server.port}", expect=expect).stdout
 
 
-def test_on_the_first_day_a_wrong_update_is_taken_back_without_a_vault(start):
+def test_wrong_update_is_recovered_without_vault(start):
     server = start()
     conn = server.connect()
     r.table_create("items").run(conn)
@@ -37,7 +37,7 @@ def test_on_the_first_day_a_wrong_update_is_taken_back_without_a_vault(start):
     assert r.table("items").sum("price").run(conn) == sum(range(100))
 
 
-def test_many_moments_are_asked_one_after_another(start):
+def test_many_targets_in_sequence(start):
     """As who looks for the moment at which something went wrong."""
     conn = start().connect()
     r.table_create("items").run(conn)
@@ -77,7 +77,7 @@ def settings(tmp_path):
     return ["--config", str(file)]
 
 
-def test_each_moment_can_be_read_also_after_a_kill_and_when_its_log_was_released(start, settings):
+def test_targets_are_readable_after_kill_and_log_release(start, settings):
     server = start(*settings, command=HASTY)
     conn = server.connect()
     r.table_create("items").run(conn)
@@ -103,7 +103,7 @@ def test_each_moment_can_be_read_also_after_a_kill_and_when_its_log_was_released
     assert [version["row"]["round"] for version in found] == list(range(8))
 
 
-def test_a_follower_has_the_past_when_it_leads(tmp_path):
+def test_follower_has_history_after_becoming_leader(tmp_path):
     """It joined by a snapshot or the log, and keeps checkpoints of its own."""
     cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY])
     try:

@@ -1,4 +1,4 @@
-"""Servers on machines whose clocks leap, drift and stand still."""
+"""Servers whose system clocks jump, drift and stand still."""
 
 import time
 from datetime import UTC, datetime, timedelta
@@ -41,7 +41,7 @@ def alarms(conn):
 
 
 @pytest.mark.parametrize(("leap_s", "has_vault"), [(DAY_S, True), (DAY_S, False), (2, False), (-DAY_S, True)])
-def test_a_moment_after_a_leap_is_what_was_there(clock, tmp_path, conn, leap_s, has_vault):
+def test_targets_are_correct_after_clock_jump(clock, tmp_path, conn, leap_s, has_vault):
     """`at`, a restore, the history and a comparison agree, whatever the clock did."""
     if has_vault:
         add_vault(conn, (tmp_path / "vault").as_uri())
@@ -71,7 +71,7 @@ def test_a_moment_after_a_leap_is_what_was_there(clock, tmp_path, conn, leap_s, 
     assert times == sorted(times) and abs(times[-1] - moment) < timedelta(seconds=30)
 
 
-def test_set_back_by_ten_minutes_everything_goes_on(clock, tmp_path, server, conn):
+def test_archiving_and_schedules_continue_after_backward_jump(clock, tmp_path, server, conn):
     add_vault(conn, (tmp_path / "vault").as_uri())
     shipped(conn)
     clock.set(-600)
@@ -84,7 +84,7 @@ def test_set_back_by_ten_minutes_everything_goes_on(clock, tmp_path, server, con
     assert server.stop(deadline_s=60) == 0
 
 
-def test_thirty_days_ahead_nothing_is_deleted(clock, tmp_path, conn):
+def test_forward_jump_expires_nothing(clock, tmp_path, conn):
     add_vault(conn, (tmp_path / "vault").as_uri(), retention={"keep_days": 2, "window_days": 2})
     for text in "abc":
         say(conn, text)
@@ -97,7 +97,7 @@ def test_thirty_days_ahead_nothing_is_deleted(clock, tmp_path, conn):
     assert images < {image.name for image in (tmp_path / "vault/images").iterdir()}
 
 
-def test_a_restart_during_a_leap(clock, tmp_path, server, conn):
+def test_restart_during_jump(clock, tmp_path, server, conn):
     say(conn, "before")
     clock.set(DAY_S)
     server.stop()
@@ -116,14 +116,14 @@ def test_a_restart_during_a_leap(clock, tmp_path, server, conn):
         again.kill()
 
 
-def test_a_moment_that_only_a_wrong_clock_shows_is_refused(clock, conn):
+def test_time_shown_only_by_wrong_clock_is_rejected(clock, conn):
     say(conn, "now")
     clock.set(DAY_S)
     with pytest.raises(errors.ReqlOpFailedError, match=r"yet to come.*clock_leap"):
         ROW.run(conn, at=r.iso8601((datetime.now(UTC) + timedelta(days=1)).isoformat()))
 
 
-def test_a_clock_that_was_a_day_ahead_from_the_start_is_set_right(tmp_path):
+def test_initially_wrong_clock_is_corrected(tmp_path):
     """The log follows after ten minutes, which pass at once here, and tells which entries had the wrong time."""
     clock = OwnClock(tmp_path, DAY_S)
     server = clock.server(tmp_path / "data")

@@ -1,4 +1,4 @@
-"""Queries of the past inside a running server: the run option `at`, and what happened when."""
+"""Time-travel queries (the run option `at`) and `activity` on a running server."""
 
 import time
 from datetime import UTC, datetime
@@ -19,7 +19,7 @@ def now():
 
 
 @pytest.mark.parametrize("has_vault", [True, False])
-def test_any_query_that_reads_can_be_asked_of_a_moment(start, tmp_path, from_vaults, has_vault):
+def test_any_read_query_accepts_at(start, tmp_path, from_vaults, has_vault):
     conn = start(*(from_vaults if has_vault else ())).connect()
     r.table_create("orders").run(conn)
     r.table("orders").index_create("state").run(conn)
@@ -54,7 +54,7 @@ def test_any_query_that_reads_can_be_asked_of_a_moment(start, tmp_path, from_vau
         r.table("orders").run(conn, at="yesterday")
 
 
-def test_permissions_hold_in_the_past(start):
+def test_permissions_apply_to_past(start):
     server = start()
     conn = server.connect()
     for name in ("open", "closed"):
@@ -79,7 +79,7 @@ def test_permissions_hold_in_the_past(start):
         SYSTEM.table("activity").get(["-1h", "latest"]).run(eve)
 
 
-def test_what_happened_when(start):
+def test_activity(start):
     conn = start().connect()
     r.table_create("t").run(conn)
     r.table("t").insert([{"id": n} for n in range(30)]).run(conn)
@@ -136,7 +136,7 @@ def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
     assert copies() == (3, 4)
 
 
-def test_views_show_the_current_date(start):
+def test_views_show_current_date(start):
     conn = start().connect()
     earliest = r.now().run(conn)
     SYSTEM.table("views").insert({"id": "v"}).run(conn)
@@ -144,7 +144,7 @@ def test_views_show_the_current_date(start):
     assert earliest <= view["opened"] == view["last_read"] <= r.now().run(conn)
 
 
-def test_restore_into_another_server_uses_the_newest_drop(start, tmp_path):
+def test_restore_into_another_server_uses_newest_drop(start, tmp_path):
     server, target = start(), start(data_dir=tmp_path / "target")
     conn, target_conn = server.connect(), target.connect()
     flags = "--into", f"rethinkdb://127.0.0.1:{target.port}", "-c", f"127.0.0.1:{server.port}", "--replace"
@@ -156,7 +156,7 @@ def test_restore_into_another_server_uses_the_newest_drop(start, tmp_path):
         assert list(r.table("t").run(target_conn)) == [{"id": generation}]
 
 
-def test_any_user_can_resolve_a_recovery_target(start):
+def test_any_user_can_resolve_recovery_target(start):
     server = start()
     SYSTEM.table("users").insert({"id": "ann", "password": False}).run(server.connect())
     conn = server.connect(user="ann")

@@ -1,4 +1,4 @@
-"""Moments brought back by real processes: into new folders, into running servers, and served as they were."""
+"""Point-in-time recovery with real processes: into new directories, into running servers, and served read-only."""
 
 import json
 import random
@@ -119,7 +119,7 @@ def newest_index(vault):
     return part["first_log_index"], part["last_log_index"]
 
 
-def test_any_moment_becomes_a_new_cluster(start, server, conn, shop, tmp_path, rng):
+def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     dice = random.Random(rng.random())
     for _ in range(40):
         transfer(shop, conn, dice)
@@ -161,7 +161,7 @@ def test_any_moment_becomes_a_new_cluster(start, server, conn, shop, tmp_path, r
     assert not list(tmp_path.glob("*.restoring"))
 
 
-def test_restores_that_are_killed_leave_nothing_and_can_be_repeated(server, conn, shop, tmp_path, rng):
+def test_killed_restore_leaves_nothing_and_can_be_repeated(server, conn, shop, tmp_path, rng):
     rows = [{"name": f"m{at}", "text": rng.randbytes(300).hex()} for at in range(8000)]
     for at in range(0, len(rows), 400):
         shop.table("notes").insert(rows[at : at + 400], durability="soft").run(conn)
@@ -187,7 +187,7 @@ def test_restores_that_are_killed_leave_nothing_and_can_be_repeated(server, conn
         assert r.db("shop").table("notes").count().run(restored.connect()) == 8300
 
 
-def test_a_dropped_table_comes_back_while_others_write(conn, server, shop, tmp_path, rng):
+def test_undrop_under_write_load(conn, server, shop, tmp_path, rng):
     connect = server.connect
     dice = random.Random(rng.random())
     for _ in range(10):
@@ -221,7 +221,7 @@ def test_a_dropped_table_comes_back_while_others_write(conn, server, shop, tmp_p
     assert events[-1] == "restore successful"
 
 
-def test_a_drop_is_undone_from_the_log_alone(conn, server):
+def test_undrop_from_local_log(conn, server):
     r.table_create("fresh").run(conn)
     r.table("fresh").insert([{"id": at} for at in range(50)]).run(conn)
     r.table("fresh").get(7).update({"seven": True}).run(conn)
@@ -232,7 +232,7 @@ def test_a_drop_is_undone_from_the_log_alone(conn, server):
     assert r.table("fresh").count().run(conn) == 50
 
 
-def test_restores_under_other_names_of_single_documents_and_in_place(conn, server, shop):
+def test_restore_renamed_by_key_and_in_place(conn, server, shop):
     port = f"localhost:{server.port}"
     shipped_all(conn)
     then = moment(conn)
@@ -264,7 +264,7 @@ def test_restores_under_other_names_of_single_documents_and_in_place(conn, serve
         assert why in said
 
 
-def test_a_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_path):
+def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_path):
     server = start(*from_vaults)
     conn = server.connect()
     add_vault(conn, tmp_path / "vault")
@@ -303,7 +303,7 @@ def test_a_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_p
     assert not list((server.data_dir / "backup").glob("restore-*"))
 
 
-def test_the_past_is_served_and_cannot_be_changed(conn, shop, tmp_path):
+def test_at_serves_read_only_past(conn, shop, tmp_path):
     vault = (tmp_path / "vault").as_uri()
     then = moment(conn)
     shop.table("notes").delete().run(conn)
@@ -331,7 +331,7 @@ def test_the_past_is_served_and_cannot_be_changed(conn, shop, tmp_path):
     assert not list(tmp_path.glob("rewinddb-at-*"))
 
 
-def test_versions_and_differences(conn, server, shop, tmp_path):
+def test_history_and_diff(conn, server, shop, tmp_path):
     port, vault = f"localhost:{server.port}", (tmp_path / "vault").as_uri()
     then = moment(conn)
     shop.table("notes").get("n3").update({"at": "changed"}).run(conn)
@@ -353,7 +353,7 @@ def test_versions_and_differences(conn, server, shop, tmp_path):
     assert "shop.notes: 1 inserted, 1 deleted, 0 changed" in said
 
 
-def test_a_table_that_came_back_has_a_past_as_any_other(start, server, conn, shop, tmp_path):
+def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
     """Its rows are in the log packed: every reader of the log has to see them, at every moment on the way."""
     port, vault = f"localhost:{server.port}", (tmp_path / "vault").as_uri()
     then = moment(conn)
@@ -404,7 +404,7 @@ def test_a_table_that_came_back_has_a_past_as_any_other(start, server, conn, sho
     assert {row["name"]: row for row in r.db("shop").table("copy").run(conn)} == whole
 
 
-def test_a_moment_becomes_an_archive_for_both_tools(conn, server, shop, tmp_path):
+def test_export_is_readable_by_both_tools(conn, server, shop, tmp_path):
     r.db("rethinkdb").table("users").insert({"id": "eve", "password": "secret"}).run(conn)
     r.db("shop").grant("eve", {"read": True}).run(conn)
     then = moment(conn)
@@ -429,7 +429,7 @@ def test_a_moment_becomes_an_archive_for_both_tools(conn, server, shop, tmp_path
     assert shop.table("notes").count().run(conn) == 300
 
 
-def test_a_denial_holds_for_copies(conn, server, shop, tmp_path):
+def test_denial_applies_to_copies(conn, server, shop, tmp_path):
     r.db("rethinkdb").table("users").insert({"id": "eve", "password": "secret"}).run(conn)
     r.grant("eve", {"read": True, "write": True, "config": True}).run(conn)
     shop.table("ring").grant("eve", {"read": False}).run(conn)

@@ -1,4 +1,4 @@
-"""Prices are wrong since lunch, and everybody has written since: two commands, and they are right again."""
+"""Undoing a wrong bulk update from the command line while clients keep writing."""
 
 import json
 import signal
@@ -126,7 +126,7 @@ def find(port):
     return query["query"]
 
 
-def test_prices_are_right_again_after_two_commands(start):
+def test_writes_and_undo_restore_prices(start):
     shop = Shop(start().port)
     with shop.selling():
         until(lambda: sum(shop.sold.values()) > 10)
@@ -143,7 +143,7 @@ def test_prices_are_right_again_after_two_commands(start):
         assert ITEMS.filter({"price": 0, "sale": True}).count().run(conn) == WRONG
 
 
-def test_filters_counters_exported_conflicts_and_chosen_drops_on_the_command_line(start, tmp_path):
+def test_filters_counters_conflict_export_and_chosen_drop(start, tmp_path):
     server, table, file = start(), r.table("t"), tmp_path / "conflicts.jsonl"
     with server.connect() as conn:
         r.table_create("t").run(conn)
@@ -168,7 +168,7 @@ def test_filters_counters_exported_conflicts_and_chosen_drops_on_the_command_lin
         assert command(server.port, *older["command"].split()[1:])["rows"] == 302
 
 
-def test_what_ends_in_the_middle_goes_on(tmp_path):
+def test_undo_resumes_after_interrupt_and_crash(tmp_path):
     """Ctrl-C, and then the death of the server."""
     port = free_port()
     with ServerProcess(tmp_path / "data", "--driver-port", str(port)) as server:
@@ -202,7 +202,7 @@ def cluster(tmp_path):
     made.close()
 
 
-def test_they_are_right_again_if_the_leader_dies_in_the_middle(cluster):
+def test_undo_survives_leader_failure(cluster):
     leader = cluster.leader()
     asked = cluster.followers()[0]
     shop = Shop(asked.driver_port)

@@ -1,4 +1,4 @@
-"""The log names the client who wrote, whichever member he asked, and goes on doing so under a new leader."""
+"""The log records the writing client through any member, and after a failover."""
 
 import socket
 from functools import partial
@@ -20,7 +20,7 @@ def writes(conn):
     ]
 
 
-def test_who_wrote_is_known_through_readers_and_other_members(tmp_path, monkeypatch):
+def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch):
     cluster = Cluster(tmp_path, "--readers", "1", is_proxied=False, commands=(COMMAND, BY_READERS, COMMAND))
     try:
         leader, follower, _ = cluster.grow(3).members

@@ -1,6 +1,6 @@
-"""Random histories with a model beside them: what every moment has to look like when it is brought back.
+"""Random histories with a model of the state after every entry.
 
-One rule: the model is plain dictionaries and knows nothing of storage, blocks, slices or plans.
+The model consists of plain dictionaries and is independent of storage, blocks, segments and plans.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A past of a few entries that a test writes down one by one, and of which it says who knows which part.
+"""A short history that a test writes entry by entry, and distributes over a vault and a local log.
 
-One rule: nothing is random and no storage engine runs, so that a test can go through many cases.
+It is deterministic and runs no storage engine, so a test can cover many cases.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What branches take: only what their server has not."""
+"""The disk usage and limits of branches."""
 
 import os
 
@@ -6,7 +6,7 @@ from rewinddb.branches.disk import LARGE_BYTES, BranchSize, disk_for_branch, dis
 from rewinddb.server.data.disk_space import disk_usage
 
 
-def test_a_file_that_the_server_has_too_costs_nothing_and_one_of_two_branches_counts_once(tmp_path):
+def test_shared_files_are_free_or_counted_once(tmp_path):
     for name in ("rows", "a", "b"):
         (tmp_path / name / "deep").mkdir(parents=True)
     (tmp_path / "rows" / "1.sst").write_bytes(b"x" * 100_000)
@@ -22,13 +22,13 @@ def test_a_file_that_the_server_has_too_costs_nothing_and_one_of_two_branches_co
     assert measure_branches([tmp_path / "rows"], branches)[1]["a"] == BranchSize(sizes["a"].shared - total, total)
 
 
-def test_a_branch_is_like_a_copy_when_most_of_much_is_its_own():
+def test_mostly_unshared_needs_size_and_share():
     assert BranchSize(LARGE_BYTES, LARGE_BYTES).is_mostly_unshared
     assert not BranchSize(LARGE_BYTES, LARGE_BYTES + 1).is_mostly_unshared
     assert not BranchSize(LARGE_BYTES - 1, 0).is_mostly_unshared
 
 
-def test_a_branch_may_use_what_the_limit_and_its_server_leave(tmp_path):
+def test_free_space_respects_limit_and_reserve(tmp_path):
     free, size = disk_usage(tmp_path)
     assert disk_for_branch(lambda: 5)(tmp_path) == (5, size)
     left, _ = disk_for_branch(lambda: size)(tmp_path)

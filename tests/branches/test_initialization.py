@@ -1,4 +1,4 @@
-"""The data folder of a branch has nothing that leads to the server that it comes from."""
+"""A branch's data directory is detached from its server."""
 
 import pytest
 
@@ -46,7 +46,7 @@ def effects_applied(machine, effects):
     return machine.catalog
 
 
-def test_only_data_users_and_rights_are_left(rows):
+def test_only_data_users_and_permissions_remain(rows):
     new = make_credential("new").to_document()
     catalog = effects_applied(rows, detach_effects(rows.catalog, "another cluster", new))
     for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS, MEMBERS):
@@ -60,7 +60,7 @@ def test_only_data_users_and_rights_are_left(rows):
     assert [effect for effect in detach_effects(catalog, "another cluster", None) if effect[1] != "users"] == []
 
 
-def test_the_log_begins_behind_the_rows(rows, tmp_path):
+def test_log_starts_after_rows(rows, tmp_path):
     at = rows.applied_index
     (tmp_path / "branch" / "data").mkdir()
     rows.checkpoint(tmp_path / "branch" / "data" / "rows")

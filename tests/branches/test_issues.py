@@ -1,4 +1,4 @@
-"""Each alarm about branches, as long as its cause is there."""
+"""The issues that branches report."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,7 +21,7 @@ def told(branches):
     return [(issue.kind, issue.about) for issue in branch_issues(branches)]
 
 
-def test_what_is_wrong_is_told_and_nothing_else():
+def test_issues_match_branch_states():
     assert told(Branches([branch("a"), branch("b", "awake")])) == []
     found = Branches(
         [branch("large", size=BranchSize(LARGE_BYTES, 5)), branch("failed", "failed"), branch("taken", "port taken")]

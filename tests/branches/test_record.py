@@ -1,4 +1,4 @@
-"""What is kept of a branch, and what a damaged record says."""
+"""The stored record of a branch."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from rewinddb.branches.record import RECORD_FILE, BranchRecord, BranchRequest, r
 from rewinddb.model.errors import Corrupt
 
 
-def test_a_record_is_read_as_it_was_written(tmp_path):
+def test_record_round_trip(tmp_path):
     request = BranchRequest(name="a", at="index:7", keep_ms=5, allow=("http",), credential={"salt": "x"})
     record = BranchRecord(request=request, port=28100, log_index=7, moment_ms=1, made_ms=2, ends_ms=7)
     write_record(tmp_path, record)
@@ -15,7 +15,7 @@ def test_a_record_is_read_as_it_was_written(tmp_path):
 
 
 @pytest.mark.parametrize("text", [None, "", "{}", '{"port": 1'])
-def test_a_record_that_cannot_be_read_is_named(tmp_path, text):
+def test_unreadable_record_is_corrupt(tmp_path, text):
     if text is not None:
         (tmp_path / RECORD_FILE).write_text(text)
     with pytest.raises(Corrupt, match="Nothing serves that branch"):

@@ -1,4 +1,4 @@
-"""What a row of `branches` may ask for, and what a branch's process gets of it."""
+"""Validation of branch requests, and the settings of a branch's process."""
 
 from pathlib import Path
 
@@ -18,7 +18,7 @@ def asked(name="a", need_password=False, **row):
     return parse_request(name, {"name": name, **row}, NOW_MS, 60_000, need_password)
 
 
-def test_a_branch_needs_no_more_than_a_name():
+def test_defaults():
     assert asked().request.keep_ms == 60_000
     assert asked().password == ""
     assert asked().request.credential is None
@@ -26,7 +26,7 @@ def test_a_branch_needs_no_more_than_a_name():
     assert asked(at=make_time(NOW_MS / 1000 - 600)).request.at.startswith("1970-01-12T13:36:40")
 
 
-def test_the_new_password_is_told_once_and_kept_as_keys():
+def test_new_password_is_stored_only_as_keys():
     one, other = asked(need_password=True), asked(need_password=True)
     assert one.password != other.password and len(one.password) >= 16
     kept = Credential.from_document(one.request.credential)
@@ -36,7 +36,7 @@ def test_the_new_password_is_told_once_and_kept_as_keys():
     assert asked(need_password=True, keep_passwords=True).password == ""
 
 
-def test_the_end_of_a_branch():
+def test_expiry():
     assert asked(expires=make_time(NOW_MS / 1000 + 90)).request.keep_ms == 90_000
     assert asked(expires=None).request.keep_ms == 0
 
@@ -59,13 +59,13 @@ def test_the_end_of_a_branch():
         ({"prepare": "[[1, 2]]"}, "The name of a statement in `prepare` is text"),
     ],
 )
-def test_what_cannot_be_is_refused(row, said):
+def test_invalid_request_is_rejected(row, said):
     with pytest.raises(ReqlOpFailedError) as caught:
         asked(**row)
     assert said in caught.value.message
 
 
-def test_the_process_of_a_branch_reaches_nothing():
+def test_branch_settings_disable_outside_access():
     own = load(None, {"driver.address": "0.0.0.0", "driver.upstream.servers": "db1", "reql.http_enabled": True})
     branch = branch_settings(own, "a", 28100, Path("/data/a"), ())
     assert (branch.driver.address, branch.driver.port, branch.driver.upstream.servers) == ("0.0.0.0", 28100, "")
@@ -74,7 +74,7 @@ def test_the_process_of_a_branch_reaches_nothing():
     assert not branch.writes.hooks and branch.branches.limit == 0 and branch.sources == ()
 
 
-def test_a_branch_may_do_what_is_allowed_and_its_server_may():
+def test_feature_needs_both_allow_and_server_setting():
     both = ("http", "write_hooks")
     branch = branch_settings(Settings(reql=Reql(http_enabled=True)), "a", 1, Path(), both)
     assert branch.reql.http_enabled and branch.writes.hooks

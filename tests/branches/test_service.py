@@ -1,4 +1,4 @@
-"""Making, resetting and dropping branches on a real disk, without their processes."""
+"""Creating, resetting and dropping branches on a real disk, without their processes."""
 
 import socket
 import time
@@ -73,7 +73,7 @@ def listed(world):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_branch_is_made_found_again_and_dropped(world):
+async def test_create_restart_and_drop(world):
     made = await world.branches.create(BranchRequest(name="a", keep_ms=500))
     assert made.record.log_index == world.machine.applied_index
     assert (made.record.made_ms, made.record.ends_ms) == (1_000_000, 1_000_500)
@@ -92,7 +92,7 @@ async def test_a_branch_is_made_found_again_and_dropped(world):
 
 
 @pytest_twisted.ensureDeferred
-async def test_of_a_failure_nothing_is_left(world):
+async def test_failure_leaves_nothing(world):
     world.errors = [RewindError("the disk hums")]
     with pytest.raises(RewindError, match="hums"):
         await world.branches.create(BranchRequest(name="a"))
@@ -108,7 +108,7 @@ async def test_of_a_failure_nothing_is_left(world):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_reset_keeps_port_and_age(world):
+async def test_reset_keeps_port_and_lifetime(world):
     before = (await world.branches.create(BranchRequest(name="a", keep_ms=500))).record
     world.now_ms += 100
     AppliedLog(world.machine).add(put(1, b"b", v=1))
@@ -122,7 +122,7 @@ async def test_a_reset_keeps_port_and_age(world):
     ("created_ms", "kept_ms", "ends_ms"), [(500, 0, 0), (500, 9000, 1_009_100), (0, 700, 1_000_800)]
 )
 @pytest_twisted.ensureDeferred
-async def test_reset_uses_the_lifetime_that_was_set_last(world, created_ms, kept_ms, ends_ms):
+async def test_reset_uses_latest_lifetime(world, created_ms, kept_ms, ends_ms):
     await world.branches.create(BranchRequest(name="a", keep_ms=created_ms))
     await world.branches.keep("a", kept_ms)
     await world.branches.stop()
@@ -132,7 +132,7 @@ async def test_reset_uses_the_lifetime_that_was_set_last(world, created_ms, kept
 
 
 @pytest_twisted.ensureDeferred
-async def test_reset_is_refused_while_the_port_is_taken_and_works_afterwards(world):
+async def test_reset_is_refused_while_port_is_taken(world):
     before = (await world.branches.create(BranchRequest(name="a"))).record
     await world.branches.stop()
     with socket.create_server(("127.0.0.1", before.port)):
@@ -145,7 +145,7 @@ async def test_reset_is_refused_while_the_port_is_taken_and_works_afterwards(wor
 
 @pytest.mark.parametrize("failing", ["a", "a.making"])
 @pytest_twisted.ensureDeferred
-async def test_reset_that_cannot_rename_a_folder_keeps_the_branch(world, monkeypatch, failing):
+async def test_failed_rename_during_reset_keeps_branch(world, monkeypatch, failing):
     before = (await world.branches.create(BranchRequest(name="a"))).record
     (world.path / "branches" / "a" / "own").touch()
     rename = Path.rename
@@ -163,7 +163,7 @@ async def test_reset_that_cannot_rename_a_folder_keeps_the_branch(world, monkeyp
 
 
 @pytest_twisted.ensureDeferred
-async def test_crash_during_reset_leaves_the_old_or_the_new_branch(world):
+async def test_crash_during_reset_leaves_old_or_new_branch(world):
     records = [(await world.branches.create(BranchRequest(name=name))).record for name in ("a", "b")]
     await world.branches.stop()
     folder = world.path / "branches"
@@ -175,7 +175,7 @@ async def test_crash_during_reset_leaves_the_old_or_the_new_branch(world):
 
 
 @pytest_twisted.ensureDeferred
-async def test_there_are_only_so_many(world):
+async def test_count_and_size_limits(world):
     for name in ("a", "b", "c"):
         await world.branches.create(BranchRequest(name=name))
     with pytest.raises(RewindError, match="There are 3 branches"):
@@ -189,7 +189,7 @@ async def test_there_are_only_so_many(world):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_damaged_record_is_left_alone(world):
+async def test_damaged_record_is_left_alone(world):
     await world.branches.create(BranchRequest(name="a"))
     await world.branches.stop()
     (world.path / "branches" / "a" / RECORD_FILE).write_text("{")

@@ -1,4 +1,4 @@
-"""What happened in the log's past: counted once, minute by minute, however often it is asked."""
+"""The per-minute activity summary and its cache."""
 
 import random
 
@@ -66,7 +66,7 @@ def test_each_entry_is_counted_once(past):
     assert past.ask(step_ms=4 * MINUTE)["written"] == [130]
 
 
-def test_a_few_minutes_second_by_second(past):
+def test_per_second_counts(past):
     for number in range(100):
         put(past, number)
     told = past.ask(from_ms=30_000, to_ms=90_000, step_ms=1000)
@@ -78,7 +78,7 @@ def test_a_few_minutes_second_by_second(past):
     assert later["written"] == [0, 0] and later["is_complete"]
 
 
-def test_drops_are_told_with_their_names(past):
+def test_drops_are_reported_with_table_names(past):
     put(past, 1)
     past.write((int(Kind.ALTER_TABLE), 1, {"name": "old_orders"}))
     past.ask()
@@ -87,14 +87,14 @@ def test_drops_are_told_with_their_names(past):
     assert (drop["table"], drop["log_index"], drop["uuid"]) == ("shop.old_orders", 5, "t1")
 
 
-def test_packed_rows_count_one_by_one(past):
+def test_packed_rows_are_counted_individually(past):
     keys = [primary_key_bytes(number) for number in range(7)]
     past.write((PUT_ROWS, 1, pack_rows(keys, [b'{"id":%d}' % number for number in range(7)])))
     assert past.ask()["written"] == [7, 0, 0, 0]
     assert past.ask(step_ms=1000, to_ms=5000)["written"] == [0, 0, 0, 7, 0]
 
 
-def test_a_part_of_the_log_that_is_lost_is_told_as_a_gap(past, tmp_path):
+def test_lost_log_is_reported_as_gap(past, tmp_path):
     for number in range(10):
         put(past, number)
     assert past.ask()["gaps"] == []
@@ -118,14 +118,14 @@ def test_a_part_of_the_log_that_is_lost_is_told_as_a_gap(past, tmp_path):
     assert (found["gaps"], found["written"]) == ([], [25, 0, 0, 0]), "it came back"
 
 
-def test_without_a_vault_the_log_itself_tells_since_when_it_is(tmp_path):
+def test_local_log_alone_gives_time_range(tmp_path):
     server = Server(tmp_path)
     job = {"from_ms": 0, "to_ms": MINUTE, "step_ms": MINUTE, "file": str(tmp_path / "kept"), "vault": None}
     told = find_activity({**job, "log": server.own_log(tmp_path / "log")}, None)
     assert (told["since"], told["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
 
 
-def test_a_long_log_is_counted_in_several_looks(past, monkeypatch):
+def test_long_log_is_counted_over_several_runs(past, monkeypatch):
     for number in range(100):
         put(past, number)
     monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
@@ -134,14 +134,14 @@ def test_a_long_log_is_counted_in_several_looks(past, monkeypatch):
     assert asked[-1]["written"] == [57, 43, 0, 0]
 
 
-def test_what_was_kept_badly_is_counted_anew(past, tmp_path):
+def test_corrupt_cache_is_rebuilt(past, tmp_path):
     put(past, 1)
     told = past.ask()
     (tmp_path / "kept").write_bytes(b"\xc1 nothing")
     assert past.ask() == told
 
 
-def test_times_are_those_that_the_log_knows_by_now(past):
+def test_times_are_corrected_by_clock_steps(past):
     """The clock was a minute behind, and the log told so after everything was counted."""
     for number in range(100):
         put(past, number)
@@ -171,7 +171,7 @@ def write_at(small, time_ms, *effects):
     return small.write(*effects)
 
 
-def test_a_drop_has_the_time_of_its_own_entry(small):
+def test_drop_has_time_of_its_own_entry(small):
     """The console brings the table back as it was a millisecond earlier: that has to be behind its last write."""
     small.image(1)
     small.write(put_row(1, 1))
@@ -185,7 +185,7 @@ def test_a_drop_has_the_time_of_its_own_entry(small):
     assert corrected["drops"] == [{**drop, "time": second(120)}]
 
 
-def test_a_database_takes_its_tables_with_it_and_what_a_restore_left_is_not_missed(small):
+def test_database_drop_lists_its_tables_but_not_scratch_tables(small):
     small.image(1)
     small.write(HIDE, make_table(8, "0_orders", HIDDEN), make_table(9, "1_notes", HIDDEN))
     small.write(drop_table(8), (int(Kind.DROP_DATABASE), HIDDEN), (int(Kind.DROP_DATABASE), "d"))
@@ -197,7 +197,7 @@ def test_a_database_takes_its_tables_with_it_and_what_a_restore_left_is_not_miss
     ]
 
 
-def test_each_step_has_the_rows_of_its_time(small):
+def test_each_step_counts_rows_in_its_time_range(small):
     """Steps of a minute and more have whole minutes, shorter ones are exact."""
     small.image(1)
     times = [59_999, 60_000, 60_001, 61_000, 119_999, 120_000, 240_000, 299_000]
@@ -231,7 +231,7 @@ def test_each_step_has_the_rows_of_its_time(small):
         assert (told["since"], told["until"], told["log_index"]) == (second(1), second(299), 17)
 
 
-def test_only_what_is_new_or_is_looked_at_closely_is_read_again(small):
+def test_only_new_or_fine_grained_log_is_reread(small):
     small.image(1)
     for minute in range(4):
         write_at(small, minute * MINUTE + 5000, put_row(1, 1))
@@ -245,7 +245,7 @@ def test_only_what_is_new_or_is_looked_at_closely_is_read_again(small):
     assert asked(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
 
 
-def test_a_look_that_is_out_of_time_says_so_and_the_next_one_goes_on(small, monkeypatch):
+def test_timed_out_run_is_incomplete_and_resumes(small, monkeypatch):
     small.image(1)
     small.fill(3).ship()
     write_at(small, MINUTE, put_row(1, 1))
@@ -263,7 +263,7 @@ def test_a_look_that_is_out_of_time_says_so_and_the_next_one_goes_on(small, monk
         assert (told["written"], told["is_complete"]) == ([1, 0], is_complete)
 
 
-def test_all_is_counted_anew_where_the_log_ends_earlier_or_reaches_further_back(small):
+def test_cache_is_rebuilt_when_log_extent_changes(small):
     small.fill(6)
     for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 4, 5)):
         told = asked(small, log=small.own_log(first, last))
@@ -275,7 +275,7 @@ def test_all_is_counted_anew_where_the_log_ends_earlier_or_reaches_further_back(
         )
 
 
-def test_counts_of_another_kind_are_made_anew(small, monkeypatch):
+def test_cache_of_other_version_is_rebuilt(small, monkeypatch):
     small.image(1)
     [name] = small.fill(3).ship()
     asked(small)
@@ -285,12 +285,12 @@ def test_counts_of_another_kind_are_made_anew(small, monkeypatch):
         asked(small)
 
 
-def test_a_log_without_a_time_has_no_beginning_and_no_end(small):
+def test_log_without_timestamps_has_no_time_range(small):
     told = asked(small, log=small.own_log(small.write()))
     assert (told["since"], told["until"], told["written"]) == (None, None, [0] * 4)
 
 
-def test_tables_keep_their_names_behind_a_gap_which_is_told_for_its_time(small):
+def test_table_names_survive_a_gap(small):
     """The vault ends with entry 3, and the server's log begins with 7."""
     small.image(1)
     [name] = small.fill(3).ship()
@@ -304,7 +304,7 @@ def test_tables_keep_their_names_behind_a_gap_which_is_told_for_its_time(small):
         assert asked(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_told
 
 
-def test_a_large_write_is_followed_from_look_to_look(small):
+def test_large_write_is_tracked_across_runs(small):
     small.image(1)
     query = WritingQuery("anna", "10.0.0.1", "clean")
     for deleted in ([], [30], [45]):
@@ -317,7 +317,7 @@ def test_a_large_write_is_followed_from_look_to_look(small):
     assert asked(small, from_ms=2001)["large"] == []
 
 
-def test_a_server_without_any_database_is_not_counted_twice(small):
+def test_empty_catalog_is_not_counted_twice(small):
     small.image(1)
     small.fill(2).write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
     small.ship()
@@ -327,7 +327,7 @@ def test_a_server_without_any_database_is_not_counted_twice(small):
     assert asked(small) == {**before, "log_index": 4, "until": second(4)}
 
 
-def test_tables_that_are_older_than_the_servers_log_are_known_from_its_first_checkpoint_on(small):
+def test_tables_older_than_local_log_are_named_from_checkpoint(small):
     small.fill(4).write(drop_table(2))
     small.by(WritingQuery("anna", "10.0.0.1", "clean"), *(delete_row(1, number) for number in range(30)))
     told = asked(small, log=small.own_log(3, checkpoints=[4]))
@@ -336,7 +336,7 @@ def test_tables_that_are_older_than_the_servers_log_are_known_from_its_first_che
     assert (told["written"][0], told["deleted"][0], told["gaps"]) == (2, 30, [])
 
 
-def test_a_close_look_counts_the_log_between_checkpoints_once(small):
+def test_per_second_counts_across_checkpoints(small):
     small.fill(2).write()
     log = small.fill(6).own_log(checkpoints=[4])
     assert asked(small, 0, 7000, 1000, log=log)["written"] == [0, 0, 1, 0, 1, 1, 1]

@@ -1,4 +1,4 @@
-"""A vault and the server's own log lead together wherever one of them has each entry, and never to another history."""
+"""Combining a vault's log with the local log, without mixing diverged histories."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def expected(server: Server, until: int) -> list[tuple[int, int, bytes]]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_entry_is_read_from_where_it_is(tmp_path: Path, vault: Vault, seed: int) -> None:
+def test_each_entry_is_read_from_available_source(tmp_path: Path, vault: Vault, seed: int) -> None:
     """The vault has lost some slices, and the server has released the beginning of its log."""
     dice = random.Random(seed)
     server = written(tmp_path, vault, 150, 120)
@@ -95,7 +95,7 @@ def test_each_entry_is_read_from_where_it_is(tmp_path: Path, vault: Vault, seed:
     server.close()
 
 
-def test_the_newest_moment_is_the_servers(tmp_path: Path, vault: Vault) -> None:
+def test_latest_includes_local_entries(tmp_path: Path, vault: Vault) -> None:
     """Also a time since which nothing was written: the server knows that."""
     server = written(tmp_path, vault, 60, 40)
     place = own(server, tmp_path, 41)
@@ -109,7 +109,7 @@ def test_the_newest_moment_is_the_servers(tmp_path: Path, vault: Vault) -> None:
     server.close()
 
 
-def test_what_is_damaged_in_the_vault_is_read_from_the_server(tmp_path: Path, vault: Vault) -> None:
+def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
     server = written(tmp_path, vault, 110, 100)
     first, *_, last = (piece for piece in list_contents(vault).segments if piece.first_index > IMAGE)
     place = own(server, tmp_path, last.first_index)
@@ -129,7 +129,7 @@ def test_what_is_damaged_in_the_vault_is_read_from_the_server(tmp_path: Path, va
 
 
 @pytest.mark.parametrize("differs_in", ["payload", "term"])
-def test_a_vault_that_another_server_wrote_into_is_not_continued_with_this_log(
+def test_diverged_vault_is_not_continued(
     tmp_path: Path, vault: Vault, differs_in: str
 ) -> None:
     """The other one was started from a copy of this server's data."""
@@ -146,7 +146,7 @@ def test_a_vault_that_another_server_wrote_into_is_not_continued_with_this_log(
     server.close()
 
 
-def test_the_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) -> None:
+def test_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) -> None:
     server = written(tmp_path, vault, 60, 40)
     plain = server.own_log(tmp_path / "log")
     place = LocalLogInfo.parse({**plain, "cluster_id": "another"})
@@ -173,7 +173,7 @@ def from_the_server(past: SmallPast, place: LocalLogInfo, *moments: str) -> list
     return [(part.first_index, part.last_index) for part in parts]
 
 
-def test_the_server_gives_just_what_the_vault_lacks_up_to_the_moments(holes: SmallPast) -> None:
+def test_only_missing_ranges_are_read_locally(holes: SmallPast) -> None:
     holes.image(2)
     place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
     for moments, parts in (
@@ -197,13 +197,13 @@ def test_the_server_gives_just_what_the_vault_lacks_up_to_the_moments(holes: Sma
         assert from_the_server(holes, place, *moments) == parts, moments
 
 
-def test_the_server_gives_no_more_than_it_has(holes: SmallPast) -> None:
+def test_local_ranges_are_limited_to_local_log(holes: SmallPast) -> None:
     holes.image(2)
     for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
         assert from_the_server(holes, holes.place(first, last), "latest") == parts
 
 
-def test_what_the_vault_lacks_before_its_newest_image_of_everything_is_not_needed(holes: SmallPast) -> None:
+def test_gaps_before_newest_full_image_are_ignored(holes: SmallPast) -> None:
     place = holes.place()
     holes.image(2, "shop.orders")
     holes.image(13, "shop.notes")
@@ -214,7 +214,7 @@ def test_what_the_vault_lacks_before_its_newest_image_of_everything_is_not_neede
         assert from_the_server(holes, place, moment) == parts
 
 
-def test_the_server_knows_that_nothing_was_written_until_now_and_how_its_clock_was_set(holes: SmallPast) -> None:
+def test_local_log_supplies_current_time_and_clock_steps(holes: SmallPast) -> None:
     holes.image(13)
     place = holes.place()
     assert plan(holes.vault, second(16.5), place).plan.last_index == 16
@@ -229,7 +229,7 @@ def test_the_server_knows_that_nothing_was_written_until_now_and_how_its_clock_w
     assert with_local_fallback(known, None) is known and with_local_fallback(None, place) is None
 
 
-def test_an_image_is_continued_with_the_servers_log_if_it_is_of_the_same_term(tmp_path: Path) -> None:
+def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
     past = SmallPast(tmp_path).fill(5)
     image = past.image(3)
     for first in (1, 4):
@@ -240,7 +240,7 @@ def test_an_image_is_continued_with_the_servers_log_if_it_is_of_the_same_term(tm
             entries_of(plan(past.vault, "latest", past.place(first)))
 
 
-def test_nothing_is_read_behind_the_first_entry_that_is_too_late(tmp_path: Path) -> None:
+def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
     """What only the server has is the entry of a new leader, which has no time."""
     past = SmallPast(tmp_path).fill(5)
     past.image(1)
@@ -251,7 +251,7 @@ def test_nothing_is_read_behind_the_first_entry_that_is_too_late(tmp_path: Path)
         assert [entry[0] for entry in entries] == list(range(2, last + 1))
 
 
-def test_each_entry_comes_once_whichever_slice_is_damaged_or_gone(tmp_path: Path) -> None:
+def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> None:
     for number in range(3):
         past = SmallPast(tmp_path).fill(8)
         past.image(1)
@@ -267,7 +267,7 @@ def test_each_entry_comes_once_whichever_slice_is_damaged_or_gone(tmp_path: Path
                 list(with_local_fallback(known, past.place(first + 1)).read(whole))
 
 
-def test_two_logs_are_compared_in_the_last_entry_that_both_have(tmp_path: Path) -> None:
+def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     """The vault has the entries 1 to 6, and from 4 on the server has others."""
     other, server = SmallPast(tmp_path).fill(6), SmallPast(tmp_path).fill(3)
     names = other.ship((1, 3), (4, 6))

@@ -1,4 +1,4 @@
-"""A comparison of two moments says what the model says, table by table and key by key."""
+"""Diffs between two recovery targets, checked against a model."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _id(model: Model, wanted) -> int:
 
 
 @pytest.mark.parametrize("seed", range(60, 64))
-def test_differences_are_those_of_the_model(tmp_path: Path, seed: int) -> None:
+def test_diff_matches_model(tmp_path: Path, seed: int) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     oldest = min(image.log_index for image in list_contents(vault).images)
@@ -92,7 +92,7 @@ def test_differences_are_those_of_the_model(tmp_path: Path, seed: int) -> None:
     history.close()
 
 
-def test_what_is_shown(tmp_path: Path) -> None:
+def test_json_form_and_errors(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -127,7 +127,7 @@ def test_what_is_shown(tmp_path: Path) -> None:
     history.close()
 
 
-def test_a_page_has_the_rows_and_the_fields_that_differ(tmp_path: Path) -> None:
+def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t", "d", "orders", "id", {}))
@@ -154,7 +154,7 @@ def test_a_page_has_the_rows_and_the_fields_that_differ(tmp_path: Path) -> None:
     history.close()
 
 
-def test_more_rows_than_fit_into_memory_are_not_compared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_keys_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diff, "MAX_KEYS", 3)
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
@@ -169,7 +169,7 @@ def test_more_rows_than_fit_into_memory_are_not_compared(tmp_path: Path, monkeyp
     history.close()
 
 
-def test_memory_does_not_grow_with_the_size_of_the_changed_rows(tmp_path: Path) -> None:
+def test_memory_is_independent_of_row_size(tmp_path: Path) -> None:
     past, count, size = SmallPast(tmp_path), 100, 100_000
     past.image(1)
 
@@ -199,7 +199,7 @@ def counts(found: dict) -> list[tuple]:
     return [tuple(table[name] for name in ("before", "after", INSERTED, DELETED, CHANGED)) for table in found["tables"]]
 
 
-def test_a_name_means_its_table_at_either_moment_and_tables_come_by_their_newer_names(tmp_path: Path) -> None:
+def test_names_match_at_either_target_and_sort_by_later_name(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(past.write((int(Kind.CREATE_DATABASE), "s", "stock"), make_table(3, "items", "s"), put_row(2, 1)))
     past.write(rename_table(1, "old", "s"), make_table(4, "orders"), put_row(4, 1), put_row(3, 1), drop_table(2))
@@ -215,7 +215,7 @@ def test_a_name_means_its_table_at_either_moment_and_tables_come_by_their_newer_
         assert counts(compared(past, 2, 3, *names)) == tables
 
 
-def test_a_dropped_table_lost_the_rows_that_it_had_at_the_first_moment(tmp_path: Path) -> None:
+def test_dropped_table_counts_rows_at_first_target(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(past.write(*(put_row(table_id, number) for table_id in (1, 2) for number in range(4 + table_id))))
     past.write(put_row(1, 0, 1), delete_row(1, 1), delete_row(1, 9), put_row(2, 8), (int(Kind.ALTER_TABLE), 1, {}))
@@ -227,7 +227,7 @@ def test_a_dropped_table_lost_the_rows_that_it_had_at_the_first_moment(tmp_path:
     assert counts(compared(past, 5, 7)) == [("shop.notes", "shop.notes", 0, 1, 0), ("shop.orders", None, 0, 7, 0)]
 
 
-def test_rows_that_a_table_restored_under_its_uuid_lacks_count_as_deleted(tmp_path: Path) -> None:
+def test_rows_missing_from_restored_table_count_as_deleted(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(past.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
     first = past.write(put_row(1, 4), delete_row(1, 3))
@@ -238,7 +238,7 @@ def test_rows_that_a_table_restored_under_its_uuid_lacks_count_as_deleted(tmp_pa
     assert [(one["key"], one["change"]) for one in table["keys"]] == [(2, DELETED), (4, DELETED), (5, INSERTED)]
 
 
-def test_a_restore_under_way_at_the_first_moment_brings_its_rows_and_no_others(tmp_path: Path) -> None:
+def test_restore_in_progress_at_first_target(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(1)
     past.write(HIDE, make_table(8, "0_copy", HIDDEN))
@@ -248,7 +248,7 @@ def test_a_restore_under_way_at_the_first_moment_brings_its_rows_and_no_others(t
     assert counts(compared(past, 3, 4)) == [(None, "shop.copy", 2, 0, 0)]
 
 
-def test_a_late_log_counts_the_older_tables_that_were_changed_between_the_moments(tmp_path: Path) -> None:
+def test_truncated_log_counts_older_changed_tables(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.write(*(make_table(table_id, f"t{table_id}") for table_id in (3, 4, 5)))
     past.write(put_row(1, 1), rename_table(2, "early"), HIDE, make_table(8, "0_copy", HIDDEN))
@@ -259,7 +259,7 @@ def test_a_late_log_counts_the_older_tables_that_were_changed_between_the_moment
     assert compared(past, 0, 1, vault=None, log=past.own_log())["from"] == {"log_index": 0, "time": None}
 
 
-def test_pages_have_each_key_once_with_its_rows(tmp_path: Path) -> None:
+def test_pages_list_each_key_once(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(1)
     past.write(*(put_row(1, number) for number in reversed(range(5))))
@@ -278,7 +278,7 @@ def test_pages_have_each_key_once_with_its_rows(tmp_path: Path) -> None:
     assert compared(past, 1, 2)["tables"][0]["keys"] == [{"key": key, "change": INSERTED} for key in range(5)]
 
 
-def test_fields_differ_as_a_whole_unless_both_are_objects() -> None:
+def test_only_nested_objects_are_compared_by_field() -> None:
     old = {"same": 1, "gone": 1, "less": 2, "more": 1, "flat": {"a": 1}, "deep": 1, "both": {"a": {"b": 1}, "c": 1}}
     new = {"new": 1, "same": 1, "less": 1, "more": 2, "flat": 1, "deep": {"a": 1}, "both": {"a": {"b": 2}, "c": 1}}
     paths = [("gone",), ("less",), ("more",), ("flat",), ("deep",), ("both", "a", "b"), ("new",)]

@@ -1,4 +1,4 @@
-"""That a copy was not in step at a moment is told only later, so the log behind the moment is looked at, too."""
+"""Replication gaps at a recovery target, which the log may record only later."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def not_in_step(past: SmallPast, to: str) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("pause_ms", [0, 3_600_000])
 @pytest.mark.parametrize("too_late_ms", [0, 1])
-def test_what_is_told_within_a_minute_of_the_next_entry_counts(
+def test_gap_recorded_within_look_ahead_is_reported(
     past: SmallPast, pause_ms: int, too_late_ms: int
 ) -> None:
     """The server may have been down until that entry. One of a new leader has no time."""
@@ -69,21 +69,21 @@ def test_what_is_told_within_a_minute_of_the_next_entry_counts(
     ] * (not too_late_ms)
 
 
-def test_a_time_counts_and_not_that_of_the_last_entry_before_it(past: SmallPast) -> None:
+def test_requested_time_is_used_instead_of_entry_time(past: SmallPast) -> None:
     past.write(in_step(1, 3200, 3800))
     past.ship()
     gap = {"table": "shop.orders", "since": second(3.2), "until": second(3.8)}
     assert [not_in_step(past, to) for to in ("index:3", second(3.5), second(3.8))] == [[], [gap], []]
 
 
-def test_what_was_told_up_to_the_moment_is_not_taken_twice(past: SmallPast) -> None:
+def test_earlier_state_changes_are_not_applied_twice(past: SmallPast) -> None:
     past.write(in_step(1, 3100, 3200))
     past.write(in_step(1, 3300, 3400), lost(1, 4000))
     past.fill(6).ship((1, 4), (5, 6))
     assert not_in_step(past, "index:5") == [{"table": "shop.orders", "since": second(4), "until": None}]
 
 
-def test_a_comparison_tells_of_the_time_between_its_moments_also_of_a_dropped_table(past: SmallPast) -> None:
+def test_diff_reports_gaps_between_targets(past: SmallPast) -> None:
     past.write(in_step(2, 3200, 3400))
     past.write(drop_table(2))
     past.write(in_step(1, 5200, 5400))
@@ -100,14 +100,14 @@ def test_a_comparison_tells_of_the_time_between_its_moments_also_of_a_dropped_ta
         assert compare_moments(job, Listener()).get("not_in_step", []) == told
 
 
-def test_damage_behind_the_moment_does_not_keep_it_from_being_restored(past: SmallPast, caplog: Any) -> None:
+def test_damage_after_target_does_not_fail_restore(past: SmallPast, caplog: Any) -> None:
     past.write(lost(1, 2500))
     past.damage(past.fill(5).ship((1, 3), (4, 4), (5, 5))[-1])
     assert not_in_step(past, "index:3") == [{"table": "shop.orders", "since": second(2.5), "until": None}]
     assert "known only up to entry 3" in caplog.text
 
 
-def test_without_copies_nothing_behind_the_moment_is_read(tmp_path: Path) -> None:
+def test_no_look_ahead_without_replicated_tables(tmp_path: Path) -> None:
     past = SmallPast(tmp_path).fill(3)
     image = past.image(1)
     past.ship()

@@ -1,4 +1,4 @@
-"""Every version of a document is told, once, with its entry of the log; single documents come back by key."""
+"""Document history, lookups by key, and history spans."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def spans(vault: Vault) -> list[HistorySpan]:
 
 
 @pytest.mark.parametrize("seed", range(30, 33))
-def test_versions_are_those_of_the_model(tmp_path: Path, seed: int) -> None:
+def test_versions_match_model(tmp_path: Path, seed: int) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=400)
     known = spans(vault)
@@ -119,7 +119,7 @@ def small_history(folder: Path, vault: Vault) -> History:
     return history
 
 
-def test_the_story_of_one_document(tmp_path: Path) -> None:
+def test_lifecycle_of_one_document(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     anna = ((1, "anna", "10.0.0.7"), (1, "r.table(...).update(...)"))
@@ -177,7 +177,7 @@ def restore_ends(history: History, scratch: str, name: str, *gone: Effect) -> in
 
 
 @pytest.mark.parametrize("is_image_between", [False, True])
-def test_a_document_that_was_restored_is_there_from_when_its_table_was(tmp_path: Path, is_image_between: bool) -> None:
+def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_between: bool) -> None:
     """The table that the restored one replaced is gone, but the document is not: its last version says so."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
@@ -201,7 +201,7 @@ def test_a_document_that_was_restored_is_there_from_when_its_table_was(tmp_path:
     history.close()
 
 
-def test_a_restore_that_is_under_way_is_nobodys_past(tmp_path: Path) -> None:
+def test_restore_in_progress_is_hidden(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     scratch = restore_begins(history, "copy", (PUT_ROW, 9, primary_key_bytes(7), b'{"id":7}'))
@@ -223,7 +223,7 @@ def test_a_restore_that_is_under_way_is_nobodys_past(tmp_path: Path) -> None:
     history.close()
 
 
-def test_what_a_gap_hides_is_said(tmp_path: Path) -> None:
+def test_version_after_gap_is_flagged(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     history.write((PUT_ROW, 1, primary_key_bytes(8), b'{"id":8}'))
@@ -242,7 +242,7 @@ def test_what_a_gap_hides_is_said(tmp_path: Path) -> None:
     history.close()
 
 
-def test_what_is_behind_a_gap_is_known_however_many_images_are_before_it(tmp_path: Path) -> None:
+def test_span_after_gap_is_found_after_several_images(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     for value in (2, 3):
@@ -255,7 +255,7 @@ def test_what_is_behind_a_gap_is_known_however_many_images_are_before_it(tmp_pat
     assert [(span.plan.image.log_index, span.plan.last_index) for span in spans(vault)] == [(3, 5), (6, 6)]
 
 
-def test_since_leaves_out_what_is_before(tmp_path: Path) -> None:
+def test_since_omits_earlier_spans(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 40, entries=200)
     contents = list_contents(vault)
@@ -267,7 +267,7 @@ def test_since_leaves_out_what_is_before(tmp_path: Path) -> None:
     history.close()
 
 
-def test_a_servers_own_log_goes_on_where_the_vault_ends(tmp_path: Path) -> None:
+def test_local_log_continues_vault(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":2}'))
@@ -297,7 +297,7 @@ def test_a_servers_own_log_goes_on_where_the_vault_ends(tmp_path: Path) -> None:
     history.close()
 
 
-def test_an_own_log_tells_of_databases_that_had_the_same_name_one_after_the_other(tmp_path: Path) -> None:
+def test_local_log_handles_reused_database_name(tmp_path: Path) -> None:
     put = (PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}')
     effects: list[list[Effect]] = [
         [(int(Kind.CREATE_DATABASE), "old", "test")],
@@ -356,7 +356,7 @@ class Renaming(History):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_an_own_log_that_begins_late_knows_the_tables_that_were_made_since(tmp_path: Path, seed: int) -> None:
+def test_truncated_log_knows_tables_created_since(tmp_path: Path, seed: int) -> None:
     """It knows the databases of today, and has to find out which of them there were before."""
     history = Renaming(tmp_path / "server", random.Random(seed))
     history.steps(60)
@@ -393,7 +393,7 @@ def late_log(folder: Path) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("names", [[], ["shop"], ["shop", "shop.notes"]])
-def test_a_part_of_the_tables_is_not_brought_back_for_all(tmp_path: Path, names: list[str]) -> None:
+def test_truncated_log_rejects_full_and_database_restores(tmp_path: Path, names: list[str]) -> None:
     """A log that begins late would give the one table that it knows, and call that the whole server."""
     asked = {"to": "latest", "image": None, "keys": None, "dry_run": True, "now_ms": 20_000}
     job = {**asked, "log": late_log(tmp_path / "log")}
@@ -404,7 +404,7 @@ def test_a_part_of_the_tables_is_not_brought_back_for_all(tmp_path: Path, names:
     assert [table["table"] for table in told.events["surveyed"]["tables"]] == ["notes"]
 
 
-def test_changes_that_a_late_log_cannot_compare_are_counted(tmp_path: Path) -> None:
+def test_truncated_log_counts_incomparable_tables(tmp_path: Path) -> None:
     job = {"from": "index:10", "to": "latest", "names": [], "now_ms": 20_000, "log": late_log(tmp_path / "log")}
     found = compare_moments(job, Told())
     assert [(table["after"], table["inserted"]) for table in found["tables"]] == [("shop.notes", 1)]
@@ -422,7 +422,7 @@ class Told:
 
 
 @pytest.mark.parametrize("seed", range(50, 52))
-def test_single_documents_equal_the_model(tmp_path: Path, seed: int) -> None:
+def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     contents = list_contents(vault)
@@ -442,7 +442,7 @@ def test_single_documents_equal_the_model(tmp_path: Path, seed: int) -> None:
     st.lists(st.lists(st.integers(0, 300), min_size=1, max_size=6), max_size=12),
     st.lists(st.integers(0, 300), max_size=4),
 )
-def test_rows_are_found_in_any_blocks(blocks: list[list[int]], wanted: list[int]) -> None:
+def test_find_works_for_any_block_layout(blocks: list[list[int]], wanted: list[int]) -> None:
     vault = Vault("memory://found")
     numbers = sorted({number for block in blocks for number in block})
     parts, at = [], 0
@@ -475,7 +475,7 @@ def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
     return [(span.plan.image.log_index, span.plan.last_index, span.is_contiguous) for span in found]
 
 
-def test_the_servers_log_fills_what_a_vault_lacks_before_between_and_behind_its_spans(small: SmallPast) -> None:
+def test_local_log_fills_gaps_around_vault_spans(small: SmallPast) -> None:
     small.fill(16).ship((4, 5), (6, 6), (11, 13))
     for index in (3, 5, 6, 10):
         small.image(index)
@@ -500,7 +500,7 @@ def test_the_servers_log_fills_what_a_vault_lacks_before_between_and_behind_its_
     assert extent(combined_spans(None, local_history(small.place(8, 16, [9])))) == [(7, 9, False), (9, 16, True)]
 
 
-def test_spans_begin_with_the_last_image_before_the_moment_that_matters(small: SmallPast) -> None:
+def test_spans_start_at_last_image_before_since(small: SmallPast) -> None:
     small.fill(9).ship()
     for index in (2, 4, 6):
         small.image(index)
@@ -510,7 +510,7 @@ def test_spans_begin_with_the_last_image_before_the_moment_that_matters(small: S
             assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a late log lacks the tables"
 
 
-def test_a_vault_that_another_server_wrote_into_is_not_put_together_with_the_log(small: SmallPast) -> None:
+def test_diverged_vault_is_not_combined_with_local_log(small: SmallPast) -> None:
     small.image(1)
     small.fill(3).ship()
     server = SmallPast(small.folder).fill(2)
@@ -524,7 +524,7 @@ def story(found: list[HistorySpan], number: int, table: str = "orders") -> list[
     return [(version.log_index, version.change, version.gap) for version in told]
 
 
-def test_a_gap_is_told_with_the_first_version_behind_it(small: SmallPast) -> None:
+def test_gap_is_flagged_on_first_later_version(small: SmallPast) -> None:
     """Entry 4 is lost, and there is an image of it."""
     small.write(*(put_row(1, number) for number in range(1, 6)), put_row(2, 1))
     small.write(delete_row(1, 4), delete_row(1, 5))
@@ -546,7 +546,7 @@ def test_a_gap_is_told_with_the_first_version_behind_it(small: SmallPast) -> Non
     assert story(found, 1, "notes") == [stood, (4, DROPPED, True)]
 
 
-def test_a_late_log_behind_a_gap_goes_on_with_the_tables_and_rows_that_were_known(small: SmallPast) -> None:
+def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: SmallPast) -> None:
     """Entry 3 is lost. Whether a row was there that is not known from before, only the log's marks tell."""
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1)))
     small.write(put_row(1, 5), put_row(1, 6))
@@ -567,7 +567,7 @@ def test_a_late_log_behind_a_gap_goes_on_with_the_tables_and_rows_that_were_know
     assert story(found, 1, "new") == [(6, CREATED, False)]
 
 
-def test_an_image_behind_a_late_log_tells_what_that_could_not_and_no_more(small: SmallPast) -> None:
+def test_checkpoint_after_truncated_log_adds_only_missing_versions(small: SmallPast) -> None:
     """Entry 3 is lost; the server's log has 4 and 5, and a checkpoint of 4."""
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
     small.write(put_row(1, 2, 1), delete_row(1, 3))
@@ -584,7 +584,7 @@ def test_an_image_behind_a_late_log_tells_what_that_could_not_and_no_more(small:
     ]
 
 
-def test_a_table_that_is_not_found_may_be_older_than_what_is_known(small: SmallPast) -> None:
+def test_unknown_table_may_predate_history(small: SmallPast) -> None:
     small.fill(4).image(2)
     vault, whole, late = vault_history(small.vault), local_history(small.place()), local_history(small.place(3))
     for found, kind, is_late in (
@@ -600,7 +600,7 @@ def test_a_table_that_is_not_found_may_be_older_than_what_is_known(small: SmallP
     assert story([], 1) == []
 
 
-def test_a_version_is_what_an_entry_comes_to_under_the_name_of_that_time(small: SmallPast) -> None:
+def test_version_is_final_result_of_entry_under_name_at_that_time(small: SmallPast) -> None:
     small.image(1)
     small.write(put_packed(1, 0, 1, 2))
     small.write(put_row(1, 1, 1), put_row(1, 1, 0))
@@ -620,7 +620,7 @@ def test_a_version_is_what_an_entry_comes_to_under_the_name_of_that_time(small: 
         ]
 
 
-def test_documents_are_those_of_their_table_whatever_others_have_under_the_keys(small: SmallPast) -> None:
+def test_lookup_ignores_same_keys_in_other_tables(small: SmallPast) -> None:
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1, 7), put_row(2, 4, 7)))
     small.write(delete_row(1, 2), put_row(1, 9), delete_row(2, 1), put_row(2, 3, 7), (int(Kind.ALTER_TABLE), 1, {}))
     small.write(put_packed(1, 5))
@@ -631,7 +631,7 @@ def test_documents_are_those_of_their_table_whatever_others_have_under_the_keys(
     assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
 
 
-def test_a_table_whose_database_went_in_a_gap_is_not_known_behind_it(small: SmallPast) -> None:
+def test_table_of_database_dropped_in_gap_is_forgotten(small: SmallPast) -> None:
     small.image(small.write(put_row(1, 1)))
     small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"), (int(Kind.CREATE_DATABASE), "e", "shop"))
     small.write(make_table(7, "orders", "e"), put_row(7, 1))

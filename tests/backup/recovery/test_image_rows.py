@@ -1,4 +1,4 @@
-"""The rows of an image are the same wherever it is, and no more of it is read than is needed."""
+"""Rows of base backups and checkpoints, and how much is read to get them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def past(tmp_path: Path) -> SmallPast:
     return past
 
 
-def test_a_few_rows_are_searched_for_and_no_block_is_read_twice(past: SmallPast) -> None:
+def test_few_keys_use_binary_search_without_rereading(past: SmallPast) -> None:
     image, fetched = past.image(2, block_rows=2), []
 
     class Watched(Vault):
@@ -41,7 +41,7 @@ def test_a_few_rows_are_searched_for_and_no_block_is_read_twice(past: SmallPast)
         assert len(set(fetched)) == len(fetched) <= 6 * len(numbers), "of 32 blocks"
 
 
-def test_only_the_blocks_of_chosen_tables_are_read(past: SmallPast, tmp_path: Path) -> None:
+def test_only_selected_tables_are_read(past: SmallPast, tmp_path: Path) -> None:
     image, tables = past.image(2), past.state(2)[0].tables
     past.damage(image.tables[0].blocks[0].name)
     VaultRows(past.vault, image).load_into(tmp_path / "notes", [tables[2]], 0, unheard)
@@ -52,7 +52,7 @@ def test_only_the_blocks_of_chosen_tables_are_read(past: SmallPast, tmp_path: Pa
     assert list(tmp_path.glob("all*")) == []
 
 
-def test_a_checkpoint_is_linked_and_has_nothing_in_common_that_is_written_on(past: SmallPast, tmp_path: Path) -> None:
+def test_checkpoint_links_only_immutable_files(past: SmallPast, tmp_path: Path) -> None:
     kept = past.folder / "checkpoints" / past.checkpoint(2).name
     rows, folder = CheckpointRows(kept), tmp_path / "not yet" / "there"
     rows.load_into(folder, None, 0, unheard)
@@ -68,7 +68,7 @@ def test_a_checkpoint_is_linked_and_has_nothing_in_common_that_is_written_on(pas
     assert open_in(past.folder) == []
 
 
-def test_before_a_log_there_is_a_catalog_and_no_row(past: SmallPast, tmp_path: Path) -> None:
+def test_empty_state_has_catalog_but_no_rows(past: SmallPast, tmp_path: Path) -> None:
     image = past.image(2)
     rows = EmptyRows(image)
     assert rows.blocks(image.tables[0]) is None
@@ -78,7 +78,7 @@ def test_before_a_log_there_is_a_catalog_and_no_row(past: SmallPast, tmp_path: P
         assert (found.applied_index, set(found.catalog.tables), found.count(1)) == (2, {1, 2}, 0)
 
 
-def test_a_whole_image_is_compressed_on_the_disk_since_it_stays(past: SmallPast, tmp_path: Path) -> None:
+def test_full_load_is_compressed(past: SmallPast, tmp_path: Path) -> None:
     image = past.image(past.write(*(put_row(2, number, "1" * 1000) for number in range(200))))
     VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, unheard)
     assert sum(path.stat().st_size for path in (tmp_path / "all").glob("*.sst")) < image.row_bytes / 2

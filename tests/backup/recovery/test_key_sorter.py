@@ -1,4 +1,4 @@
-"""Versions of rows come back by table and key in the order in which they came, in limited memory."""
+"""The external sort of row writes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter
 
 
 @pytest.mark.parametrize(("key_bytes", "row_bytes"), [(1, 0), (1000, 0), (1, 1000)])
-def test_a_part_is_written_whenever_keys_and_rows_fill_the_memory(
+def test_run_is_spilled_when_memory_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_bytes: int, row_bytes: int
 ) -> None:
     monkeypatch.setattr(key_sorter, "FRAME_ITEMS", 2)

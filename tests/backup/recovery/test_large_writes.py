@@ -1,4 +1,4 @@
-"""Queries that changed or deleted many rows are found among all others, and told once."""
+"""Detection of queries that changed or deleted many rows."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Log:
 
 
 @pytest.mark.parametrize("looks", [1, 2, 7, 1000])
-def test_the_one_mistake_among_single_writes(looks):
+def test_large_update_is_found_among_single_writes(looks):
     log = Log(looks)
     mistake = WritingQuery("anna", "10.0.0.7", "r.table(…).filter(…).update(…)")
     for minute in range(60):
@@ -83,7 +83,7 @@ def test_the_one_mistake_among_single_writes(looks):
 
 
 @pytest.mark.parametrize("looks", [1, 1000])
-def test_a_query_that_writes_row_by_row(looks):
+def test_row_by_row_query_is_summed(looks):
     log = Log(looks)
     slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
     for at in range(30):
@@ -92,7 +92,7 @@ def test_a_query_that_writes_row_by_row(looks):
     assert (told["deleted"], told["tables"]) == (30, ["shop.orders", "shop.items"])
 
 
-def test_a_query_that_begins_with_something_else_than_a_row():
+def test_query_may_start_with_catalog_change():
     log = Log()
     undo = WritingQuery("anna", "", "undo 5")
     log.begin(undo, (int(Kind.PUT_SYSTEM), "undos", "u", {}))
@@ -100,14 +100,14 @@ def test_a_query_that_begins_with_something_else_than_a_row():
     assert [told["changed"] for told in log.told()] == [50]
 
 
-def test_new_rows_are_no_accident():
+def test_inserts_do_not_count():
     log = Log()
     log.write(WritingQuery("anna", "", "import"), 0, puts=5000, new=5000)
     log.write(WritingQuery("anna", "", "import again"), 0, puts=5000, new=5000 - MIN_ROWS)
     assert [(told["inserted"], told["changed"]) for told in log.told()] == [(5000 - MIN_ROWS, MIN_ROWS)]
 
 
-def test_a_job_of_every_hour_is_told_once_a_day_by_its_largest_run():
+def test_hourly_job_is_reported_once_per_day():
     log = Log(looks=5)
     for hour in range(48):
         log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
@@ -120,7 +120,7 @@ def test_a_job_of_every_hour_is_told_once_a_day_by_its_largest_run():
     ]
 
 
-def test_the_largest_of_a_day_are_kept():
+def test_only_largest_of_a_day_are_kept():
     log = Log()
     for number in range(3 * MAX_PER_DAY):
         log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
@@ -128,7 +128,7 @@ def test_the_largest_of_a_day_are_kept():
     assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
 
 
-def test_queries_that_are_over_are_not_kept(monkeypatch):
+def test_finished_queries_are_evicted(monkeypatch):
     """A log may tell of millions."""
     monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 10)
     log, lasting = Log(), WritingQuery("anna", "10.0.0.1", "row by row")
@@ -139,7 +139,7 @@ def test_queries_that_are_over_are_not_kept(monkeypatch):
     assert str(lasting.entry) in log.known.running
 
 
-def test_nothing_is_made_up_of_a_log_that_tells_no_queries():
+def test_log_without_origins_reports_nothing():
     log = Log()
     reader = LargeWriteDetector(log.known)
     for log_index in range(1, 5):
@@ -151,14 +151,14 @@ def brief(log: Log, *times: int) -> list[tuple[Any, ...]]:
     return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.told(*times)]
 
 
-def test_a_query_is_large_from_so_many_changed_and_deleted_rows_on():
+def test_threshold_counts_changed_and_deleted_rows():
     log = Log()
     for number, (puts, deletes) in enumerate(((10, MIN_ROWS - 11), (10, MIN_ROWS - 10), (0, MIN_ROWS + 1))):
         log.write(WritingQuery("anna", "", f"form {number}"), 0, puts, deletes)
     assert brief(log) == [("3", 0, MIN_ROWS + 1, 1), ("2", 10, MIN_ROWS - 10, 1)]
 
 
-def test_a_time_has_the_queries_that_began_in_it(monkeypatch):
+def test_time_range_selects_by_query_start(monkeypatch):
     log, times = Log(), [DAY_MS - 1, DAY_MS, 2 * DAY_MS - 1, 2 * DAY_MS, 5 * DAY_MS]
     for number, time_ms in enumerate(times):
         query = WritingQuery("anna", "", f"form {number}")
@@ -173,7 +173,7 @@ def test_a_time_has_the_queries_that_began_in_it(monkeypatch):
 
 
 @pytest.mark.parametrize("looks", [1, 1000])
-def test_queries_of_one_user_and_text_count_once_each_and_the_largest_stands_for_them(looks):
+def test_queries_of_one_origin_are_merged_into_largest(looks):
     log = Log(looks)
     first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
     for query, rows, told in (
@@ -189,7 +189,7 @@ def test_queries_of_one_user_and_text_count_once_each_and_the_largest_stands_for
     assert [(one["user"], one["times"]) for one in log.told()] == [("cron", 2), ("anna", 1)]
 
 
-def test_rows_of_a_restore_under_way_and_of_unknown_tables_do_not_count():
+def test_scratch_and_unknown_tables_are_ignored():
     log, query = Log(), WritingQuery("anna", "", "all over")
     for effect in (HIDE, make_table(8, "0_items", HIDDEN)):
         log.catalog.apply(effect)
@@ -199,7 +199,7 @@ def test_rows_of_a_restore_under_way_and_of_unknown_tables_do_not_count():
     assert [(one["tables"], one["changed"], one["deleted"]) for one in log.told()] == [(["shop.orders"], 0, MIN_ROWS)]
 
 
-def test_nothing_is_kept_of_single_writes_and_others_are_kept_as_long_as_they_may_go_on(monkeypatch):
+def test_only_multi_row_queries_are_tracked_until_idle(monkeypatch):
     monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 4)
     log, kept = Log(), []
     for index in range(1, 13):
@@ -208,7 +208,7 @@ def test_nothing_is_kept_of_single_writes_and_others_are_kept_as_long_as_they_ma
     assert kept == ["", "", "", "4", "45", "45", "45", "5", "5", "5", "5", ""]
 
 
-def test_a_query_that_is_passed_over_at_first_counts_one_row_for_that():
+def test_skipped_first_write_counts_as_one_row():
     log, query = Log(), WritingQuery("anna", "", "growing")
     log.write(query, 0, deletes=1)
     log.write(WritingQuery("app", "", "update"), 0, puts=1)
@@ -216,7 +216,7 @@ def test_a_query_that_is_passed_over_at_first_counts_one_row_for_that():
     assert brief(log) == [("1", 0, MIN_ROWS + 1, 1)]
 
 
-def test_a_large_query_is_found_behind_others_in_its_entry():
+def test_large_query_is_found_in_shared_entry():
     log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
     single, large = (with_mark(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
     LargeWriteDetector(log.known).read(1, 0, [row, single, large, *[row] * MIN_ROWS], log.catalog)

@@ -1,4 +1,4 @@
-"""A server's own log and checkpoints look like a vault, and are only read as far as the server says."""
+"""The local WAL and checkpoints as a recovery source."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def past(tmp_path: Path) -> SmallPast:
     return past
 
 
-def test_a_place_is_what_the_job_says() -> None:
+def test_log_info_from_job() -> None:
     older, newer = Checkpoint(9, 1, 9000), Checkpoint(16, 2, 16_000)
     plain = {"folder": "log", "first_index": 3, "last_index": 20, "terms": [[3, 1], [12, 2]], "now_ms": 7}
     plain |= {"databases": [["d", "shop"]]}
@@ -47,13 +47,13 @@ def test_a_place_is_what_the_job_says() -> None:
     assert LocalLogInfo.parse(plain) == replace(least, cluster_id="c", clock_steps=(ClockStep(1, 2, 3, 4),), **kept)
 
 
-def test_a_log_that_is_looked_through_ends_where_its_files_do_or_before(past: SmallPast) -> None:
+def test_scanned_log_ends_at_its_files_or_earlier(past: SmallPast) -> None:
     for told, last in ((6, 6), (99, 8)):
         place = LocalLogInfo.parse({**past.own_log(4), "last_index": told})
         assert (place.first_index, place.last_index) == (4, last)
 
 
-def test_checkpoints_are_known_by_the_names_of_their_folders(tmp_path: Path) -> None:
+def test_checkpoints_are_listed_by_directory_name(tmp_path: Path) -> None:
     assert list_checkpoints(tmp_path / "none") == []
     kept = [Checkpoint(index, 1 << 40, 1_700_000_000_000 - index) for index in (2, 10, 300)]
     for name in (*(one.name for one in kept), "log", "new", f"gone-{kept[0].name}", f"{kept[0].name}.old"):
@@ -62,7 +62,7 @@ def test_checkpoints_are_known_by_the_names_of_their_folders(tmp_path: Path) -> 
     assert parse_checkpoint_name("000000000000001f-00000002-0000000003e8") == Checkpoint(31, 2, 1000)
 
 
-def test_single_entries_and_terms_are_known_within_the_log(past: SmallPast) -> None:
+def test_entry_and_term_lookup(past: SmallPast) -> None:
     log = LocalLog(past.place(4, 7))
     assert [log.term(index) for index in range(2, 9)] == [None, 1, 2, 2, 2, 2, None]
     assert [log.entry(index) for index in range(3, 9)] == [
@@ -76,21 +76,21 @@ def test_single_entries_and_terms_are_known_within_the_log(past: SmallPast) -> N
     assert open_in(past.folder) == []
 
 
-def test_a_part_has_the_times_of_its_entries_that_have_one(past: SmallPast) -> None:
+def test_segment_times_skip_entries_without_timestamp(past: SmallPast) -> None:
     log = LocalLog(past.place())
     for part in ((2, 3, 2000, 3000), (4, 8, 6000, 7000), (3, 5, 3000, 3000), (6, 6, 6000, 6000), (4, 5, 0, 0)):
         assert log.segment(*part[:2]) == LocalSegment(*part)
     assert [LocalLog(past.place(first)).first_time_ms() for first in (1, 4, 8)] == [1000, 6000, 0]
 
 
-def test_the_log_is_read_up_to_the_first_entry_that_is_too_late(past: SmallPast) -> None:
+def test_reading_stops_at_first_entry_after_target(past: SmallPast) -> None:
     known = local_history(past.place())
     whole = known.plan(StopPoint(newest=True))
     for until_ms, last in ((None, 8), (2999, 2), (3000, 5), (6000, 6)):
         assert [entry[0] for entry in known.read(replace(whole, until_ms=until_ms))] == list(range(1, last + 1))
 
 
-def test_checkpoints_are_the_images_and_the_log_between_them_the_slices(past: SmallPast) -> None:
+def test_checkpoints_are_images_and_split_the_log(past: SmallPast) -> None:
     three, six, eight = Checkpoint(3, 1, 3000), Checkpoint(6, 2, 6000), Checkpoint(8, 5, 7000)
     for first, kept, beginning, segments in (
         (1, (), (0, 0), [(1, 8, 0, 7500)]),
@@ -115,12 +115,12 @@ def test_checkpoints_are_the_images_and_the_log_between_them_the_slices(past: Sm
     assert [one.image for one in damaged.contents.images] == [OWN_LOG, six.name]
 
 
-def test_only_a_log_that_begins_late_begins_with_the_databases_of_today(past: SmallPast) -> None:
+def test_only_truncated_log_assumes_current_databases(past: SmallPast) -> None:
     assert local_history(past.place(1)).contents.images[0].catalog == ()
     assert local_history(past.place(2)).contents.images[0].catalog == ((Kind.CREATE_DATABASE, "d", "shop"),)
 
 
-def test_a_checkpoint_tells_its_tables_and_is_not_deleted_while_it_may_be_read(past: SmallPast) -> None:
+def test_checkpoint_is_described_and_locked(past: SmallPast) -> None:
     index = past.write(make_table(7, "gone"), drop_table(7), put_row(1, 2))
     known = local_history(past.place(index, checkpoints=[index]))
     folder = past.folder / "checkpoints" / past.checkpoint(index).name

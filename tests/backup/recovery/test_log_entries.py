@@ -1,4 +1,4 @@
-"""The entries of a plan come from a vault in order, each once, and none behind the moment."""
+"""Reading a plan's entries from a vault: in order, once each, and up to the target."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from rewinddb.model.errors import UnfitArchive
 from tests.backup.scripted_history import SmallPast
 
 
-def test_entries_have_their_terms_and_times_and_those_of_members_no_payload(tmp_path: Path) -> None:
+def test_entries_have_terms_and_times_and_config_changes_no_payload(tmp_path: Path) -> None:
     past = SmallPast(tmp_path).fill(3)
     past.raft_term = 4
     past.write_members()
@@ -28,7 +28,7 @@ def test_entries_have_their_terms_and_times_and_those_of_members_no_payload(tmp_
         assert list(read_entries(past.vault, replace(plan, until_ms=until_ms))) == entries[:count]
 
 
-def test_nothing_comes_behind_an_entry_that_is_too_late(tmp_path: Path) -> None:
+def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
     past = SmallPast(tmp_path).fill(4)
     past.write()
     past.image(1)
@@ -36,7 +36,7 @@ def test_nothing_comes_behind_an_entry_that_is_too_late(tmp_path: Path) -> None:
     assert [entry[0] for entry in read_entries(past.vault, replace(past.source().plan, until_ms=2000))] == [2]
 
 
-def test_each_slice_is_fetched_once_and_only_a_few_ahead(tmp_path: Path) -> None:
+def test_each_segment_is_fetched_once_with_bounded_prefetch(tmp_path: Path) -> None:
     past, fetched = SmallPast(tmp_path).fill(12), []
     past.image(1)
     names = past.ship(*((index, index) for index in range(2, 13)))
@@ -52,7 +52,7 @@ def test_each_slice_is_fetched_once_and_only_a_few_ahead(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("cluster", ["a", "z"])
-def test_the_log_of_another_cluster_is_refused(tmp_path: Path, cluster: str) -> None:
+def test_log_of_another_cluster_is_rejected(tmp_path: Path, cluster: str) -> None:
     past = SmallPast(tmp_path).fill(2)
     past.image(1)
     past.vault.put(SliceName(2, 2, 2000, 2000).name, encode_segment(ArchivedSegment(cluster, past.log[1:])))
@@ -60,7 +60,7 @@ def test_the_log_of_another_cluster_is_refused(tmp_path: Path, cluster: str) -> 
         list(read_entries(past.vault, past.source().plan))
 
 
-def test_what_breaks_a_reader_of_effects_is_the_vaults_fault_and_a_full_disk_is_not() -> None:
+def test_malformed_effects_are_converted_but_os_errors_are_not() -> None:
     for kind in (
         KeyError,
         IndexError,

@@ -1,4 +1,4 @@
-"""Backups of some databases and tables give together what each of them and the log behind it have."""
+"""Restores from partial backups."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def vault(tmp_path: Path) -> Vault:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_all_tables_that_a_backup_has_or_that_were_made_since_equal_the_model(
+def test_backed_up_and_new_tables_match_model(
     tmp_path: Path, vault: Vault, seed: int
 ) -> None:
     history = History(tmp_path / "server", random.Random(seed))
@@ -118,7 +118,7 @@ def shop(tmp_path: Path) -> History:
     return history
 
 
-def test_it_is_told_what_no_backup_has(tmp_path: Path, vault: Vault, shop: History) -> None:
+def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -> None:
     """A table that was dropped is not missed, and one that no backup names is counted."""
     shop.image(vault, "shop.orders")
     shop.write((int(Kind.DROP_TABLE), 3))
@@ -151,7 +151,7 @@ def test_it_is_told_what_no_backup_has(tmp_path: Path, vault: Vault, shop: Histo
     shop.close()
 
 
-def test_plans_of_several_backups_are_told_together(vault: Vault, shop: History) -> None:
+def test_plans_are_described_together(vault: Vault, shop: History) -> None:
     """The newest comes first, and of two of the same tables only the newer one is read."""
     first = shop.image(vault, "shop.notes")
     shop.write(put(1, 1))
@@ -174,7 +174,7 @@ def test_plans_of_several_backups_are_told_together(vault: Vault, shop: History)
     assert newest not in [planned.plan.image.image for planned in without.planned]
 
 
-def test_parts_are_put_together_only_where_nothing_else_was_asked_for(vault: Vault, shop: History) -> None:
+def test_partial_plan_is_only_a_fallback(vault: Vault, shop: History) -> None:
     before = parse_recovery_target(f"index:{shop.last_index - 1}", 0)
     with pytest.raises(NoBaseImage, match="no image"):
         plan_full_restore(vault, LATEST, None, None, ())
@@ -190,7 +190,7 @@ def test_parts_are_put_together_only_where_nothing_else_was_asked_for(vault: Vau
     assert isinstance(planned, RestorePlan) and planned.plan.image.image == whole
 
 
-def test_a_damaged_backup_leaves_nothing_and_names_the_one_that_will_do(
+def test_damaged_backup_leaves_nothing_and_suggests_older_one(
     tmp_path: Path, vault: Vault, shop: History
 ) -> None:
     older = shop.image(vault, "shop")
@@ -211,7 +211,7 @@ def test_a_damaged_backup_leaves_nothing_and_names_the_one_that_will_do(
     assert rebuild_from_partial_backups(again, tmp_path / "back", nothing)[0].rows == 4
 
 
-def test_each_table_comes_from_the_newest_backup_that_has_it(tmp_path: Path) -> None:
+def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     """The older one may be damaged there. What is missed has the newest name that a backup tells."""
     past = SmallPast(tmp_path)
     older = past.image(past.write(put_row(1, 1), put_row(2, 1), make_table(3, "logs")), "shop.notes", "shop.orders")

@@ -1,4 +1,4 @@
-"""A query of the past gets the catalog of its moment, and nothing of what is not for drivers."""
+"""The catalog that a time-travel query sees."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.backup.random_history import FIELD_B
 from tests.backup.scripted_history import HIDDEN, HIDE, Listener, SmallPast, drop_table, make_table, second
 
 
-def test_users_and_restores_that_were_under_way_are_left_out(tmp_path: Path) -> None:
+def test_users_and_unfinished_restores_are_hidden(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(1)
     hook, index = (int(Kind.SET_WRITE_HOOK), 2, {"function": [1]}), (int(Kind.CREATE_INDEX), 2, 7, "b", FIELD_B)

@@ -1,4 +1,4 @@
-"""Partial restores equal the tables' rows at that moment, whatever their names were before and after."""
+"""Rebuilding selected tables at a recovery target."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def shop(folder: Path) -> History:
 
 
 @pytest.mark.parametrize("seed", range(10, 14))
-def test_chosen_tables_equal_the_model(tmp_path: Path, seed: int) -> None:
+def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=400)
     contents = list_contents(vault)
@@ -78,7 +78,7 @@ def test_chosen_tables_equal_the_model(tmp_path: Path, seed: int) -> None:
     history.close()
 
 
-def test_a_whole_database_and_what_there_was_not(tmp_path: Path) -> None:
+def test_database_selection_and_missing_names(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.image(vault)
@@ -101,7 +101,7 @@ def test_a_whole_database_and_what_there_was_not(tmp_path: Path) -> None:
     history.close()
 
 
-def test_only_slices_that_touch_a_table_are_read(tmp_path: Path) -> None:
+def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.image(vault)
@@ -124,7 +124,7 @@ def test_only_slices_that_touch_a_table_are_read(tmp_path: Path) -> None:
     history.close()
 
 
-def test_an_image_of_some_tables_restores_them(tmp_path: Path) -> None:
+def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.write((PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}'), (PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}'))
@@ -153,7 +153,7 @@ def test_an_image_of_some_tables_restores_them(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "row", [b"[1]", b'{"id":2}', b"{}", b'{"id":1', b'{"id":{}}', b"\xff", b"[" * 3000, b'"x"', b'{"id":null}']
 )
-def test_rows_that_cannot_be_are_refused(tmp_path: Path, row: bytes) -> None:
+def test_invalid_rows_are_rejected(tmp_path: Path, row: bytes) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -169,7 +169,7 @@ def test_rows_that_cannot_be_are_refused(tmp_path: Path, row: bytes) -> None:
     history.close()
 
 
-def test_a_damaged_block_or_slice_leaves_nothing(tmp_path: Path) -> None:
+def test_damaged_block_leaves_nothing(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 20, entries=200)
     contents = list_contents(vault)
@@ -191,7 +191,7 @@ def no_progress(what: str, done: int, total: int) -> None:
     """Nobody looks."""
 
 
-def test_a_long_log_is_applied_piece_by_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replay_batches_are_bounded_by_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Or all rows that it changed would be in memory."""
     monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
     machine = Machine(MemoryEngine())
@@ -204,7 +204,7 @@ def test_a_long_log_is_applied_piece_by_piece(monkeypatch: pytest.MonkeyPatch) -
     assert len(list(machine.store.scan(1))) == 20
 
 
-def test_changes_of_the_catalog_far_from_a_tables_rows_count(tmp_path: Path) -> None:
+def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) -> None:
     """Most of the log is about another table, and is not read."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
@@ -229,7 +229,7 @@ def test_changes_of_the_catalog_far_from_a_tables_rows_count(tmp_path: Path) -> 
     history.close()
 
 
-def test_large_rows_are_applied_piece_by_piece_however_few_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replay_batches_are_bounded_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_BYTES", 2500)
     machine = Machine(MemoryEngine())
     table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
@@ -245,7 +245,7 @@ def moment_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:
     return rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries
 
 
-def test_the_moment_is_that_of_the_last_entry_or_else_of_the_image(tmp_path: Path) -> None:
+def test_result_position_is_last_entry_or_image(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.raft_term = 3
     past.image(past.write(put_row(1, 1)))
@@ -258,7 +258,7 @@ def test_the_moment_is_that_of_the_last_entry_or_else_of_the_image(tmp_path: Pat
     assert open_in(tmp_path) == []
 
 
-def test_rows_of_tables_that_are_not_chosen_are_not_written(tmp_path: Path) -> None:
+def test_unselected_tables_are_not_written(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.image(1)
     past.write(put_row(1, 1), put_row(2, 1), put_row(2, 2))
@@ -273,7 +273,7 @@ def test_rows_of_tables_that_are_not_chosen_are_not_written(tmp_path: Path) -> N
     assert told[-1] == ("checked", 2, 2)
 
 
-def test_what_an_interrupted_attempt_left_is_not_in_the_way(tmp_path: Path) -> None:
+def test_leftovers_of_interrupted_rebuild_are_removed(tmp_path: Path) -> None:
     past = SmallPast(tmp_path).fill(2)
     past.image(2)
     (tmp_path / "back.rebuilding").mkdir()
@@ -282,7 +282,7 @@ def test_what_an_interrupted_attempt_left_is_not_in_the_way(tmp_path: Path) -> N
     assert list(tmp_path.glob("back*")) == [tmp_path / "back"]
 
 
-def test_rows_that_do_not_get_onto_the_disk_are_not_told_as_rebuilt(
+def test_failed_flush_fails_rebuild(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An engine that is closed only warns of that, since a server has its log."""
@@ -301,7 +301,7 @@ def test_rows_that_do_not_get_onto_the_disk_are_not_told_as_rebuilt(
     assert list(tmp_path.glob("back*")) == open_in(tmp_path) == []
 
 
-def test_rows_that_this_server_wrote_are_not_read_a_second_time(tmp_path: Path) -> None:
+def test_only_untrusted_rows_are_validated(tmp_path: Path) -> None:
     """Others are, and there have to be as many as are counted."""
     past = SmallPast(tmp_path).fill(2)
     known = local_history(past.place(checkpoints=[2]))

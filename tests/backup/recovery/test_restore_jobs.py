@@ -1,4 +1,4 @@
-"""What a child process answers to who asks for the past, and why not where it cannot."""
+"""The worker jobs for restores, document history and diffs."""
 
 from __future__ import annotations
 
@@ -63,32 +63,32 @@ def job(tmp_path: Path) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("to", "value"), [("index:3", 1), ("1970-01-01T00:00:04.500Z", 2), ("latest", 3)])
-def test_a_document_comes_back_as_it_was(job: dict[str, Any], to: str, value: int) -> None:
+def test_document_is_read_at_target(job: dict[str, Any], to: str, value: int) -> None:
     found = bring_back({**job, "to": to, "names": ["shop.orders"], "keys": [7, 8]}, Line())
     assert found["log_index"] == value + 2
     assert found["documents"] == [{"key": 7, "row": f'{{"id":7,"v":{value}}}'}, {"key": 8, "row": None}]
 
 
-def test_the_versions_of_a_document_say_since_when_they_are_known(job: dict[str, Any]) -> None:
+def test_versions_report_start_of_history(job: dict[str, Any]) -> None:
     found = find_versions({**job, "table": "shop.orders", "key": 7}, Line())
     assert [(one["log_index"], one["row"]["v"]) for one in found["versions"]] == [(3, 1), (4, 2), (5, 3)]
     assert (found["known_since"], found["known_since_log_index"]) == ("1970-01-01T00:00:01.000Z", 1)
     assert "not_in_step" not in found
 
 
-def test_two_moments_differ_in_what_was_written_between_them(job: dict[str, Any]) -> None:
+def test_diff_counts_writes_between_targets(job: dict[str, Any]) -> None:
     [table] = compare_moments({**job, "from": "index:3", "to": "latest"}, Line())["tables"]
     assert (table["after"], table["inserted"], table["changed"], table["deleted"]) == ("shop.orders", 0, 1, 0)
 
 
-def test_a_moment_that_the_log_does_not_reach_is_refused(job: dict[str, Any]) -> None:
+def test_time_beyond_log_is_rejected(job: dict[str, Any]) -> None:
     """Else a restore would lack what was written since, and call itself done."""
     for to in ("1970-01-01T00:30:00Z", "1970-01-01T00:00:05.001Z"):
         with pytest.raises(LogEndsEarly, match="up to entry 5; nothing says what happened"):
             bring_back({**job, "to": to}, Line())
 
 
-def test_an_entry_that_the_log_does_not_reach_is_told_from_a_gap(tmp_path: Path) -> None:
+def test_index_beyond_log_is_not_a_gap(tmp_path: Path) -> None:
     history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.image(vault)
@@ -102,7 +102,7 @@ def test_an_entry_that_the_log_does_not_reach_is_told_from_a_gap(tmp_path: Path)
         bring_back({**job, "to": "index:9"}, Line())
 
 
-def test_what_was_not_there_at_that_moment_is_told(job: dict[str, Any]) -> None:
+def test_missing_table_or_database_is_reported(job: dict[str, Any]) -> None:
     with pytest.raises(NotFoundAtTarget, match="There were no tables at that moment"):
         bring_back({**job, "to": "index:1"}, Line())
     for name, why in (("shop.order", r"no table shop\.order"), ("ship", "no database ship")):
@@ -113,14 +113,14 @@ def test_what_was_not_there_at_that_moment_is_told(job: dict[str, Any]) -> None:
         bring_back({**job, "to": "index:1", "names": ["shop.orders"]}, Line())
 
 
-def test_a_long_look_at_the_log_gives_signs_of_life(job: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_scan_sends_heartbeats(job: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restore_jobs, "HEARTBEAT_S", 0.0)
     line = Line()
     bring_back({**job, "to": "latest"}, line)
     assert line.events["reading"] == {"log_index": 5}
 
 
-def test_a_damaged_part_of_the_log_says_how_far_it_goes(job: dict[str, Any], tmp_path: Path) -> None:
+def test_damaged_segment_suggests_earlier_target(job: dict[str, Any], tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     path = tmp_path / "vault" / list_contents(vault).segments[0].name
     path.write_bytes(path.read_bytes()[:-1] + b"?")
@@ -129,7 +129,7 @@ def test_a_damaged_part_of_the_log_says_how_far_it_goes(job: dict[str, Any], tmp
     assert "`--to index:1`" in caught.value.hint
 
 
-def test_of_several_images_the_newest_sound_one_is_used(tmp_path: Path) -> None:
+def test_newest_intact_image_is_used(tmp_path: Path) -> None:
     history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
     names = []
@@ -161,7 +161,7 @@ def test_of_several_images_the_newest_sound_one_is_used(tmp_path: Path) -> None:
         retry_with_older_image(lambda without: plan_from_vault(vault, moment, without=without), rows, told.append)
 
 
-def test_a_server_without_a_vault_says_what_its_log_lacks(tmp_path: Path) -> None:
+def test_truncated_local_log_reports_its_limits(tmp_path: Path) -> None:
     """A log that begins after the tables were made."""
     server = Server(tmp_path)
     late = server.write((PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}'))
@@ -181,7 +181,7 @@ def test_a_server_without_a_vault_says_what_its_log_lacks(tmp_path: Path) -> Non
     server.close()
 
 
-def test_moments_are_compared_also_where_only_the_server_has_the_log(tmp_path: Path) -> None:
+def test_diff_uses_local_log_beyond_vault(tmp_path: Path) -> None:
     server, vault = Server(tmp_path), Vault(f"file://{tmp_path}/vault")
     for index in range(60):
         server.write(*server.some_rows())
@@ -215,7 +215,7 @@ def job_of(small: SmallPast, **fields: Any) -> dict[str, Any]:
     return {**job, "table": "shop.orders", "key": 1, **fields}
 
 
-def test_the_server_hears_of_the_tables_then_of_the_number_of_rows_and_then_gets_them(small: SmallPast) -> None:
+def test_events_are_tables_then_count_then_chunks(small: SmallPast) -> None:
     hook, options = {"function": [1], "query": "x"}, {"durability": "soft"}
     small.write((int(Kind.CREATE_INDEX), 2, 9, "b", FIELD_B), (int(Kind.SET_WRITE_HOOK), 2, hook))
     small.image(small.write((int(Kind.ALTER_TABLE), 2, options), put_row(2, 1), put_row(2, 2)))
@@ -239,7 +239,7 @@ def test_the_server_hears_of_the_tables_then_of_the_number_of_rows_and_then_gets
     assert ("log 1/1", 1, 0) in line.steps
 
 
-def test_signs_of_life_come_every_few_seconds(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_heartbeat_interval(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     small.image(1)
     small.fill(9).ship()
     seconds, line = iter(range(100, 999, 2)), Listener()
@@ -248,7 +248,7 @@ def test_signs_of_life_come_every_few_seconds(small: SmallPast, monkeypatch: pyt
     assert line.told("reading") == [{"log_index": 4}, {"log_index": 7}]
 
 
-def test_a_document_that_lies_under_another_key_is_not_given_out(small: SmallPast) -> None:
+def test_document_under_wrong_key_is_rejected(small: SmallPast) -> None:
     small.image(small.write((PUT_ROW, 1, primary_key_bytes(2), row_of(1)), put_row(1, 3)))
     job = job_of(small, names=["shop.orders"])
     assert bring_back({**job, "keys": []}, Listener())["documents"] == []
@@ -256,7 +256,7 @@ def test_a_document_that_lies_under_another_key_is_not_given_out(small: SmallPas
         bring_back({**job, "keys": [3, 2]}, Listener())
 
 
-def test_a_vault_with_another_history_is_read_only_if_it_was_chosen_or_up_to_where_they_part(small: SmallPast) -> None:
+def test_diverged_vault_is_read_only_if_chosen_or_before_divergence(small: SmallPast) -> None:
     small.image(1)
     small.fill(4).ship()
     server = SmallPast(small.folder).fill(3)
@@ -270,7 +270,7 @@ def test_a_vault_with_another_history_is_read_only_if_it_was_chosen_or_up_to_whe
     assert compare_moments({**job, "to": "index:3"}, Listener())["to"]["log_index"] == 3
 
 
-def test_the_image_is_the_one_that_is_named_or_the_newest_that_is_not_left_out(small: SmallPast) -> None:
+def test_image_selection(small: SmallPast) -> None:
     small.fill(4).ship()
     for index in (2, 3):
         small.image(index)
@@ -290,7 +290,7 @@ def test_the_image_is_the_one_that_is_named_or_the_newest_that_is_not_left_out(s
 
 
 @pytest.mark.parametrize("task", [compare_moments, find_versions])
-def test_a_question_names_a_damaged_image_so_that_it_is_asked_again_without_it(small: SmallPast, task: Any) -> None:
+def test_damaged_image_is_named_for_retry(small: SmallPast, task: Any) -> None:
     small.fill(5).ship()
     images = {image.image: image for image in (small.image(2), small.image(3))}
     job, without = job_of(small, **{"from": "index:3"}), []
@@ -305,7 +305,7 @@ def test_a_question_names_a_damaged_image_so_that_it_is_asked_again_without_it(s
         task({**job, "without": without}, Listener())
 
 
-def test_a_damaged_manifest_is_named_as_the_reason_why_the_past_is_not_known(small: SmallPast) -> None:
+def test_damaged_manifest_is_named_as_cause(small: SmallPast) -> None:
     small.fill(4).ship()
     small.damage(f"images/{small.image(1).image}/manifest")
     small.image(3)
@@ -317,7 +317,7 @@ def test_a_damaged_manifest_is_named_as_the_reason_why_the_past_is_not_known(sma
         assert caught.value.hint == ""
 
 
-def test_versions_have_the_times_that_the_log_knows_by_now(small: SmallPast) -> None:
+def test_version_times_are_corrected_by_clock_steps(small: SmallPast) -> None:
     step = {"first_index": 1, "doubted_index": 1, "last_index": 2, "by_ms": 60_000}
     log = {**small.fill(3).own_log(), "clock_steps": [step]}
     found = find_versions(job_of(small, vault=None, log=log), Listener())
@@ -327,12 +327,12 @@ def test_versions_have_the_times_that_the_log_knows_by_now(small: SmallPast) -> 
     assert nothing == {**found, "known_since_log_index": None, "versions": []}
 
 
-def test_a_late_log_does_not_say_of_an_older_table_that_there_was_none_to_compare(small: SmallPast) -> None:
+def test_truncated_log_does_not_deny_older_table(small: SmallPast) -> None:
     with pytest.raises(NoBaseImage, match=r"^There was no table shop\.orders .* does not tell of older tables"):
         compare_moments(job_of(small, vault=None, log=small.fill(4).own_log(3), names=["shop.orders"]), Listener())
 
 
-def test_what_is_known_begins_with_the_oldest_image_or_checkpoint(small: SmallPast) -> None:
+def test_history_starts_at_oldest_image_or_checkpoint(small: SmallPast) -> None:
     small.fill(5)
     for index in (2, 4):
         small.image(index)

@@ -1,4 +1,4 @@
-"""Where a part of a plan is damaged, people are told what will do instead, and only what will."""
+"""Plan descriptions, and the workarounds suggested for damage."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
 
 
 @pytest.mark.parametrize("kind", [UnfitArchive, VaultUnavailable])
-def test_the_other_image_is_the_newest_older_one_that_has_as_much_and_leads_there(past: SmallPast, kind: type) -> None:
+def test_suggested_image_is_newest_older_one_that_reaches_target(past: SmallPast, kind: type) -> None:
     def other(image: str, *wanted: str) -> tuple[str | None, str]:
         found, hint = hinted(plan(past, "latest", None, *wanted), kind(f"images/{image}/t1/0 is damaged."))
         return found, hint.rpartition("--image ")[2]
@@ -61,7 +61,7 @@ def test_the_other_image_is_the_newest_older_one_that_has_as_much_and_leads_ther
     assert other("image-9", "shop.orders") == ("image-9", "image-7).")
 
 
-def test_a_damaged_slice_leaves_the_entries_before_it(past: SmallPast) -> None:
+def test_damaged_segment_suggests_preceding_index(past: SmallPast) -> None:
     past.image(2)
     names = past.ship((1, 4), (5, 9), (10, 12))
     for name, index in zip(names, (2, 4, 9), strict=True):
@@ -70,7 +70,7 @@ def test_a_damaged_slice_leaves_the_entries_before_it(past: SmallPast) -> None:
     assert hinted(plan(past), UnfitArchive("Something else.", "Its hint.")) == (None, "Its hint.")
 
 
-def test_damage_that_is_of_no_image_is_not_tried_again(past: SmallPast) -> None:
+def test_damage_outside_images_is_not_retried(past: SmallPast) -> None:
     plans = []
 
     def work(planned: None) -> None:
@@ -85,7 +85,7 @@ def test_damage_that_is_of_no_image_is_not_tried_again(past: SmallPast) -> None:
         assert (str(caught.value), caught.value.as_plain().get("image")) == (f"{message} Look.", image)
 
 
-def test_a_few_slices_are_listed_and_more_are_summed_up(past: SmallPast) -> None:
+def test_many_segments_are_summarized(past: SmallPast) -> None:
     past.image(2)
     past.ship(*((index, index) for index in range(3, past.last_index + 1)))
     last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the wanted time"
@@ -97,7 +97,7 @@ def test_a_few_slices_are_listed_and_more_are_summed_up(past: SmallPast) -> None
     ]
 
 
-def test_without_damage_a_moment_before_all_images_keeps_its_hint(past: SmallPast) -> None:
+def test_target_before_all_images_keeps_its_hint(past: SmallPast) -> None:
     past.image(2)
     with pytest.raises(NoBaseImage, match=r"after the wanted moment\. `rewinddb backups`"):
         plan(past, "index:1")

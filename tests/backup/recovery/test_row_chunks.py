@@ -1,4 +1,4 @@
-"""Pieces for a running server: the rows of that moment, as the vault has them packed where that can be."""
+"""Chunks of rows for a restore into a running server, and their transfer."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def rows_in(pieces: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
 
 @pytest.mark.parametrize("seed", range(30, 34))
 @pytest.mark.parametrize("are_own", [False, True])
-def test_pieces_equal_the_model(tmp_path: Path, seed: int, are_own: bool) -> None:
+def test_chunks_match_model(tmp_path: Path, seed: int, are_own: bool) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     contents = list_contents(vault)
@@ -92,7 +92,7 @@ def pieces_in(folder: Path, vault: Vault, are_own: bool = False) -> list[RowChun
 
 
 @pytest.mark.parametrize(("keys", "level"), [([], 2), ([new_key()], 2), ([], 0)])
-def test_a_block_is_passed_on_as_it_is_packed(tmp_path: Path, keys: list[bytes], level: int) -> None:
+def test_block_is_passed_on_without_recompression(tmp_path: Path, keys: list[bytes], level: int) -> None:
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys), level=level)
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(50)}
     history = image_of(tmp_path, vault, rows)
@@ -107,7 +107,7 @@ def test_a_block_is_passed_on_as_it_is_packed(tmp_path: Path, keys: list[bytes],
 
 
 @pytest.mark.parametrize("are_own", [False, True])
-def test_all_blocks_of_a_table_are_passed_on(tmp_path: Path, are_own: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_blocks_are_passed_on(tmp_path: Path, are_own: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 1000)
     vault = Vault(f"file://{tmp_path}/vault")
     rows = {primary_key_bytes(at): b'{"id":%d,"x":"%s"}' % (at, b"x" * 300) for at in range(60)}
@@ -117,7 +117,7 @@ def test_all_blocks_of_a_table_are_passed_on(tmp_path: Path, are_own: bool, monk
     history.close()
 
 
-def test_a_block_of_large_rows_is_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_block_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 1000)
     monkeypatch.setattr(row_chunks, "MAX_CHUNK_BYTES", 2000)
     vault = Vault(f"file://{tmp_path}/vault")
@@ -131,7 +131,7 @@ def test_a_block_of_large_rows_is_cut(tmp_path: Path, monkeypatch: pytest.Monkey
     history.close()
 
 
-def test_blocks_out_of_order_or_missing_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rewinddb.backup.images.capture_tables.BLOCK_BYTES", 8000)
     vault = Vault(f"file://{tmp_path}/vault")
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(1200)}
@@ -156,7 +156,7 @@ def test_blocks_out_of_order_or_missing_are_refused(tmp_path: Path, monkeypatch:
 
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 @pytest.mark.parametrize("are_own", [False, True])
-def test_any_flipped_byte_of_a_block_is_found(tmp_path: Path, keys: list[bytes], are_own: bool) -> None:
+def test_any_flipped_byte_is_detected(tmp_path: Path, keys: list[bytes], are_own: bool) -> None:
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys))
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(50)}
     history = image_of(tmp_path, vault, rows)
@@ -198,7 +198,7 @@ class Server:
         self.taken.append(chunk_file(self.folder, event["number"]).read_bytes()[:size])
 
 
-def test_the_server_is_given_no_more_than_it_can_take(tmp_path: Path) -> None:
+def test_pending_chunks_are_bounded(tmp_path: Path) -> None:
     """Files are used again, also by pieces that are shorter than those before."""
     plain = [b"%d" % at * (70 - at) for at in range(60)]
     server = Server(tmp_path / "scratch")
@@ -226,7 +226,7 @@ def pieces_of(past: SmallPast, *blocks: list[int], is_own: bool = False) -> list
     return list(table_chunks(source, surveyed, tables, past.folder, no_progress)[1])
 
 
-def test_each_key_has_to_be_behind_all_before_it_and_a_block_without_rows_gives_nothing(tmp_path: Path) -> None:
+def test_keys_must_ascend_and_empty_blocks_are_skipped(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     for is_own in (False, True):
         assert [piece.rows for piece in pieces_of(past, [1, 2], [], [3], is_own=is_own)] == [2, 1]
@@ -235,7 +235,7 @@ def test_each_key_has_to_be_behind_all_before_it_and_a_block_without_rows_gives_
             pieces_of(past, *blocks)
 
 
-def test_rebuilt_rows_come_in_pieces_that_are_full_and_no_larger(
+def test_rebuilt_rows_fill_chunks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 3 * len(row_of(1)))
@@ -250,7 +250,7 @@ def test_rebuilt_rows_come_in_pieces_that_are_full_and_no_larger(
     assert (total, [piece.rows for piece in pieces], rows_in(pieces)) == (8, [1, 3, 3, 1], {1: past.state(2)[1][1]})
 
 
-def test_any_row_that_is_not_under_its_own_key_is_found() -> None:
+def test_row_under_wrong_key_is_detected() -> None:
     keys, name = [primary_key_bytes(number) for number in (1, 2)], TableName("shop", "orders")
     check_rows(name, "n", keys, [b'{"n":1}', b'{"id":1,"n":2}'])
     for row in (b'{"n":1}', b'{"n":3}', b'{"id":2}', b"[2]", b'{"n":null}', b"{"):
@@ -258,7 +258,7 @@ def test_any_row_that_is_not_under_its_own_key_is_found() -> None:
             check_rows(name, "n", keys, [b'{"n":1}', row])
 
 
-def test_rows_that_are_handed_over_are_for_nobody_else_to_read(tmp_path: Path) -> None:
+def test_chunk_files_are_private(tmp_path: Path) -> None:
     folder = tmp_path / "not yet" / "there"
     send_chunks(Listener(), folder, [RowChunk(1, b"packed", b"plain", 1, 2)])
     assert stat.S_IMODE(chunk_file(folder, 0).stat().st_mode) == 0o600

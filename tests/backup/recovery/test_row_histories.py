@@ -1,4 +1,4 @@
-"""What queries changed is read out of the log row by row, whoever wrote before, between and after them."""
+"""Reading the histories of the rows that an undo targets."""
 
 from __future__ import annotations
 
@@ -160,7 +160,7 @@ def name_of(query: WritingQuery) -> str:
     return f"{query.entry}.{query.position}"
 
 
-def test_what_does_not_fit_into_memory_is_sorted_on_the_disk(tmp_path):
+def test_sorter_spills_to_disk(tmp_path):
     sorter = KeySorter(tmp_path, memory_bytes=2000)
     for number in range(200):
         sorter.add((number % 3, b"%d" % (number % 7), number, b"%d" % number, 1, True))
@@ -177,7 +177,7 @@ def test_what_does_not_fit_into_memory_is_sorted_on_the_disk(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("memory_bytes", [1000, 1 << 20])
 @pytest.mark.parametrize("seed", range(3))
-def test_the_changes_are_those_of_the_queries(tmp_path, monkeypatch, seed, memory_bytes):
+def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
     monkeypatch.setattr(row_histories, "KeySorter", lambda folder: KeySorter(folder, memory_bytes))
     monkeypatch.setattr(row_histories, "CHUNK_ROWS", 3)
     monkeypatch.setattr(row_histories, "BATCH_ROWS", 2)
@@ -226,7 +226,7 @@ def put(number: int, value: int) -> Effect:
     return (PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d,"n":%d}' % (number, value))
 
 
-def test_people_are_told_whose_queries_they_are(server, tmp_path):
+def test_summary_names_origin_and_tables(server, tmp_path):
     log = server.own_log(tmp_path / "log")
     told = read(tmp_path, log, name_of(server.wrong)).events["surveyed"]
     times = {"time": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:07.000Z"}
@@ -238,7 +238,7 @@ def test_people_are_told_whose_queries_they_are(server, tmp_path):
     }
 
 
-def test_a_range_is_all_queries_of_one_origin(server, tmp_path):
+def test_range_covers_queries_of_one_origin(server, tmp_path):
     single = [WritingQuery(*BOB, "single") for _ in range(5)]
     for number, query in enumerate(single):
         server.entry((WritingQuery(*ANNA, "single"), [put(number, 8)]), (query, [put(number + 1, 9)]))
@@ -249,14 +249,14 @@ def test_a_range_is_all_queries_of_one_origin(server, tmp_path):
     assert (told["query"], told["queries"], told["rows"]) == (name, 3, 3)
 
 
-def test_what_is_done_is_not_handed_over_again(server, tmp_path):
+def test_resume_skips_processed_rows(server, tmp_path):
     log, all_rows = server.own_log(tmp_path / "log"), server.expected(server.wrong)
     left = read(tmp_path, log, name_of(server.wrong), done=[1, primary_key_bytes(6).hex()]).rows
     assert left == {name: changes for name, changes in all_rows.items() if name[1] > primary_key_bytes(6)}
     assert len(left) == 3
 
 
-def test_many_writes_to_a_row_are_streamed_into_one_run(server, tmp_path, monkeypatch):
+def test_many_writes_are_streamed_into_one_run(server, tmp_path, monkeypatch):
     monkeypatch.setattr(row_histories, "BATCH_BYTES", 5 * ITEM_BYTES)
     for value in range(200):
         server.entry((None, [put(0, value)]))
@@ -264,7 +264,7 @@ def test_many_writes_to_a_row_are_streamed_into_one_run(server, tmp_path, monkey
     assert found == server.expected(server.wrong) and len(found[1, primary_key_bytes(0)].runs) == 2
 
 
-def test_packed_rows_of_a_restore_count_as_what_was_before(server, tmp_path):
+def test_packed_rows_count_as_earlier_version(server, tmp_path):
     rows = {primary_key_bytes(20): b'{"id":20,"n":1}'}
     server.write((PUT_ROWS, 1, pack_rows(list(rows), list(rows.values()))))
     query = WritingQuery(*ANNA, "late")
@@ -273,7 +273,7 @@ def test_packed_rows_of_a_restore_count_as_what_was_before(server, tmp_path):
     assert found == {(1, primary_key_bytes(20)): one_write(b'{"id":20,"n":1}', b'{"id":20,"n":2}')}
 
 
-def test_rows_behind_a_change_of_the_catalog_in_one_entry(server, tmp_path):
+def test_rows_after_catalog_change_in_same_entry(server, tmp_path):
     query = WritingQuery(*ANNA, "late")
     mark = server.marks.mark(query, 0)
     query.began(server.last_index + 1, 1)
@@ -284,7 +284,7 @@ def test_rows_behind_a_change_of_the_catalog_in_one_entry(server, tmp_path):
     }
 
 
-def test_a_user_is_known_who_was_described_before_the_image(server, tmp_path):
+def test_origin_defined_before_image_is_known(server, tmp_path):
     """Marks refer to what an earlier entry says of a client; an image has none of that."""
     vault, carl = Vault(f"file://{tmp_path}/vault"), ("carl", "10.0.0.3")
     server.image(vault)
@@ -298,12 +298,12 @@ def test_a_user_is_known_who_was_described_before_the_image(server, tmp_path):
     assert read(tmp_path, server.own_log(tmp_path / "log", late), vault=place, **span).rows == server.expected(query)
 
 
-def test_where_nobody_wrote_there_is_nothing_to_take_back(server, tmp_path):
+def test_no_matching_writes(server, tmp_path):
     found = read(tmp_path, server.own_log(tmp_path / "log"), user="carl", to_ms=1 << 40)
     assert (found.events["surveyed"]["queries"], found.rows) == ([], {})
 
 
-def test_more_queries_than_are_listed_are_counted_and_taken_back_all_the_same(server, tmp_path, monkeypatch):
+def test_unlisted_queries_are_counted_and_targeted(server, tmp_path, monkeypatch):
     monkeypatch.setattr(undo_targets, "MAX_SUMMARIES", 3)
     queries = [WritingQuery(*BOB, f"query {number}") for number in range(8)]
     for number, query in enumerate(queries):
@@ -315,7 +315,7 @@ def test_more_queries_than_are_listed_are_counted_and_taken_back_all_the_same(se
     assert found.rows == server.expected(*queries)
 
 
-def test_a_log_that_the_server_has_released_meanwhile_is_said_to_be_gone(server, tmp_path):
+def test_released_log_is_an_error(server, tmp_path):
     log = server.own_log(tmp_path / "log")
     known = {"first_index": 1, "terms": [(1, 1)]}
     assert read(tmp_path, {**log, **known}, name_of(server.wrong)).rows == server.expected(server.wrong)
@@ -327,13 +327,13 @@ def test_a_log_that_the_server_has_released_meanwhile_is_said_to_be_gone(server,
         read(tmp_path, {**log, **known}, name_of(server.wrong))
 
 
-def test_a_query_that_is_not_there_is_an_error(server, tmp_path):
+def test_unknown_query_is_an_error(server, tmp_path):
     log = server.own_log(tmp_path / "log")
     with pytest.raises(NotInLog, match=r"knows of no query 5\.1"):
         read(tmp_path, log, name_of(server.wrong), "5.1")
 
 
-def test_a_query_that_dropped_a_table_is_not_taken_back(server, tmp_path):
+def test_table_drop_cannot_be_undone(server, tmp_path):
     drop = WritingQuery(*ANNA, "drop")
     index = server.write(catalog_mark(drop), (int(Kind.DROP_TABLE), 2))
     with pytest.raises(NotInLog, match=f"{index} did not write rows") as error:
@@ -341,7 +341,7 @@ def test_a_query_that_dropped_a_table_is_not_taken_back(server, tmp_path):
     assert "undrop" in error.value.hint
 
 
-def test_the_rows_before_may_be_in_a_checkpoint_of_the_server(server, tmp_path):
+def test_earlier_rows_come_from_checkpoint(server, tmp_path):
     """Without a vault, and with a log that has released the entries that made the table."""
     checkpoint = Checkpoint(server.last_index, 1, server.time_ms(server.last_index))
     (tmp_path / "kept").mkdir()
@@ -356,13 +356,13 @@ def test_the_rows_before_may_be_in_a_checkpoint_of_the_server(server, tmp_path):
     assert len(found) == 12 and found == server.expected(query)
 
 
-def test_without_the_rows_before_there_is_no_way_back(server, tmp_path):
+def test_unknown_earlier_rows_are_an_error(server, tmp_path):
     """A log that begins with the query, and no vault."""
     with pytest.raises(NotInLog, match="before query 5 are not known"):
         read(tmp_path, server.own_log(tmp_path / "log", 5), name_of(server.wrong))
 
 
-def test_behind_a_gap_in_the_log_nobody_can_tell_what_was_changed_since(server, tmp_path):
+def test_gap_after_query_is_an_error(server, tmp_path):
     vault = Vault(f"file://{tmp_path}/vault")
     server.image(vault)
     query = WritingQuery(*ANNA, "late")
@@ -377,7 +377,7 @@ def test_behind_a_gap_in_the_log_nobody_can_tell_what_was_changed_since(server, 
         read(tmp_path, log, name_of(query), vault={"name": "main", "url": vault.url})
 
 
-def test_rows_of_a_table_that_was_made_after_the_log_began_are_known_without_an_image(server, tmp_path):
+def test_table_created_within_log_needs_no_image(server, tmp_path):
     """The vault's first image is newer than the query, and has the rows as the query left them."""
     vault, query = Vault(f"file://{tmp_path}/vault"), WritingQuery(*ANNA, "insert")
     begin = server.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "table7", "id", {}))
@@ -389,7 +389,7 @@ def test_rows_of_a_table_that_was_made_after_the_log_began_are_known_without_an_
     assert len(found) == 3 and found == server.expected(query)
 
 
-def test_the_server_gets_a_few_changes_at_once(server, tmp_path, monkeypatch):
+def test_chunks_are_bounded(server, tmp_path, monkeypatch):
     """It takes them back in one go, and nobody else writes meanwhile."""
     log = server.own_log(tmp_path / "log")
     for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [2] * 5)):
@@ -409,7 +409,7 @@ def read_small(small: SmallPast, first: int, *queries: Any, **fields: Any) -> Re
     return read(small.folder / "not yet", small.own_log(first), *queries, vault=small.access, **fields)
 
 
-def test_every_order_of_own_and_other_writes_to_a_row_gives_its_changes(small):
+def test_every_order_of_targeted_and_other_writes(small):
     """Each row has one such order; half of them are in the image."""
     orders = list(product(product((None, 0, 1), (True, False)), repeat=3))
     rows = list(enumerate(product((None, 0), orders)))
@@ -432,7 +432,7 @@ def test_every_order_of_own_and_other_writes_to_a_row_gives_its_changes(small):
     assert read_small(small, 3, query.entry).rows == expected
 
 
-def test_a_time_is_taken_back_only_if_all_since_its_beginning_is_known(small):
+def test_time_filter_needs_complete_log(small):
     """The vault lacks the entries 5 and 6."""
     for _ in range(8):
         small.by(WritingQuery(*ANNA, "update"), put_row(1, small.last_index + 1))
@@ -448,7 +448,7 @@ def test_a_time_is_taken_back_only_if_all_since_its_beginning_is_known(small):
     assert list(read_small(small, 9, 7).rows) == [(1, primary_key_bytes(7))], "the gap is before the query"
 
 
-def test_a_query_right_behind_an_image_has_the_rows_of_that_image_before_it(small):
+def test_query_right_after_image_uses_its_rows(small):
     """A late log of the server leads to the image, and knows no rows."""
     small.fill(3).image(3)
     index = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1, 9))
@@ -456,7 +456,7 @@ def test_a_query_right_behind_an_image_has_the_rows_of_that_image_before_it(smal
     assert read_small(small, 3, index).rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 3), row_of(1, 9))}
 
 
-def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_if_it_is_damaged(small):
+def test_image_is_read_only_for_rows_missing_from_log(small):
     image = small.image(small.write(put_row(1, 1), put_row(1, 2)))
     small.damage(image.tables[0].blocks[0].name)
     small.write(put_row(1, 1, 1))
@@ -467,7 +467,7 @@ def test_an_image_is_read_only_for_rows_that_the_log_does_not_tell_and_is_named_
     assert caught.value.image == image.image
 
 
-def test_only_so_many_rows_are_in_hand_at_once(small, monkeypatch):
+def test_batches_are_bounded(small, monkeypatch):
     small.image(1)
     index = small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(7)), put_row(2, 1))
     for limit, value in (("TOGETHER_ROWS", 3), ("TOGETHER_BYTES", 3 * (ITEM_BYTES + len(row_of(1))) - 1)):
@@ -481,7 +481,7 @@ def test_only_so_many_rows_are_in_hand_at_once(small, monkeypatch):
     assert read_small(small, 2, index).chunks == [1] * 8
 
 
-def test_only_rows_that_the_queries_touched_are_sorted_and_it_is_told_how_far_that_is(small, monkeypatch):
+def test_only_touched_rows_are_sorted(small, monkeypatch):
     monkeypatch.setattr(row_histories, "KeySorter", lambda folder: KeySorter(folder, 0))  # a file for each
     monkeypatch.setattr(row_histories, "PROGRESS_EVERY", 2)
     small.image(small.write())
@@ -497,7 +497,7 @@ def test_only_rows_that_the_queries_touched_are_sorted_and_it_is_told_how_far_th
     assert read_changes({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) == {"log_index": 7}
 
 
-def test_the_log_is_read_from_the_last_image_that_is_a_chapter_older_than_the_query(small, monkeypatch):
+def test_log_is_read_from_image_a_chapter_before_query(small, monkeypatch):
     monkeypatch.setattr(row_histories, "WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))

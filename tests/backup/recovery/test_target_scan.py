@@ -1,4 +1,4 @@
-"""One pass over the log tells what there was at a moment, and which parts of the log are needed for a table."""
+"""The log scan up to a recovery target, and table selection."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def past(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SmallPast:
     return past
 
 
-def test_it_is_noted_where_the_log_touches_what(past: SmallPast) -> None:
+def test_scan_records_touched_buckets(past: SmallPast) -> None:
     found = scan_to_target(past.source())
     assert found.touched == {1: {1, 2, 3, 5, 6}, 2: {2}, 3: {4, 5, 7}}
     assert (found.catalog_buckets, found.dropped) == ({1, 4}, {2})
@@ -54,7 +54,7 @@ def test_it_is_noted_where_the_log_touches_what(past: SmallPast) -> None:
 
 
 @pytest.mark.parametrize("last", [14, 10, 8, 4])
-def test_just_the_slices_with_a_touched_bucket_are_kept_up_to_the_moment(past: SmallPast, last: int) -> None:
+def test_narrowed_plan_keeps_only_touched_segments(past: SmallPast, last: int) -> None:
     source = past.source(second(last))
     found = scan_to_target(source)
     for table_ids in (ids for count in range(4) for ids in combinations((1, 2, 3), count)):
@@ -68,7 +68,7 @@ def test_just_the_slices_with_a_touched_bucket_are_kept_up_to_the_moment(past: S
     assert narrow_plan(source, found, []).replays == ()
 
 
-def test_names_mean_their_tables_each_once_by_number(tmp_path: Path) -> None:
+def test_names_select_each_table_once(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     past.write((int(Kind.CREATE_DATABASE), "s", "stock"), make_table(4, "orders", "s"), make_table(3, "items", "s"))
     past.image(past.write((int(Kind.CREATE_DATABASE), "e", "empty"), HIDE, make_table(5, "orders", HIDDEN)))
@@ -83,7 +83,7 @@ def test_names_mean_their_tables_each_once_by_number(tmp_path: Path) -> None:
         assert [table.table_id for table in select_tables(found, list(map(parse_name, names)))] == table_ids
 
 
-def test_a_name_that_there_was_not_is_answered_with_those_that_there_were(tmp_path: Path) -> None:
+def test_unknown_name_suggests_existing_ones(tmp_path: Path) -> None:
     past = SmallPast(tmp_path)
     names = [f"t{number:02}" for number in range(MAX_SUGGESTED + 1)]
     past.write(*((int(Kind.CREATE_DATABASE), name, name) for name in ("many", "some", "empty")), HIDE)

@@ -1,4 +1,4 @@
-"""Just the queries that are meant are found in the log, with each of their rows, and people are told whose they are."""
+"""Finding the writes that an undo targets."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def brief(found: UndoTargets) -> list[tuple[Any, ...]]:
     return [(one["query"], one["queries"], one["rows"]) for one in found.as_plain()["queries"]]
 
 
-def test_a_user_an_address_and_two_times_mean_what_fits_all_of_them(past: SmallPast) -> None:
+def test_user_address_and_times_must_all_match(past: SmallPast) -> None:
     for who, entries, told in (
         ({}, [2, 2, 3, 4, 5, 7], [("2", 2, 4), ("3", 1, 1), ("4", 1, 1)]),
         ({"user": "anna"}, [2, 2, 4, 5, 7], [("2", 2, 4), ("4", 1, 1)]),
@@ -59,7 +59,7 @@ def test_a_user_an_address_and_two_times_mean_what_fits_all_of_them(past: SmallP
         assert (list(found.positions), brief(found)) == (places, told), who
 
 
-def test_all_that_is_told(past: SmallPast) -> None:
+def test_summary_fields(past: SmallPast) -> None:
     def query(name: str, last: int, user: str, queries: int, rows: int) -> dict[str, Any]:
         times = {"time": second(int(name[0])), "until": second(last)}
         who = {"user": user, "address": "10.0.0.1", "text": "update"}
@@ -77,12 +77,12 @@ def test_all_that_is_told(past: SmallPast) -> None:
     }
 
 
-def test_times_are_those_that_the_log_knows_by_now(past: SmallPast) -> None:
+def test_times_are_corrected_by_clock_steps(past: SmallPast) -> None:
     [told] = meant(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).as_plain()["queries"]
     assert (told["query"], told["time"], told["until"]) == ("3", second(63), second(63))
 
 
-def test_queries_that_are_not_described_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unlisted_queries_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(undo_targets, "MAX_SUMMARIES", 1)
     told = meant(past, to_ms=9000).as_plain()
     assert (len(told["queries"]), told["more_queries"]) == (1, 2)
@@ -91,7 +91,7 @@ def test_queries_that_are_not_described_are_counted(past: SmallPast, monkeypatch
     assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
 
 
-def test_the_log_is_looked_at_from_a_chapter_before_the_oldest_query_on(
+def test_scan_starts_a_chapter_before_oldest_query(
     past: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Entry 2 describes anna, and the others refer to that."""
@@ -105,7 +105,7 @@ def test_the_log_is_looked_at_from_a_chapter_before_the_oldest_query_on(
     assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
 
 
-def test_places_count_the_rows_of_an_entry_whoever_wrote_them(past: SmallPast) -> None:
+def test_positions_count_all_rows_of_entry(past: SmallPast) -> None:
     anna, bob = (past.marks.mark(WritingQuery(*who, "update"), 0) for who in (ANNA, BOB))
     note = (int(Kind.PUT_SYSTEM), "notes", "a", {})
     past.write(put_row(1, 1), put_row(1, 2), (*put_row(1, 3), bob), note, (*put_row(1, 4), anna), note, put_row(1, 5))
@@ -115,7 +115,7 @@ def test_places_count_the_rows_of_an_entry_whoever_wrote_them(past: SmallPast) -
     assert write_position(8, 1_000_000) < write_position(9, 0)
 
 
-def test_each_name_has_to_have_written_rows(past: SmallPast) -> None:
+def test_each_id_must_have_written_rows(past: SmallPast) -> None:
     bob = past.marks.mark(WritingQuery(*BOB, "update"), 0)
     past.write((*put_row(1, 1), bob), catalog_mark(WritingQuery(*ANNA, "drop")), drop_table(2))
     past.ship((8, 8))
@@ -128,7 +128,7 @@ def test_each_name_has_to_have_written_rows(past: SmallPast) -> None:
             meant(past, *names)
 
 
-def test_few_rows_are_taken_for_touched_that_were_not() -> None:
+def test_touched_filter_has_few_false_positives() -> None:
     touched, keys = TouchedKeys(), [b"%d" % number for number in range(200)]
     for key in keys[:100]:
         touched.add(key)

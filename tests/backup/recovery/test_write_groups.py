@@ -1,4 +1,4 @@
-"""Whatever `writes` is asked for, an undo of a line's ID targets exactly the writes that the line counts."""
+"""For any filter, undoing a group's query ID targets exactly the writes that the group counts."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def write_history(past: SmallPast, rng: random.Random) -> dict[int, tuple[int, i
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_an_id_stands_for_the_writes_on_its_line(tmp_path, monkeypatch, seed):
+def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
     rng, past = random.Random(seed), SmallPast(tmp_path)
     monkeypatch.setattr(write_search, "LOOK_AHEAD_ENTRIES", rng.choice([3, ENTRIES]))
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
@@ -68,9 +68,9 @@ def test_an_id_stands_for_the_writes_on_its_line(tmp_path, monkeypatch, seed):
         for line in found["writes"]:
             targets = UndoTargets(UndoFilter((QueryId.parse(line["query"]),)), ())
             targets.read(spans, past.last_index, unheard)
-            assert len(targets.places) == line["changed"], line
-            assert {writes[place][3] for place in targets.places} == {line["user"]}
-            targeted += targets.places
+            assert len(targets.positions) == line["changed"], line
+            assert {writes[place][3] for place in targets.positions} == {line["user"]}
+            targeted += targets.positions
         shown = [
             place
             for place, (time_ms, table_id, row, _) in writes.items()

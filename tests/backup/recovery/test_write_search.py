@@ -1,4 +1,4 @@
-"""Who wrote what is told as it was written: by query, by origin, within times, tables, and for one document."""
+"""Listing writes by query, filtered by origin, time, table and key."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def brief(found: dict[str, Any]) -> list[Any]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_query_is_told_with_its_rows(tmp_path: Path, seed: int) -> None:
+def test_each_query_is_listed_with_its_rows(tmp_path: Path, seed: int) -> None:
     server = Server(tmp_path, seed)
     dice, rows, texts = random.Random(seed), Counter(), {}
     queries = [WritingQuery(*who, f"query {number}") for number in range(8) for who in (ANNA, BOB)]
@@ -92,7 +92,7 @@ def test_each_query_is_told_with_its_rows(tmp_path: Path, seed: int) -> None:
     assert told == {name: count for name in texts if (count := rows[name, 1, PUT_ROW] + rows[name, 1, DELETE_ROW])}
 
 
-def test_single_writes_of_one_origin_are_one_line_until_there_is_a_pause(tmp_path: Path) -> None:
+def test_single_writes_of_one_origin_are_grouped_until_pause(tmp_path: Path) -> None:
     server = Server(tmp_path)
     first = [server.entry((WritingQuery(*ANNA, "update"), [put(1, number)])) for number in range(5)]
     server.entry((WritingQuery(*BOB, "update"), [put(1, 7), put(1, 8)]))
@@ -130,7 +130,7 @@ def test_single_writes_of_one_origin_are_one_line_until_there_is_a_pause(tmp_pat
 
 
 @pytest.mark.parametrize("has_vault", [False, True])
-def test_who_wrote_is_known_also_where_the_log_told_it_before_the_time_in_question(
+def test_origin_defined_before_time_range_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_vault: bool
 ) -> None:
     monkeypatch.setattr(origin, "ENTRY_BYTES", origin.WINDOW_BYTES // 40)
@@ -156,7 +156,7 @@ def test_who_wrote_is_known_also_where_the_log_told_it_before_the_time_in_questi
         assert told == {entry: (user, f"update by {user}", 1) for entry, user in users.items() if entry >= first}
 
 
-def test_memory_is_limited_and_the_rest_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_beyond_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", 10)
     server = Server(tmp_path)
     rows = {700: 2, 701: 4, 1300: 3}
@@ -170,7 +170,7 @@ def test_memory_is_limited_and_the_rest_is_counted(tmp_path: Path, monkeypatch: 
         assert found["more"] == len(names) - 3
 
 
-def test_changes_of_the_catalog_are_in_the_list_with_what_was_dropped(tmp_path: Path) -> None:
+def test_catalog_changes_are_listed(tmp_path: Path) -> None:
     server = Server(tmp_path)
 
     def change(text: str, *effects: Any, who: Any = ANNA) -> str:
@@ -200,7 +200,7 @@ def test_changes_of_the_catalog_are_in_the_list_with_what_was_dropped(tmp_path: 
     assert ask(tmp_path, server, readable=["t1", "t2"])["writes"] == []  # those are for `admin`
 
 
-def test_a_restore_is_one_query_with_its_packed_rows(tmp_path: Path) -> None:
+def test_restore_is_one_query(tmp_path: Path) -> None:
     server = Server(tmp_path)
     restore = WritingQuery(*ANNA, "restore of shop.copy to latest")
     scratch = SCRATCH_UUID + "1"
@@ -223,7 +223,7 @@ def test_a_restore_is_one_query_with_its_packed_rows(tmp_path: Path) -> None:
     assert [(change["change"], change["name"]) for change in one["changes"]] == [("restored", "shop.copy")]
 
 
-def test_logs_that_do_not_tell_who_wrote_have_rows_and_drops_all_the_same(tmp_path: Path) -> None:
+def test_log_without_origins_lists_rows_and_drops(tmp_path: Path) -> None:
     server = Server(tmp_path)
     rows = server.write(put(1, 1), put(1, 2))
     drop = server.write((int(Kind.DROP_TABLE), 2))
@@ -234,7 +234,7 @@ def test_logs_that_do_not_tell_who_wrote_have_rows_and_drops_all_the_same(tmp_pa
     ]
 
 
-def test_a_log_that_begins_later_tells_of_databases_that_changed_their_names(tmp_path: Path) -> None:
+def test_truncated_log_handles_renamed_databases(tmp_path: Path) -> None:
     """Only their names of today are known then, and two of them had the same one after each other."""
     server = Server(tmp_path)
     server.write((int(Kind.CREATE_DATABASE), "b", "first"), (int(Kind.CREATE_DATABASE), "c", "second"))
@@ -248,7 +248,7 @@ def test_a_log_that_begins_later_tells_of_databases_that_changed_their_names(tmp
     assert [change["name"] for one in found for change in one["changes"]] == ["main", "former", "main"]
 
 
-def test_changes_of_the_catalog_are_told_of_the_wanted_tables_and_databases(tmp_path: Path) -> None:
+def test_catalog_changes_are_filtered_by_table(tmp_path: Path) -> None:
     server = Server(tmp_path)
 
     def change(*effects: Any) -> str:
@@ -268,7 +268,7 @@ def test_changes_of_the_catalog_are_told_of_the_wanted_tables_and_databases(tmp_
         assert [one["query"] for one in found if one["changes"]] == expected, tables
 
 
-def test_a_log_that_begins_later_tells_of_databases_that_were_made_since(tmp_path: Path) -> None:
+def test_truncated_log_handles_new_databases(tmp_path: Path) -> None:
     """They are among those of today, which are taken for those of the beginning."""
     server = Server(tmp_path)
     late = server.write(put(1, 1))
@@ -280,7 +280,7 @@ def test_a_log_that_begins_later_tells_of_databases_that_were_made_since(tmp_pat
     assert told == {str(made): "new", str(made + 1): "new.items"}
 
 
-def test_a_log_that_begins_later_has_the_names_of_tables_from_a_checkpoint(tmp_path: Path) -> None:
+def test_truncated_log_takes_table_names_from_checkpoint(tmp_path: Path) -> None:
     """Without one it does not know which writes were to a table; that is not to say that there were none."""
     server = Server(tmp_path)
     first = server.entry((WritingQuery(*ANNA, "update"), [put(1, 1)]))
@@ -297,7 +297,7 @@ def test_a_log_that_begins_later_has_the_names_of_tables_from_a_checkpoint(tmp_p
     ]
 
 
-def test_times_are_those_that_the_log_knows_by_now(tmp_path: Path) -> None:
+def test_times_are_corrected_by_clock_steps(tmp_path: Path) -> None:
     """The clock was an hour behind until the second query, and the log has told so since."""
     server, hour_ms = Server(tmp_path), 3_600_000
     rows = [server.entry((WritingQuery(*ANNA, "update"), [put(1, number)])) for number in range(4)]
@@ -328,7 +328,7 @@ def names(found: dict[str, Any]) -> list[str]:
     return [one["query"] for one in found["writes"]]
 
 
-def test_rows_count_as_inserted_changed_or_deleted_within_what_is_asked_for(small: SmallPast) -> None:
+def test_counts_respect_filters(small: SmallPast) -> None:
     anna = WritingQuery(*ANNA, "replace")
     small.by(anna, delete_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(1, 4), delete_row(2, 4), new=2)
     small.by(anna, put_row(1, 5), put_row(2, 4), new=1)
@@ -357,7 +357,7 @@ def test_rows_count_as_inserted_changed_or_deleted_within_what_is_asked_for(smal
     ]
 
 
-def test_a_pause_of_more_than_a_minute_parts_queries_but_not_the_writes_of_one(small: SmallPast) -> None:
+def test_pause_splits_groups_but_not_one_query(small: SmallPast) -> None:
     slow = WritingQuery(*ANNA, "update")
     small.by(slow, put_row(1, 1))
     for pause_ms, query in ((MAX_GAP_MS, None), (10 * MAX_GAP_MS, slow), (MAX_GAP_MS + 1, None)):
@@ -367,7 +367,7 @@ def test_a_pause_of_more_than_a_minute_parts_queries_but_not_the_writes_of_one(s
     assert names(asked(small, each=True)) == ["5", "3", "2"]
 
 
-def test_lines_that_wrote_last_are_kept_when_there_are_too_many(
+def test_recently_active_groups_survive_trimming(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", 4)
@@ -377,13 +377,13 @@ def test_lines_that_wrote_last_are_kept_when_there_are_too_many(
     assert (names(found), found["more"]) == (["2..14"], 8)
 
 
-def test_single_row_writes_do_not_share_a_line_with_bulk_writes(small: SmallPast) -> None:
+def test_single_and_bulk_writes_are_not_grouped(small: SmallPast) -> None:
     for rows in (1, 1, 3, 2, 1):
         small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(rows)))
     assert names(asked(small)) == ["6", "4..5", "2..3"]
 
 
-def test_tables_have_their_last_names_and_none_while_they_are_restored(small: SmallPast) -> None:
+def test_tables_are_shown_under_last_name(small: SmallPast) -> None:
     small.by(WritingQuery(*ANNA, "early"), put_row(1, 1), put_row(2, 1))
     small.write(rename_table(1, "old"), drop_table(2), HIDE, make_table(8, "0_orders", HIDDEN))
     small.by(WritingQuery(*BOB, "late"), put_row(1, 1), put_row(8, 1))
@@ -393,7 +393,7 @@ def test_tables_have_their_last_names_and_none_while_they_are_restored(small: Sm
     assert brief(asked(small, tables=["shop.orders"])) == [("2:t1", "anna", 1, 0, 1, 0)]
 
 
-def test_of_what_no_user_did_to_the_catalog_only_drops_of_data_are_told(small: SmallPast) -> None:
+def test_only_drops_are_listed_of_server_changes(small: SmallPast) -> None:
     small.write((int(Kind.CREATE_INDEX), 1, 9, "by_n", FUNCTION), (int(Kind.PUT_SYSTEM), "backups", "b", {}))
     small.write((int(Kind.DROP_INDEX), 1, 9), (int(Kind.DELETE_SYSTEM), "backups", "b"))
     small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
@@ -405,7 +405,7 @@ def test_of_what_no_user_did_to_the_catalog_only_drops_of_data_are_told(small: S
     assert asked(small, key=[1])["writes"] == []
 
 
-def test_only_so_many_changes_of_a_query_are_told_each_once(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_per_group_are_limited(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_CHANGES", 3)
     query = WritingQuery(*ANNA, "many")
     for changes in ([(int(Kind.ALTER_TABLE), 1, {})] * 2, [make_table(at, f"t{at}") for at in range(5, 9)]):
@@ -415,7 +415,7 @@ def test_only_so_many_changes_of_a_query_are_told_each_once(small: SmallPast, mo
     assert [change["name"] for change in told["changes"]] == ["shop.orders", "shop.t5", "shop.t6"]
 
 
-def test_packed_rows_are_of_whoever_made_their_table_or_follows_into_it(small: SmallPast) -> None:
+def test_packed_rows_belong_to_restore_or_replication(small: SmallPast) -> None:
     small.write(catalog_mark(WritingQuery(*ANNA, "restore")), make_table(8, "copy"))
     small.by(WritingQuery("", "10.0.0.5", "following"), put_row(1, 1))
     small.by(WritingQuery(*BOB, "update"), put_row(1, 2), put_row(8, 2))
@@ -431,7 +431,7 @@ def test_packed_rows_are_of_whoever_made_their_table_or_follows_into_it(small: S
     ]
 
 
-def test_a_gap_within_the_time_is_told_and_tables_keep_their_names_behind_it(small: SmallPast) -> None:
+def test_gap_is_reported_and_names_survive_it(small: SmallPast) -> None:
     """The vault ends with entry 3, and the server's log begins with 6."""
     small.fill(3).ship()
     small.fill(6).write(drop_table(2))
@@ -442,7 +442,7 @@ def test_a_gap_within_the_time_is_told_and_tables_keep_their_names_behind_it(sma
     assert [change["name"] for change in found["writes"][0]["changes"]] == ["shop.notes"]
 
 
-def test_a_late_log_refuses_only_tables_that_it_does_not_know(small: SmallPast) -> None:
+def test_truncated_log_rejects_only_unknown_tables(small: SmallPast) -> None:
     small.write(make_table(7, "new"))
     small.by(WritingQuery(*ANNA, "update"), put_row(7, 1), put_row(1, 1))
     for tables, name, changed in (([], "3", 2), (["shop"], "3:t7", 1), (["shop.new"], "3:t7", 1)):
@@ -453,7 +453,7 @@ def test_a_late_log_refuses_only_tables_that_it_does_not_know(small: SmallPast) 
 
 
 @pytest.mark.parametrize("limit", ["CHAPTER_ENTRIES", "CHAPTER_BYTES"])
-def test_rows_that_are_more_than_a_chapter_too_old_are_not_unpacked(
+def test_rows_older_than_a_chapter_are_not_decoded(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     """Changes of the catalog among them are, and entries of new leaders do not end the search."""
@@ -468,7 +468,7 @@ def test_rows_that_are_more_than_a_chapter_too_old_are_not_unpacked(
     assert (told["query"], told["user"], told["tables"]) == (str(last), "anna", ["shop.renamed"])
 
 
-def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
+def test_progress_stops_at_end_of_time_range(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(write_search, "PROGRESS_EVERY", 2)
@@ -477,7 +477,7 @@ def test_the_log_is_read_up_to_the_first_entry_that_is_too_new(
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
 
 
-def test_the_log_is_read_from_the_last_image_that_is_a_chapter_old(
+def test_log_is_read_from_image_a_chapter_earlier(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 2)
@@ -489,19 +489,19 @@ def test_the_log_is_read_from_the_last_image_that_is_a_chapter_old(
     assert brief(asked(small, 6, from_ms=6000)) == [("6", "anna", 1, 0, 1, 0)]
 
 
-def test_rows_behind_a_change_of_the_catalog_count_and_so_does_each_packed_entry(small: SmallPast) -> None:
+def test_rows_after_catalog_change_and_packed_entries_count(small: SmallPast) -> None:
     small.write(catalog_mark(WritingQuery(*ANNA, "undo")), (int(Kind.PUT_SYSTEM), "undos", "u", {}), put_row(1, 1))
     for _ in range(2):
         small.write(put_packed(2, 1))
     assert brief(asked(small, each=True)) == [("4", "", 1, 1, 0, 0), ("3", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 1, 0)]
 
 
-def test_entries_are_looked_at_as_they_come_and_those_behind_the_time_are_not_needed(small: SmallPast) -> None:
+def test_damage_after_time_range_is_tolerated(small: SmallPast) -> None:
     small.damage(small.fill(7).ship((2, 4), (5, 6), (7, 7))[1])
     assert names(asked(small, 7, to_ms=3000)) == ["3:e3-3", "2:e2-2"]
 
 
-def test_rows_are_not_too_old_if_only_the_clock_was_behind(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_correction_applies_when_skipping_old_rows(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)
     step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
     log = {**small.fill(6).own_log(2), "clock_steps": [step]}

@@ -1,4 +1,4 @@
-"""Questions about the past as rows: versions, differences, activity, and what a vault holds now."""
+"""The system tables `history`, `differences`, `activity` and `vault_contents`."""
 
 from types import SimpleNamespace
 
@@ -25,7 +25,7 @@ def source(world):
     return world
 
 
-def test_the_versions_of_a_document(source):
+def test_history(source):
     found = source.ask(SYSTEM.table("history").get(["test", "t", "a"]))
     assert [(version["change"], version["row"]) for version in found["versions"]] == [
         ("created", {"id": "a", "n": 1}),
@@ -41,7 +41,7 @@ def test_the_versions_of_a_document(source):
         source.ask(SYSTEM.table("history").get(["te.st", "t", "a"]))
 
 
-def test_the_differences_of_two_moments(source):
+def test_differences(source):
     ends = [f"index:{source.then}", "latest"]
     whole = source.ask(SYSTEM.table("differences").get(ends))
     [table] = whole["tables"]
@@ -71,7 +71,7 @@ def test_the_differences_of_two_moments(source):
     assert source.ask(SYSTEM.table("differences").get([*ends, [], {"limit": 5 * most}]))["tables"] == whole["tables"]
 
 
-def test_the_activity_of_a_span(source):
+def test_activity(source):
     now = source.now_ms // 1000
     iso = lambda s: r.epoch_time(s).to_iso8601()  # noqa: E731
     start, end = source.ask(iso(now - 600)), source.ask(iso(now + 1))
@@ -97,7 +97,7 @@ def test_the_activity_of_a_span(source):
     assert source.ask(SYSTEM.table("activity").get(["-15m", "latest", 1]))
 
 
-def test_what_a_vault_holds(source):
+def test_vault_contents(source):
     found = source.ask(SYSTEM.table("vault_contents").get("main"))
     assert (found["id"], found["url"], len(found["images"])) == ("main", source.url("main"), 1)
     assert source.ask(SYSTEM.table("vault_contents").get("other")) is None
@@ -113,7 +113,7 @@ def test_what_a_vault_holds(source):
         ("activity", ["-1m", "latest"]),
     ],
 )
-def test_only_admin_asks(source, table, key):
+def test_tables_are_admin_only(source, table, key):
     source.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
     source.ask(SYSTEM.table(table).grant("ann", {"read": True}))
     with pytest.raises(ReqlPermissionError):
@@ -139,7 +139,7 @@ def asked(table, key):
         ("activity", ["-10m", "-1m", 5], (3_000_000, 3_540_000, 5_000)),
     ],
 )
-def test_a_key_is_asked_as_it_is_with_the_defaults_of_what_it_leaves_out(table, key, question):
+def test_key_parsing_and_defaults(table, key, question):
     assert asked(table, key) == question
 
 
@@ -162,6 +162,6 @@ def test_a_key_is_asked_as_it_is_with_the_defaults_of_what_it_leaves_out(table, 
         ("activity", ["-10m", "index:5"], "is two times"),
     ],
 )
-def test_a_key_that_cannot_be_meant_is_refused_before_the_past_is_asked(table, key, why):
+def test_invalid_key_is_rejected_before_job_starts(table, key, why):
     with pytest.raises(ReqlError, match=why):
         asked(table, key)

@@ -1,4 +1,4 @@
-"""The system table `writes`: who wrote what, to those who may see it, with what brings back what was dropped."""
+"""The system table `writes`: contents, filters and permissions."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ def written(world):
     return world
 
 
-def test_the_ends_may_be_times(written):
+def test_range_accepts_reql_times(written):
     answer = written.ask(SYSTEM.table("writes").get([r.epoch_time(0), r.epoch_time(2e9)]))
     assert answer["writes"] == writes(written)
 
 
-def test_who_wrote_and_who_changed_what_else(written):
+def test_writes_and_catalog_changes_are_listed(written):
     newest, second, *others = writes(written)
     assert (newest["user"], newest["text"], newest["inserted"]) == ("admin", 'r.table("u").insert({...})', 1)
     assert (second["user"], second["tables"], second["inserted"]) == ("ann", ["test.t"], 2)
@@ -49,7 +49,7 @@ def test_who_wrote_and_who_changed_what_else(written):
     assert not [secret for secret in ("hunter2", "sesame") if secret in str([newest, second, *others])]
 
 
-def test_each_version_of_a_document_says_who_wrote_it(written):
+def test_document_versions_name_their_writer(written):
     """Also behind an image: who wrote was described before it."""
     world = written
     world.add_vault()
@@ -60,7 +60,7 @@ def test_each_version_of_a_document_says_who_wrote_it(written):
     assert [(one["change"], one["user"]) for one in versions] == [("created", "ann"), ("changed", "ann")]
 
 
-def test_a_vault_knows_what_the_log_has_no_more(written):
+def test_vault_supplies_released_log(written):
     world = written
     world.add_vault()
     assert world.do("backups")["state"] == "successful"
@@ -77,14 +77,14 @@ def test_a_vault_knows_what_the_log_has_no_more(written):
     assert writes(world, each=True)[1:3] == before
 
 
-def test_others_see_writes_to_tables_that_they_may_read_and_nothing_else(written):
+def test_users_see_only_readable_tables(written):
     assert [one["tables"] for one in writes(written, user="ann")] == [["test.t"]]
     assert writes(written, user="bob") == []
     written.ask(T.grant("ann", {"read": False}))
     assert writes(written, user="ann") == []
 
 
-def test_a_label_keeps_queries_of_the_same_form_apart(written):
+def test_label_separates_queries_of_same_shape(written):
     for number, label in enumerate((None, "import 1", "import 1", "import 2")):
         written.ask(T.insert({"id": 100 + number}), **({"query_label": label} if label else {}))
     text = 'r.table("t").insert({...})'
@@ -95,7 +95,7 @@ def test_a_label_keeps_queries_of_the_same_form_apart(written):
             written.ask(T.insert({}), query_label=label)
 
 
-def test_what_was_dropped_comes_with_what_brings_it_back(written):
+def test_drops_include_restore_command(written):
     written.ask(T.index_create("n.m", r.row["a"]["b"], multi=True))
     written.ask(T.index_drop("n.m"))
     written.ask(r.table_drop("u"))
@@ -108,7 +108,7 @@ def test_what_was_dropped_comes_with_what_brings_it_back(written):
     assert index["changes"][0]["bring_back"].endswith("{multi: true})")
 
 
-def test_it_can_be_asked_for_by_user_table_and_document(written):
+def test_filter_by_user_table_and_key(written):
     assert [one["user"] for one in writes(written, user="admin", tables=["test"])][:2] == ["admin", "ann"]
     assert [one["inserted"] for one in writes(written, tables=["test.t"], key=2)] == [1]
     named = written.ask(SYSTEM.table("writes").get([ALWAYS, "latest", {"user": "ann"}]))
@@ -132,7 +132,7 @@ def test_it_can_be_asked_for_by_user_table_and_document(written):
         (["soon", "latest"], "names no moment"),
     ],
 )
-def test_what_makes_no_sense_is_refused(written, key, why):
+def test_invalid_key_is_rejected(written, key, why):
     with pytest.raises(ReqlOpFailedError, match=why):
         written.ask(SYSTEM.table("writes").get(key))
 
@@ -143,7 +143,7 @@ def order_for(key):
     return table.row(SimpleNamespace(permissions=None, data=SimpleNamespace(catalog=Catalog())), key, "name")["order"]
 
 
-def test_each_field_is_asked_as_it_was_given_or_has_its_default():
+def test_fields_and_defaults():
     usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "readable": None, "tables": [], "user": None}
     usual |= {"address": None, "key": None, "each": False, "largest": False, "limit": 1000}
     usual |= {"table_uuids": [], "drops": False}
@@ -163,6 +163,6 @@ def test_each_field_is_asked_as_it_was_given_or_has_its_default():
         (["-1s", "index:5"], "between two times"),
     ],
 )
-def test_no_child_is_asked_what_cannot_be_meant(key, why):
+def test_invalid_key_is_rejected_before_job_starts(key, why):
     with pytest.raises(ReqlError, match=why):
         order_for(key)

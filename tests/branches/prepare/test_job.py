@@ -1,4 +1,4 @@
-"""Preparing a branch: what its rows are afterwards, and that no file has anything of what they were."""
+"""Preparing a branch: the resulting rows, and the absence of old values from its files."""
 
 import json
 import time
@@ -84,7 +84,7 @@ def test_masked_values_are_gone_from_rows_indexes_and_files(rows):
     assert ask(rows, r.table("notes").count()) == 2000
 
 
-def test_statements_of_all_kinds_come_one_after_the_other(rows):
+def test_statements_run_in_order(rows):
     done = prepare(
         rows,
         USERS.filter(r.row["n"] >= 100).delete(),
@@ -126,14 +126,14 @@ def test_statements_of_all_kinds_come_one_after_the_other(rows):
         (USERS.between(1, 5).group("n").update({"email": r.row["phone"]}), "mask.py:2: "),
     ],
 )
-def test_the_first_error_ends_it_and_names_its_place(rows, query, said):
+def test_first_error_aborts_and_names_statement(rows, query, said):
     with pytest.raises(RewindError) as caught:
         prepare(rows, USERS.update({"m": 1}), query)
     assert said in str(caught.value)
 
 
 @pytest.mark.slow
-def test_each_write_that_changes_no_row_is_reported_with_its_table(rows):
+def test_write_that_changes_no_row_is_reported(rows):
     notes = r.table("notes")
     misspelled = r.row.has_fields("e-mail")
     report = report_of(
@@ -156,7 +156,7 @@ def test_each_write_that_changes_no_row_is_reported_with_its_table(rows):
 
 
 @pytest.mark.slow
-def test_nothing_of_the_servers_own_secrets_is_left(rows):
+def test_server_credentials_are_wiped(rows):
     ask(rows, r.db("rethinkdb").table("users").insert({"id": "ann", "password": "hers"}))
     with BranchPreparer(rows, Line()).opened() as machine:
         old = machine.catalog.documents("users")["ann"]["stored_key"].encode()
@@ -166,7 +166,7 @@ def test_nothing_of_the_servers_own_secrets_is_left(rows):
 
 
 @pytest.mark.slow
-def test_what_is_no_list_of_statements_is_refused(rows):
+def test_malformed_statement_list_is_rejected(rows):
     for text in ("", "5", "[5]", "[[1, 2]]", '[["a"]]'):
         job = {"folder": str(rows), "prepare": text, "credential": None, "now_ms": 0}
         with pytest.raises(RewindError, match="`prepare`"):

@@ -1,4 +1,4 @@
-"""A server's rows and log on a real disk, with its checkpoints, and clocks and a disk that tests set."""
+"""A server's storage, log and checkpoints on a real disk, with fake clocks and fake free space."""
 
 from __future__ import annotations
 

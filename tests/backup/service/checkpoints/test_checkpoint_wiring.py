@@ -1,4 +1,4 @@
-"""The checkpoints of a server as its settings and its data folder have them."""
+"""The checkpoint manager as built from settings and a data directory."""
 
 from datetime import datetime
 from types import SimpleNamespace
@@ -13,7 +13,7 @@ from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 
 
-def test_a_new_server_can_go_back_to_when_its_data_began(tmp_path):
+def test_new_server_window_starts_at_creation(tmp_path):
     data = DataDirectory(tmp_path / "data")
     folder = CheckpointDirectory(data)
     store = LogStore(data.log, 0, older=folder)

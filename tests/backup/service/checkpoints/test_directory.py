@@ -1,4 +1,4 @@
-"""The files of checkpoints and of the log behind them: kept durably, or not at all."""
+"""The files of checkpoints and of the retained log."""
 
 import os
 import stat
@@ -33,7 +33,7 @@ def names_in(folder):
     return {path.name for path in folder.iterdir()}
 
 
-def test_what_is_kept_outlives_a_power_cut(server, monkeypatch):
+def test_retained_files_are_synced(server, monkeypatch):
     """Each folder has the names, and each small file the text, that it had when it was last synced."""
     synced, sync = {}, os_calls.sync_file
 
@@ -57,7 +57,7 @@ def test_what_is_kept_outlives_a_power_cut(server, monkeypatch):
         server.pass_time(3700)
 
 
-def test_a_file_of_the_log_that_cannot_be_kept_is_deleted_by_the_log(server):
+def test_segment_that_cannot_be_retained_is_deleted(server):
     (server.path / "checkpoints").mkdir()
     (server.path / "checkpoints" / "log").write_text("in the way")
     write_much(server)
@@ -70,7 +70,7 @@ def test_a_file_of_the_log_that_cannot_be_kept_is_deleted_by_the_log(server):
 
 
 @pytest.mark.parametrize("text", ["", "[5]", "[[1, null]]"])
-def test_without_its_terms_the_kept_log_is_not_read(server, text):
+def test_retained_log_is_unused_without_terms(server, text):
     """Whose entries they are is not known then: the past begins with the log that the server itself has."""
     write_much(server)
     server.release_log()
@@ -83,7 +83,7 @@ def test_without_its_terms_the_kept_log_is_not_read(server, text):
     assert first > 100 and server.kept == [301]
 
 
-def test_a_file_that_the_engine_deletes_meanwhile_is_not_counted(server, monkeypatch):
+def test_concurrently_deleted_file_is_not_counted(server, monkeypatch):
     server.put(*range(500))
     server.pass_time(3700)
     [checkpoint] = server.folder.checkpoints()
@@ -135,7 +135,7 @@ def release(folder, data, number, first_index):
     return is_taken
 
 
-def test_each_file_that_the_rows_have_no_more_counts_once_and_the_log_behind_the_oldest(data):
+def test_usage_counts_unshared_files_once(data):
     """After a start, too."""
     folder = CheckpointDirectory(data)
     folder.retains_log = True
@@ -156,7 +156,7 @@ def test_each_file_that_the_rows_have_no_more_counts_once_and_the_log_behind_the
         ]
 
 
-def test_nothing_stays_on_the_disk_of_what_is_let_go_or_was_half_made(data):
+def test_deleted_and_incomplete_checkpoints_leave_nothing(data):
     folder = CheckpointDirectory(data)
     (folder.begin() / "left").mkdir(parents=True)
     first, second = (take_checkpoint(folder, data, log_index, "a.sst") for log_index in (5, 6))
@@ -173,7 +173,7 @@ def test_nothing_stays_on_the_disk_of_what_is_let_go_or_was_half_made(data):
 
 
 @pytest.mark.parametrize(("retains_log", "number", "is_taken"), [(True, 4, True), (True, 3, False), (False, 4, False)])
-def test_only_files_behind_those_with_another_history_are_taken_over(data, retains_log, number, is_taken):
+def test_segments_of_another_history_are_not_retained(data, retains_log, number, is_taken):
     folder = CheckpointDirectory(data)
     folder.retains_log, folder.refused_number = retains_log, 3
     assert release(folder, data, number, 10) == is_taken == bool(folder.log_files())
@@ -189,14 +189,14 @@ def test_only_files_behind_those_with_another_history_are_taken_over(data, retai
         ([(0, 0), (1, 7)], [(0, 0), (1, 7)]),
     ],
 )
-def test_newer_word_of_terms_holds_from_its_first_entry_on(data, noted, terms):
+def test_newer_terms_override_from_their_first_entry(data, noted, terms):
     folder = CheckpointDirectory(data)
     folder.record_terms([(1, 1), (5, 2), (8, 3)])
     folder.record_terms(noted)
     assert folder.terms == terms
 
 
-def test_terms_are_stored_with_each_file_if_they_have_changed(data):
+def test_terms_are_saved_only_when_changed(data):
     folder = CheckpointDirectory(data)
     folder.retains_log = True
     folder.record_terms([(1, 1), (5, 2), (8, 3)])

@@ -1,4 +1,4 @@
-"""Checkpoints of a server with real rows and a real log."""
+"""The checkpoint manager, with real storage and a real log."""
 
 import errno
 import os
@@ -34,11 +34,11 @@ def an_hour(server):
     server.pass_time(3600, every_s=3600)
 
 
-def test_a_new_server_needs_no_checkpoint_to_go_back_to_its_beginning(server):
+def test_new_server_needs_no_checkpoint(server):
     assert server.kept == [0]
 
 
-def test_there_is_one_each_hour_in_which_something_was_written(server):
+def test_hourly_checkpoint_only_after_writes(server):
     for hour in range(3):
         last = server.put(hour)
         server.pass_time(3600, every_s=60)
@@ -48,14 +48,14 @@ def test_there_is_one_each_hour_in_which_something_was_written(server):
     assert len(server.kept) == 4
 
 
-def test_there_are_no_more_where_something_is_written_all_the_time(server):
+def test_steady_writes_give_hourly_checkpoints(server):
     for minute in range(180):
         server.put(minute)
         server.pass_time(60)
     assert len(server.kept) == 4
 
 
-def test_one_has_the_time_of_its_last_entry(server):
+def test_checkpoint_has_time_of_last_entry(server):
     """Else the moments between that and the checkpoint would seem to be before it."""
     server.put(1)
     written_ms = server.now_ms
@@ -63,7 +63,7 @@ def test_one_has_the_time_of_its_last_entry(server):
     assert server.checkpoints.available[-1].time_ms == written_ms
 
 
-def test_one_is_made_at_a_time_however_long_it_takes(server, monkeypatch):
+def test_one_checkpoint_is_taken_at_a_time(server, monkeypatch):
     begun, in_thread = [], server.in_thread
 
     def slowly(call, *arguments):
@@ -84,7 +84,7 @@ def test_one_is_made_at_a_time_however_long_it_takes(server, monkeypatch):
     assert server.kept == [0, 3]
 
 
-def test_one_is_taken_early_after_much_log_over_several_files(server, monkeypatch):
+def test_much_log_triggers_early_checkpoint(server, monkeypatch):
     monkeypatch.setattr(policy, "TARGET_REPLAY_S", 200_000 * policy.REPLAY_BYTE_S)
     for _ in range(4):
         server.put(*range(100))
@@ -95,7 +95,7 @@ def test_one_is_taken_early_after_much_log_over_several_files(server, monkeypatc
     assert server.kept == [0, 5]
 
 
-def test_what_the_newest_file_has_by_now_counts_too(server, monkeypatch):
+def test_open_segment_counts_toward_replay_time(server, monkeypatch):
     monkeypatch.setattr(policy, "TARGET_REPLAY_S", 20_000 * policy.REPLAY_BYTE_S)
     server.put(1)
     server.pass_time(60)
@@ -107,7 +107,7 @@ def test_what_the_newest_file_has_by_now_counts_too(server, monkeypatch):
     assert server.kept == [0, 4] and len(server.store.segments) == 1
 
 
-def test_one_holds_all_rows_of_its_moment(server):
+def test_checkpoint_holds_all_rows(server):
     server.put(1, 2, value=1)
     server.pass_time(3700)
     server.put(1, value=2)
@@ -119,7 +119,7 @@ def test_one_holds_all_rows_of_its_moment(server):
         assert all(b'"value":1' in row for row in block.rows)
 
 
-def test_one_takes_no_space_as_long_as_its_rows_are_those_of_now(server):
+def test_shared_files_take_no_space(server):
     server.put(*range(2000), value=1)
     server.pass_time(3700)
     [path] = [server.folder.path / one.name for one in server.checkpoints.available if one.log_index]
@@ -127,7 +127,7 @@ def test_one_takes_no_space_as_long_as_its_rows_are_those_of_now(server):
     assert size > 100_000 > server.folder.measure(server.checkpoints.available).size
 
 
-def test_the_log_behind_the_oldest_one_is_kept_when_the_server_needs_it_no_more(server):
+def test_released_log_is_retained(server):
     for key in range(300):
         server.put(key)
     server.release_log()
@@ -138,7 +138,7 @@ def test_the_log_behind_the_oldest_one_is_kept_when_the_server_needs_it_no_more(
     assert server.kept == [0, 301]
 
 
-def test_what_is_older_than_it_may_be_goes_with_its_log(server):
+def test_expired_checkpoints_are_deleted_with_their_log(server):
     for hour in range(30):
         server.put(*range(50), value=hour)
         server.pass_time(3600, every_s=1200)
@@ -149,7 +149,7 @@ def test_what_is_older_than_it_may_be_goes_with_its_log(server):
     assert server.folder.log_files()[0].first_index <= oldest.log_index + 1 < server.folder.log_files()[1].first_index
 
 
-def test_a_leap_of_the_clock_deletes_nothing(server):
+def test_clock_jump_deletes_nothing(server):
     for hour in range(4):
         server.put(hour)
         server.pass_time(3600, every_s=1200)
@@ -161,7 +161,7 @@ def test_a_leap_of_the_clock_deletes_nothing(server):
     assert server.kept == before
 
 
-def test_a_full_disk_takes_them_all_before_anything_else(server):
+def test_full_disk_deletes_all_checkpoints(server):
     for hour in range(5):
         server.put(*range(300), value=hour)
         server.pass_time(3600)
@@ -180,7 +180,7 @@ def test_a_full_disk_takes_them_all_before_anything_else(server):
     assert len(server.folder.checkpoints()) == 1
 
 
-def test_where_files_cannot_be_linked_there_are_none(server, monkeypatch, caplog):
+def test_no_checkpoints_without_hard_links(server, monkeypatch, caplog):
     """The engine would copy all rows, and the server would wait for that."""
 
     def link(*_):
@@ -196,7 +196,7 @@ def test_where_files_cannot_be_linked_there_are_none(server, monkeypatch, caplog
     assert len(server.folder.checkpoints()) == 1
 
 
-def test_one_that_is_read_stays_until_it_was_read(server):
+def test_locked_checkpoint_is_not_deleted(server):
     """With the log behind it."""
     server.put(1)
     server.pass_time(3700)
@@ -215,7 +215,7 @@ def test_one_that_is_read_stays_until_it_was_read(server):
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
 
 
-def test_reclaim_deletes_even_a_checkpoint_that_is_being_read(server):
+def test_reclaim_deletes_locked_checkpoint(server):
     next_file(server)
     an_hour(server)
     next_file(server)
@@ -228,7 +228,7 @@ def test_reclaim_deletes_even_a_checkpoint_that_is_being_read(server):
     assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim()
 
 
-def test_log_over_the_share_is_deleted_within_a_second_even_while_a_checkpoint_is_being_taken(server):
+def test_excess_log_is_deleted_while_checkpoint_is_in_progress(server):
     server.disk_bytes = 1 << 20
     server.put(1)
     server.in_thread = lambda call, *arguments: Deferred()
@@ -242,7 +242,7 @@ def test_log_over_the_share_is_deleted_within_a_second_even_while_a_checkpoint_i
     assert sum(file.size for file in server.folder.log_files()) <= server.disk_bytes // 5
 
 
-def test_after_a_snapshot_of_another_server_those_before_go(server):
+def test_snapshot_invalidates_earlier_checkpoints(server):
     server.put(1)
     server.pass_time(3700)
     assert server.kept == [0, 2]
@@ -255,7 +255,7 @@ def test_after_a_snapshot_of_another_server_those_before_go(server):
     assert server.kept == [500]
 
 
-def test_none_is_taken_between_another_servers_rows_and_the_log_behind_them(server, caplog):
+def test_no_checkpoint_between_snapshot_and_log_reset(server, caplog):
     server.put(1)
     server.install_snapshot(500, between=lambda: server.pass_time(3700))
     assert server.folder.checkpoints() == [] and "ERROR" not in caplog.text
@@ -264,7 +264,7 @@ def test_none_is_taken_between_another_servers_rows_and_the_log_behind_them(serv
 
 
 @pytest.mark.parametrize(("part", "other"), [("-00000001-", "-00000005-"), ("0002-", "0009-")])
-def test_one_that_the_log_does_not_know_is_of_another_history(server, part, other):
+def test_checkpoint_of_another_history_is_deleted(server, part, other):
     """Its entry has another term, or is behind the newest one."""
     server.put(1)
     server.pass_time(3700)
@@ -279,7 +279,7 @@ def test_one_that_the_log_does_not_know_is_of_another_history(server, part, othe
     assert server.folder.checkpoints() == []
 
 
-def test_one_right_before_the_log_is_known_by_its_term_too(server):
+def test_term_is_checked_for_checkpoint_just_before_log(server):
     server.put(1)
     server.pass_time(3700)
     [_, last] = server.checkpoints.available
@@ -297,7 +297,7 @@ def test_one_right_before_the_log_is_known_by_its_term_too(server):
     assert last.log_index not in server.kept
 
 
-def test_what_was_half_made_is_removed_at_the_start(server):
+def test_incomplete_directories_are_removed_at_startup(server):
     server.end()
     for name in ("new", "gone-12345678"):
         (server.path / "checkpoints" / name).mkdir(parents=True)
@@ -306,7 +306,7 @@ def test_what_was_half_made_is_removed_at_the_start(server):
     assert list((server.path / "checkpoints").iterdir()) == []
 
 
-def test_there_are_none_if_the_setting_says_so(tmp_path):
+def test_zero_percent_disables_checkpoints(tmp_path):
     server = KeptServer(tmp_path / "data", CheckpointLimits(0, DAY_MS))
     server.create_table()
     server.pass_time(7200)
@@ -327,7 +327,7 @@ def test_there_are_none_if_the_setting_says_so(tmp_path):
         (CheckpointLimits(0, DAY_MS), 30, None),
     ],
 )
-def test_they_should_lead_back_a_day_where_data_and_settings_do(server, limits, began, wanted):
+def test_desired_window_is_at_most_a_day(server, limits, began, wanted):
     """All in days ago."""
     server.began_ms = server.now_ms - int(began * DAY_MS)
     server.end()
@@ -335,7 +335,7 @@ def test_they_should_lead_back_a_day_where_data_and_settings_do(server, limits, 
     assert server.checkpoints.desired_since_ms == (None if wanted is None else server.now_ms - int(wanted * DAY_MS))
 
 
-def test_the_rows_of_now_can_be_linked_into_a_folder(server):
+def test_link_rows(server):
     server.put(1, 2)
     linked = []
     server.checkpoints.link_rows(server.path / "branch").addCallback(linked.append)
@@ -344,7 +344,7 @@ def test_the_rows_of_now_can_be_linked_into_a_folder(server):
         assert image.count(1) == 2
 
 
-def test_rows_that_cannot_be_linked_are_not_copied(server, monkeypatch):
+def test_link_rows_does_not_fall_back_to_copying(server, monkeypatch):
     """The engine would copy all of them, and the server would wait for that."""
 
     def link(source, target):
@@ -364,7 +364,7 @@ def told_terms(server):
     return {index: max(run for run in told["terms"] if run[0] <= index)[1] for index in entries}
 
 
-def test_a_child_process_is_told_all_that_is_kept_up_to_the_newest_entry(server):
+def test_worker_gets_terms_of_all_retained_entries(server):
     """Also of files that the log has released, whether or not the server was started again since they were begun."""
     terms = {1: 1}
     for step in (server.again, server.release_log, server.again, lambda: an_hour(server), server.release_log):
@@ -382,7 +382,7 @@ def test_a_child_process_is_told_all_that_is_kept_up_to_the_newest_entry(server)
     }
 
 
-def test_the_past_begins_with_the_oldest_one_that_stays(server):
+def test_window_starts_at_oldest_retained_checkpoint(server):
     """The log and the terms before it go, and those behind it stay."""
     server.began_ms = server.now_ms - 5
     server.again()
@@ -403,7 +403,7 @@ def test_the_past_begins_with_the_oldest_one_that_stays(server):
     assert server.checkpoints.as_plain()["terms"][0] == (3, terms[3])
 
 
-def test_the_work_since_one_in_the_middle_of_a_file_counts_from_there(server, monkeypatch):
+def test_replay_time_is_estimated_within_segment(server, monkeypatch):
     monkeypatch.setattr(policy, "REPLAY_ENTRY_S", 0)
     monkeypatch.setattr(policy, "TARGET_REPLAY_S", 20_000 * policy.REPLAY_BYTE_S)
     for entries, kept in ((4, [0, 5]), (2, [0, 5]), (4, [0, 5, 11])):
@@ -414,7 +414,7 @@ def test_the_work_since_one_in_the_middle_of_a_file_counts_from_there(server, mo
 
 
 @pytest.mark.parametrize(("disk_gib", "left_gib"), [(20, 1), (1000, 4)])
-def test_a_twentieth_of_the_disk_is_left_to_others_but_no_more_than_4_gib(server, disk_gib, left_gib):
+def test_free_space_reserve(server, disk_gib, left_gib):
     """Neither rows nor log are kept without that, and what was kept goes within a second."""
     server.disk_bytes, server.free_bytes = disk_gib * GIB, left_gib * GIB + (1 << 20)
     next_file(server)
@@ -432,7 +432,7 @@ def test_a_twentieth_of_the_disk_is_left_to_others_but_no_more_than_4_gib(server
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
 
 
-def test_no_log_is_taken_over_while_the_disk_is_short(server):
+def test_log_is_not_retained_while_disk_is_low(server):
     server.free_bytes = 0
     server.pass_time(1, every_s=1)
     next_file(server)
@@ -441,7 +441,7 @@ def test_no_log_is_taken_over_while_the_disk_is_short(server):
 
 
 @pytest.mark.parametrize("limit", ["share", "free space"])
-def test_only_so_many_go_that_the_others_fit(server, limit):
+def test_only_enough_checkpoints_are_deleted(server, limit):
     for _ in range(4):
         server.put(*range(50))
         next_file(server)
@@ -458,7 +458,7 @@ def test_only_so_many_go_that_the_others_fit(server, limit):
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_what_they_take_is_measured_only_now_and_then(server, is_full):
+def test_usage_is_measured_periodically(server, is_full):
     """It looks at each file. On a full disk, too, once there is nothing to let go."""
     if is_full:
         server.free_bytes = 0
@@ -474,7 +474,7 @@ def test_what_they_take_is_measured_only_now_and_then(server, is_full):
     ("error", "rest_s", "told"),
     [(Overloaded("it is behind"), policy.MIN_INTERVAL_S, []), (RewindError("it broke"), RETRY_S, ["it broke"])],
 )
-def test_one_that_cannot_be_taken_is_tried_again_after_a_rest(server, monkeypatch, caplog, error, rest_s, told):
+def test_failed_checkpoint_is_retried_after_delay(server, monkeypatch, caplog, error, rest_s, told):
     """An engine that is behind is no failure."""
 
     def checkpoint(folder):
@@ -492,7 +492,7 @@ def test_one_that_cannot_be_taken_is_tried_again_after_a_rest(server, monkeypatc
     assert server.kept == [0, 1]
 
 
-def test_what_fails_since_the_server_stops_is_no_error(server, caplog):
+def test_failure_during_shutdown_is_not_logged(server, caplog):
     under_way = Deferred()
     server.in_thread = lambda call, *arguments: under_way
     an_hour(server)
@@ -501,7 +501,7 @@ def test_what_fails_since_the_server_stops_is_no_error(server, caplog):
     assert "ERROR" not in caplog.text
 
 
-def test_after_a_snapshot_the_past_begins_anew_at_once(server):
+def test_snapshot_restarts_window_immediately(server):
     """No entry tells of its time. The file of the log that has both histories is not kept."""
     an_hour(server)
     server.pass_time(1, every_s=1)
@@ -519,7 +519,7 @@ def test_after_a_snapshot_the_past_begins_anew_at_once(server):
     assert [file.first_index for file in server.folder.log_files()] == [502]
 
 
-def test_one_that_was_under_way_when_a_snapshot_came_is_not_kept(server):
+def test_checkpoint_in_progress_during_snapshot_is_discarded(server):
     under_way = []
     server.in_thread = lambda call: under_way.append((Deferred(), call())) or under_way[0][0]
     an_hour(server)

@@ -1,4 +1,4 @@
-"""When a checkpoint is due, and which ones go first."""
+"""When a checkpoint is due, and which are deleted first."""
 
 from itertools import pairwise
 
@@ -29,7 +29,7 @@ def kept(log_index, hours_ago, size=None):
     )
 
 
-def test_one_is_due_after_much_work_or_after_an_hour_and_never_without_a_write():
+def test_due_after_much_log_or_an_hour_with_writes():
     last, much, little = kept(100, 1), ReplayPosition(300_100, 60_000_000), ReplayPosition(101, 100_300)
     assert is_due(last, much, MIN_INTERVAL_S)
     assert not is_due(last, much, MIN_INTERVAL_S - 1)
@@ -39,7 +39,7 @@ def test_one_is_due_after_much_work_or_after_an_hour_and_never_without_a_write()
     assert is_due(None, little, MIN_INTERVAL_S) and not is_due(None, much, MIN_INTERVAL_S - 1)
 
 
-def test_one_between_two_that_are_close_together_goes_first():
+def test_checkpoint_between_close_neighbors_is_deleted_first():
     there = [kept(0, 20), kept(1000, 10), kept(1010, 9.9), kept(2000, 5), kept(3000, 1)]
     left = select_retained(there, NOW_MS, 24 * HOUR_MS, 40, lambda some: CheckpointUsage(10 * len(some), 0))
     assert there.index(left[1]) in (1, 2)
@@ -47,7 +47,7 @@ def test_one_between_two_that_are_close_together_goes_first():
     assert left[0] is there[0]
 
 
-def test_the_past_gets_shorter_rather_than_that_a_moment_takes_too_long():
+def test_window_shrinks_before_replay_gets_too_long():
     """It is the work between the two neighbours of one that counts, not that on either side of it."""
     for share, gone in ((0.45, 1), (0.55, 0)):
         there = [kept(round(at * share * MAX_REPLAY_S / REPLAY_ENTRY_S), 3 - at, size=0) for at in range(3)]
@@ -55,7 +55,7 @@ def test_the_past_gets_shorter_rather_than_that_a_moment_takes_too_long():
         assert left == there[:gone] + there[gone + 1 :]
 
 
-def test_older_ones_are_further_apart():
+def test_older_checkpoints_are_further_apart():
     there = [kept(100 * at, 24 - at / 4) for at in range(96)]
     left = select_retained(there, NOW_MS, 48 * HOUR_MS, 12, lambda some: CheckpointUsage(len(some), 0))
     gaps = [later.position.entries - one.position.entries for one, later in pairwise(left)]
@@ -63,14 +63,14 @@ def test_older_ones_are_further_apart():
     assert sum(gaps[:4]) > 3 * sum(gaps[-4:])
 
 
-def test_there_are_never_more_than_can_be_looked_through():
+def test_number_of_links_is_limited():
     there = [kept(100 * at, 24 - at / 4) for at in range(96)]
     left = select_retained(there, NOW_MS, 48 * HOUR_MS, 1 << 50, lambda some: CheckpointUsage(0, 0, 5000 * len(some)))
     assert len(left) == 20
     assert left[0] is there[0]
 
 
-def test_only_the_oldest_one_lets_log_go():
+def test_only_deleting_oldest_releases_log():
     there = [kept(0, 20), kept(1000, 10), kept(2000, 5)]
     left = select_retained(
         there, NOW_MS, 24 * HOUR_MS, 1001, lambda some: CheckpointUsage(1, 3000 - some[0].position.entries)
@@ -83,7 +83,7 @@ def test_only_the_oldest_one_lets_log_go():
     st.integers(0, 10_000),
     st.integers(0, 100 * HOUR_MS),
 )
-def test_what_remains_fits_and_leads_as_far_back_as_it_may(steps, max_bytes, keep_ms):
+def test_retained_set_fits_and_covers_window(steps, max_bytes, keep_ms):
     there, index, time_ms, rows = [], 0, NOW_MS, {}
     for entries, passed_ms, size in steps:
         index, time_ms = index + entries, time_ms + passed_ms

@@ -1,4 +1,4 @@
-"""A server without a vault goes back in time by itself."""
+"""Point-in-time recovery on a server that has no vault."""
 
 import pytest
 from rethinkdb import r
@@ -53,7 +53,7 @@ def then(world):
 PRICES = [0, 1, 2, 33, *range(4, 10)]
 
 
-def test_a_table_comes_back_as_it_was(world, then):
+def test_restore_table(world, then):
     row = world.do("restores", to=then, table="test.t", replace=True)
     assert row["state"] == "successful", row
     assert [row["price"] for row in world.rows("t")] == PRICES
@@ -61,20 +61,20 @@ def test_a_table_comes_back_as_it_was(world, then):
     assert row["warnings"] == []
 
 
-def test_single_documents_come_back(world, then):
+def test_restore_documents(world, then):
     row = world.do("restores", to=then, table="test.t", keys=[3, 5, 77])
     assert row["state"] == "successful", row
     assert row["not_there"] == [77]
     assert [row.get("price") for row in world.rows("t")][:7] == [0, 0, 0, 33, 0, 5, 0]
 
 
-def test_a_dropped_table_comes_back(world, then):
+def test_undrop(world, then):
     world.ask(r.table_drop("t"))
     assert world.do("restores", undrop="test.t")["state"] == "successful"
     assert len(world.rows("t")) == 11
 
 
-def test_the_versions_of_a_document_are_known(world, then):
+def test_document_history(world, then):
     found = world.ask(SYSTEM.table("history").get(["test", "t", 3]))
     assert [(one["change"], one["row"]["price"]) for one in found["versions"]] == [
         ("created", 3),
@@ -83,18 +83,18 @@ def test_the_versions_of_a_document_are_known(world, then):
     ]
 
 
-def test_what_changed_is_known(world, then):
+def test_diff(world, then):
     [found] = world.ask(SYSTEM.table("differences").get([then, "latest"]))["tables"]
     assert (found["after"], found["changed"], found["inserted"]) == ("test.t", 9, 1)
 
 
-def test_what_happened_is_known(world, then):
+def test_activity(world, then):
     found = world.ask(SYSTEM.table("activity").get([format_time(world.now_ms - 4 * HOUR_MS), "latest"]))
     assert sum(found["written"]) == 21
     assert found["is_complete"]
 
 
-def test_it_is_an_alarm_if_the_past_is_short_until_a_day_has_gone_by(world):
+def test_short_window_is_an_issue_for_a_day(world):
     world.ask(r.table_create("t"))
     pass_hours(world, 30)
     assert world.service.issues() == []

@@ -1,4 +1,4 @@
-"""What a dry run says a restore would do."""
+"""The row counts of a restore's dry run."""
 
 import pytest
 
@@ -35,24 +35,24 @@ def counts(told):
     return told["rows"], told["inserted"], told["changed"], told["deleted"]
 
 
-def test_in_its_own_place_what_changed_since_is_undone(data):
+def test_in_place_restore_reverts_changes(data):
     assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders")), SINCE)) == (7, 4, 1, 2)
     assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders")), [])) == (5, 0, 0, 0)
 
 
-def test_under_a_free_name_all_rows_come(data):
+def test_new_name_inserts_all_rows(data):
     told = preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders_old")), SINCE)
     assert (told["from"], told["table"], *counts(told)) == ("shop.orders", "shop.orders_old", 7, 7, 0, 0)
 
 
-def test_in_the_place_of_another_table_its_rows_go(data):
+def test_replacing_another_table_deletes_its_rows(data):
     assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "other")), SINCE)) == (7, 7, 0, 2)
     gone = {**SOURCE, "uuid": "dropped"}
     dropped = [{"before": "shop.orders", "after": None, "inserted": 0, "changed": 0, "deleted": 9}]
     assert counts(preview_tables(data, TableToRestore(gone, TableName("shop", "orders")), dropped)) == (9, 9, 0, 5)
 
 
-def test_of_single_documents_only_those_count_that_differ(data):
+def test_only_differing_documents_count(data):
     documents = [
         {"key": 1, "row": '{"id":1}'},
         {"key": 2, "row": '{"id":2,"x":1}'},

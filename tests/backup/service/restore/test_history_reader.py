@@ -1,4 +1,4 @@
-"""Questions about the past go to the vaults, the best one first, and then to the server's own log."""
+"""Source selection and retries for history queries."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -91,27 +91,27 @@ def ask_both(server):
     return found
 
 
-def test_the_vault_with_most_of_the_log_is_asked(server):
+def test_vault_with_most_log_is_tried_first(server):
     server.answers["far"] = succeed({"rows": 1})
     assert server.past.versions("a.b", 1).result == {"rows": 1}
     [(name, job)] = server.asked
     assert name == "far" and job["log"]["folder"] == "/log"
 
 
-def test_a_vault_that_fails_is_followed_by_the_next_one(server):
+def test_failed_vault_falls_back_to_next(server):
     server.answers["far"] = fail(WorkerFailed("it is damaged", is_of_source=True))
     server.answers["near"] = succeed({"rows": 2})
     assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 2}
     assert [name for name, _ in server.asked] == ["far", "near"]
 
 
-def test_a_question_that_no_source_can_answer_is_asked_once(server):
+def test_request_error_is_not_retried(server):
     server.answers["far"] = fail(WorkerFailed("there was no such table"))
     assert ask_both(server) == ["there was no such table"] * 2
     assert [name for name, _ in server.asked] == ["far", "far"]
 
 
-def test_a_vault_with_a_damaged_image_is_asked_for_the_one_before_it(server):
+def test_damaged_image_is_excluded_on_retry(server):
     answers = iter([fail(WorkerFailed("damaged", is_of_source=True, image=image)) for image in ("i3", "i2")])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
     assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
@@ -122,7 +122,7 @@ def test_a_vault_with_a_damaged_image_is_asked_for_the_one_before_it(server):
     ]
 
 
-def test_a_log_that_was_released_while_it_was_read_is_read_again(server):
+def test_released_log_is_retried_once(server):
     answers = iter([fail(WorkerFailed("gone", kind="LogMoved", is_of_source=True)) for _ in range(3)])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
     assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
@@ -139,7 +139,7 @@ class Answers:
         return self.answer(name)
 
 
-def test_the_own_log_is_the_last_that_is_asked_alone(server):
+def test_local_log_is_last_resort(server):
     server.answers["log"] = succeed({"rows": 3})
     assert server.past.versions("a.b", 1).result == {"rows": 3}
     assert [name for name, _ in server.asked] == ["far", "near", "new", "log"]
@@ -150,7 +150,7 @@ def test_the_own_log_is_the_last_that_is_asked_alone(server):
     assert all(job["log"]["last_index"] == 8 for _, job in server.asked), "each vault may lack the newest entries"
 
 
-def test_a_vault_that_works_gets_the_time_to_have_the_present(server):
+def test_active_vault_is_awaited(server):
     server.archivable_index = 12
     server.answers["far"] = succeed({"rows": 4})
     assert server.past.differences("index:1", "now", [], 5).result == {"rows": 4}
@@ -160,7 +160,7 @@ def test_a_vault_that_works_gets_the_time_to_have_the_present(server):
 
 
 @pytest.mark.parametrize("state", ["paused", "unavailable", "refused"])
-def test_nobody_waits_for_a_vault_that_gets_nothing(server, state):
+def test_inactive_vault_is_not_awaited(server, state):
     server.archivable_index = 12
     for status in server.statuses.values():
         status.display_state = state
@@ -170,7 +170,7 @@ def test_nobody_waits_for_a_vault_that_gets_nothing(server, state):
 
 
 @pytest.mark.parametrize(("ahead_ms", "waited_s"), [(0, 0), (1, 0.001), (1500, 1.5)])
-def test_a_moment_that_is_just_ahead_is_waited_for(server, ahead_ms, waited_s):
+def test_near_future_target_is_awaited(server, ahead_ms, waited_s):
     """`r.now()` is rounded to a millisecond that may not have come, and clocks of clients may be ahead."""
     server.answers["far"] = succeed({"rows": 6})
     at = f"1970-01-01T00:00:{(5 + ahead_ms) // 1000:02}.{(5 + ahead_ms) % 1000:03}Z"
@@ -180,16 +180,16 @@ def test_a_moment_that_is_just_ahead_is_waited_for(server, ahead_ms, waited_s):
     assert job["now_ms"] == 5 + round(waited_s * 1000)
 
 
-def test_if_nobody_can_tell_the_best_vaults_failure_is_told(server):
+def test_first_failure_is_reported(server):
     assert ask_both(server) == ["far is gone", "far is gone"]
 
 
-def test_a_moment_that_is_far_ahead_is_refused(server):
+def test_far_future_target_is_rejected(server):
     failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:09Z"}).result
     assert isinstance(failed.value, LogEndsEarly) and "yet to come" in str(failed.value) and not server.asked
 
 
-def test_a_time_that_the_clock_has_shown_twice_is_refused(server):
+def test_ambiguous_time_is_rejected(server):
     def check(time_ms):
         raise BadSetting(f"{time_ms} came twice")
 
@@ -198,7 +198,7 @@ def test_a_time_that_the_clock_has_shown_twice_is_refused(server):
     assert str(failed.value) == "4 came twice"
 
 
-def test_no_other_source_stands_in_for_a_chosen_vault_that_was_removed(server):
+def test_removed_vault_has_no_fallback(server):
     with pytest.raises(BadSetting, match="Vault `old` does not exist any more"):
         sources(server, ["latest"], "old")
 
@@ -224,7 +224,7 @@ def sources(server, moments, vault=None):
         ([], False),
     ],
 )
-def test_this_server_is_asked_first_for_moments_that_its_checkpoints_lead_to(server, moments, is_first):
+def test_local_source_is_first_within_checkpoint_window(server, moments, is_first):
     server.oldest = SimpleNamespace(log_index=4, time_ms=2)
     vaults = ["vault far", "vault near", "vault new"]
     assert list(sources(server, moments)) == (["this server", *vaults] if is_first else [*vaults, "this server"])
@@ -243,13 +243,13 @@ def test_this_server_is_asked_first_for_moments_that_its_checkpoints_lead_to(ser
         (["latest"], SimpleNamespace(log_index=0, time_ms=0), 8),
     ],
 )
-def test_a_vault_is_waited_for_until_it_has_what_is_needed_of_it(server, moments, oldest, shipped):
+def test_vault_is_awaited_up_to_needed_index(server, moments, oldest, shipped):
     server.archivable_index, server.oldest = 12, oldest
     sources(server, moments)
     assert server.statuses["far"].shipped_index == shipped
 
 
-def test_a_chosen_vault_is_the_only_source_and_is_waited_for_only_so_long(server):
+def test_chosen_vault_is_only_source_with_bounded_wait(server):
     server.oldest = SimpleNamespace(log_index=0, time_ms=0)
     [(name, source)] = sources(server, ["latest"], "near").items()
     assert (name, source["vault"]["url"], source["is_chosen"]) == ("vault near", "file:///near", True)
@@ -257,7 +257,7 @@ def test_a_chosen_vault_is_the_only_source_and_is_waited_for_only_so_long(server
     assert not any(source["is_chosen"] for source in sources(server, ["latest"]).values())
 
 
-def test_each_question_reaches_its_child_as_it_was_asked(server):
+def test_request_fields_reach_worker(server):
     server.answers = Answers(lambda name: succeed({}))
     past = server.past
     for ask, order in (
@@ -283,7 +283,7 @@ def test_each_question_reaches_its_child_as_it_was_asked(server):
         assert server.asked[-1][1].items() >= {**order, "cluster_id": "c", "now_ms": 5, "without": []}.items()
 
 
-def test_of_several_moments_the_latest_is_waited_for_or_refused(server):
+def test_latest_of_several_targets_is_awaited(server):
     early = "1970-01-01T00:00:00.001Z"
     assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"]["now_ms"] == 1005
     assert server.now_s == 1
@@ -291,6 +291,6 @@ def test_of_several_moments_the_latest_is_waited_for_or_refused(server):
         sources(server, [early, "1970-01-01T00:00:09Z"])
 
 
-def test_a_vault_that_has_said_nothing_yet_comes_behind_those_that_have(server):
+def test_vault_without_progress_ranks_last(server):
     server.statuses["near"].shipped_index = None
     assert list(sources(server, ["latest"])) == ["vault far", "vault near", "vault new", "this server"]

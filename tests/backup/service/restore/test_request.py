@@ -1,4 +1,4 @@
-"""What may be asked of `rethinkdb.restores`, under which names tables come back, and what is refused."""
+"""Validation of restore requests, and the names of restored tables."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def asked(**fields):
     return restore_fields(fields, ["main", "far"], NOW_MS)
 
 
-def test_what_is_asked_means_the_same_later() -> None:
+def test_target_is_made_absolute() -> None:
     assert asked(to="-10m")["to"] == "2026-03-01T11:50:00.000Z"
     assert asked(to="2026-03-01 13:00 Europe/Berlin")["to"] == "2026-03-01T12:00:00.000Z"
     time = {"$reql_type$": "TIME", "epoch_time": NOW_MS / 1000 + 0.5, "timezone": "+01:00"}
@@ -40,7 +40,7 @@ def test_what_is_asked_means_the_same_later() -> None:
     assert asked(to="latest", table="a.b", keys=["x", 1])["keys"] == ["x", 1]
 
 
-def test_other_vaults_by_url_hold_no_secrets() -> None:
+def test_vault_url_must_not_hold_secrets() -> None:
     row = asked(to="latest", vault="s3://bucket/backups")
     assert row["vault"]["url"] == "s3://bucket/backups"
     row = asked(to="latest", vault={"url": "file:///b", "key_file": "/etc/key"})
@@ -81,7 +81,7 @@ def test_other_vaults_by_url_hold_no_secrets() -> None:
         ({"to": "latest", "tabel": "a.b"}, "no field `tabel`"),
     ],
 )
-def test_what_makes_no_sense_is_refused(fields, why) -> None:
+def test_invalid_request_is_rejected(fields, why) -> None:
     with pytest.raises((BadSetting, ReqlOpFailedError), match=why):
         asked(**fields)
 
@@ -98,7 +98,7 @@ def names(tables, **fields) -> list[str]:
     ]
 
 
-def test_names_that_tables_come_back_under() -> None:
+def test_renames_and_affixes() -> None:
     both = ["shop.a", "shop.b"]
     assert names(both) == both
     assert names(both, **{"as": {"shop": "old"}}) == ["old.a", "old.b"]
@@ -116,7 +116,7 @@ def test_names_that_tables_come_back_under() -> None:
         names(["db.a"], db_prefix="rethink")
 
 
-def test_names_that_are_taken() -> None:
+def test_existing_names_are_rejected() -> None:
     catalog = Catalog()
     catalog.apply((int(Kind.CREATE_DATABASE), "d", "shop"))
     catalog.apply((int(Kind.CREATE_TABLE), 1, "t", "d", "a", "id", {}))
@@ -128,7 +128,7 @@ def test_names_that_are_taken() -> None:
 
 
 @pytest.mark.slow
-def test_functions_are_compiled_before_a_server_applies_them() -> None:
+def test_definitions_are_validated() -> None:
     fit = {"name": "b", "definition": {"function": FUNCTION, "multi": False, "geo": False}}
     check_definitions([source("shop.a", indexes=[fit], write_hook={"function": FUNCTION})])
     for flags in ({"multi": True, "geo": True}, {"multi": None}, {}):
@@ -152,7 +152,7 @@ def test_functions_are_compiled_before_a_server_applies_them() -> None:
         check_definitions([source("shop.a", primary_key="")])
 
 
-def test_how_the_log_names_a_restore() -> None:
+def test_origin_text() -> None:
     """Documents of earlier versions do not say from where it was asked."""
     document = {"requested_by": "ann", "keys": None, "to": "latest"}
     targets = [TableToRestore({}, TableName("shop", name)) for name in "abcde"]
@@ -162,7 +162,7 @@ def test_how_the_log_names_a_restore() -> None:
     assert (query.client, query.text) == (("ann", "10.0.0.7"), "restore of 2 rows of shop.a to latest")
 
 
-def test_each_field_is_as_it_was_given_or_has_its_default() -> None:
+def test_fields_and_defaults() -> None:
     usual = {
         "to": "latest",
         "databases": [],
@@ -189,7 +189,7 @@ def test_each_field_is_as_it_was_given_or_has_its_default() -> None:
     assert asked(to="latest", table="a.b", keys="x", key=0)["keys"] == ["x", 0]
 
 
-def test_tables_that_are_there_are_in_the_way_only_of_whole_ones_that_replace_nothing() -> None:
+def test_existing_table_blocks_only_plain_table_restore() -> None:
     catalog, tables = Catalog(), [source("shop.a"), source("shop.b")]
     catalog.apply((int(Kind.CREATE_DATABASE), "d", "shop"))
     for table_id, name in enumerate("ab", 1):

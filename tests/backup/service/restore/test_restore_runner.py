@@ -1,4 +1,4 @@
-"""A restore holds up compactions while rows come, and never longer."""
+"""The restore job: compaction pauses, source fallback, progress and cleanup."""
 
 from __future__ import annotations
 
@@ -161,7 +161,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
     server.end()
 
 
-def test_compactions_wait_from_the_first_row_to_the_last(server: Server) -> None:
+def test_compactions_pause_while_rows_arrive(server: Server) -> None:
     ended = server.begin()
     assert not server.are_paused
     server.survey()
@@ -172,7 +172,7 @@ def test_compactions_wait_from_the_first_row_to_the_last(server: Server) -> None
     assert ended[0]["rows"] == 3
 
 
-def test_they_go_on_when_many_rows_are_written(server: Server) -> None:
+def test_compactions_resume_after_byte_limit(server: Server) -> None:
     server.begin()
     server.survey()
     server.hears({"event": "counted", "rows": 20})
@@ -182,7 +182,7 @@ def test_they_go_on_when_many_rows_are_written(server: Server) -> None:
     assert not server.are_paused
 
 
-def test_they_go_on_when_the_child_fails(server: Server) -> None:
+def test_compactions_resume_when_worker_fails(server: Server) -> None:
     ended = server.begin()
     server.survey()
     server.done.errback(WorkerFailed("a block is damaged"))
@@ -194,7 +194,7 @@ def test_they_go_on_when_the_child_fails(server: Server) -> None:
     assert isinstance(ended[0], RewindError) and "damaged" in str(ended[0])
 
 
-def test_they_go_on_when_rows_cannot_be_written(server: Server) -> None:
+def test_compactions_resume_when_write_fails(server: Server) -> None:
     ended = server.begin()
     server.survey()
     server.writing.errback(RewindError("the disk is full"))
@@ -203,7 +203,7 @@ def test_they_go_on_when_rows_cannot_be_written(server: Server) -> None:
     assert "disk is full" in str(ended[0])
 
 
-def test_a_child_hears_which_images_this_cluster_took(server: Server) -> None:
+def test_worker_gets_hashes_of_own_images(server: Server) -> None:
     taken = {"vault": "main", "image": "i1", "manifest_sha256": "m1"}
     others = [{**taken, "vault": "far"}, {**taken, "image": "i2", "manifest_sha256": None}]
     earlier = {"vault": "main", "image": "i3"}  # of a version that did not note it
@@ -217,7 +217,7 @@ def test_a_child_hears_which_images_this_cluster_took(server: Server) -> None:
     assert "own_images" not in server.job, "of a vault that is not this cluster's nothing is known"
 
 
-def test_what_writes_no_rows_holds_nothing(server: Server) -> None:
+def test_dry_run_does_not_pause_compactions(server: Server) -> None:
     ended = server.begin(dry_run=True)
     server.survey()
     server.done.callback(RESULT)
@@ -235,7 +235,7 @@ def add_vaults(server: Server) -> None:
         server.statuses[name] = SimpleNamespace(shipped_index=shipped, shown_state="ok")
 
 
-def test_a_vault_that_is_damaged_is_followed_by_the_next_one(server: Server) -> None:
+def test_damaged_vault_falls_back_to_next(server: Server) -> None:
     add_vaults(server)
     ended = server.begin(vault=None)
     assert server.job["vault"]["name"] == "v1"
@@ -247,7 +247,7 @@ def test_a_vault_that_is_damaged_is_followed_by_the_next_one(server: Server) -> 
     assert ended[0]["rows"] == 3
 
 
-def test_a_vault_that_hangs_is_followed_by_the_next_one(server: Server) -> None:
+def test_stalled_vault_falls_back_to_next(server: Server) -> None:
     add_vaults(server)
     server.begin(vault=None)
     server.clock.pump([1.0] * 60)
@@ -259,14 +259,14 @@ def test_a_vault_that_hangs_is_followed_by_the_next_one(server: Server) -> None:
     assert "seems to hang" in server.killed and server.job["vault"]["name"] == "v2"
 
 
-def test_a_child_that_waits_for_the_server_does_not_hang(server: Server) -> None:
+def test_worker_blocked_by_server_is_not_stalled(server: Server) -> None:
     server.begin()
     server.survey()
     server.clock.pump([1.0] * 200)  # rows are written all the time
     assert not hasattr(server, "killed")
 
 
-def test_time_in_which_a_child_waited_for_the_server_is_not_its_own(server: Server) -> None:
+def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
     """The first rows take long to write; for the next ones the child has its time."""
     server.begin()
     server.survey()
@@ -284,7 +284,7 @@ def test_time_in_which_a_child_waited_for_the_server_is_not_its_own(server: Serv
     assert "seems to hang" in server.killed and {"taken": 1} in server.asked
 
 
-def test_an_image_is_looked_for_in_the_vaults_alone(server: Server) -> None:
+def test_named_image_is_read_from_vaults_only(server: Server) -> None:
     """The server's own checkpoints would give the moment, and prove nothing of the image."""
     add_vaults(server)
     server.oldest = SimpleNamespace(log_index=0, time_ms=0)
@@ -298,7 +298,7 @@ def test_an_image_is_looked_for_in_the_vaults_alone(server: Server) -> None:
 DOCUMENTS = [{"key": 1, "row": '{"id":1}'}, {"key": 2, "row": None}]
 
 
-def test_a_dry_run_of_single_documents_counts_only_these(server: Server) -> None:
+def test_document_dry_run_counts_only_those_keys(server: Server) -> None:
     ended = server.begin(keys=[1, 2], dry_run=True)
     server.survey()
     server.done.callback({**RESULT, "documents": DOCUMENTS})
@@ -307,7 +307,7 @@ def test_a_dry_run_of_single_documents_counts_only_these(server: Server) -> None
     assert not hasattr(server, "written")
 
 
-def test_single_documents_that_cannot_be_written_fail_the_restore(server: Server) -> None:
+def test_failed_document_write_fails_restore(server: Server) -> None:
     ended = server.begin(keys=[1, 2])
     server.survey()
     server.done.callback({**RESULT, "documents": DOCUMENTS})
@@ -315,7 +315,7 @@ def test_single_documents_that_cannot_be_written_fail_the_restore(server: Server
     assert (type(ended[0]), str(ended[0])) == (RewindError, "The disk is full.")
 
 
-def test_the_row_of_a_restore_from_its_first_source_to_its_end(server: Server) -> None:
+def test_progress_and_result(server: Server) -> None:
     add_vaults(server)
     ended = server.begin(vault=None, databases=["logs"], history="h")
     server.done.errback(WorkerFailed("a block is damaged", is_of_source=True))
@@ -355,7 +355,7 @@ def test_the_row_of_a_restore_from_its_first_source_to_its_end(server: Server) -
     ]
 
 
-def test_single_documents_are_looked_for_in_silence_and_those_that_were_not_there_are_named(server: Server) -> None:
+def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) -> None:
     ended = server.begin(keys=[1, 2])
     server.clock.pump([1.0] * 100)
     server.survey()
@@ -373,13 +373,13 @@ def test_single_documents_are_looked_for_in_silence_and_those_that_were_not_ther
         ("failed", True, "restore failed: n: why"),
     ],
 )
-def test_what_the_log_of_backups_says_of_a_restore(state, dry_run, message) -> None:
+def test_backup_log_event(state, dry_run, message) -> None:
     same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
     told = restore_log_event({**same, "id": "r", "state": state, "dry_run": dry_run})
     assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
 
 
-def test_what_its_own_restore_left_when_it_lost_the_lead_is_swept_once_when_a_server_leads_again(
+def test_leftovers_are_dropped_once_after_regaining_leadership(
     server: Server,
 ) -> None:
     server.work.tick()

@@ -1,4 +1,4 @@
-"""Pieces are taken in their order, each once; what the child failed with comes after them."""
+"""Receiving chunks from a worker: in order, once each, and its error after them."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def put(folder: Path, number: int) -> dict[str, object]:
     return {"event": "chunk", "number": number, "table_id": 7, **sizes}
 
 
-def test_pieces_and_the_end(tmp_path: Path) -> None:
+def test_chunks_then_end(tmp_path: Path) -> None:
     counts: list[int] = []
     script = Script(lambda: arrivals.arrived(put(tmp_path, 2)), lambda: arrivals.ended())
     arrivals = ChunkQueue(tmp_path, script, counts.append)
@@ -60,7 +60,7 @@ def test_pieces_and_the_end(tmp_path: Path) -> None:
     assert not script.events
 
 
-def test_an_error_comes_when_all_that_arrived_is_taken(tmp_path: Path) -> None:
+def test_error_is_raised_after_pending_chunks(tmp_path: Path) -> None:
     arrivals = ChunkQueue(tmp_path, Script(), lambda count: None)
     arrivals.arrived(put(tmp_path, 0))
     arrivals.ended(RewindError("a block is damaged"))
@@ -70,7 +70,7 @@ def test_an_error_comes_when_all_that_arrived_is_taken(tmp_path: Path) -> None:
             arrivals.next_chunk()
 
 
-def test_a_file_that_is_too_short_is_refused(tmp_path: Path) -> None:
+def test_truncated_file_is_rejected(tmp_path: Path) -> None:
     counts: list[int] = []
     arrivals = ChunkQueue(tmp_path, Script(), counts.append)
     arrivals.arrived(put(tmp_path, 3))
@@ -81,7 +81,7 @@ def test_a_file_that_is_too_short_is_refused(tmp_path: Path) -> None:
     assert not counts
 
 
-def test_a_piece_is_taken_as_soon_as_it_has_arrived(tmp_path: Path) -> None:
+def test_waiting_fiber_is_woken_by_chunk(tmp_path: Path) -> None:
     """The child waits for that before it hands over more."""
     arrivals = ChunkQueue(tmp_path, Script(lambda: arrivals.arrived(put(tmp_path, 0))), lambda count: None)
     assert arrivals.next_chunk() == piece(0) and not arrivals.is_awaited
@@ -126,7 +126,7 @@ def outcomes(work) -> list[object]:
         (lambda it: outcomes(it.reader.close()), "Its result is not needed any more.", None),
     ],
 )
-def test_however_the_child_ends_all_are_told_and_nothing_waits_any_more(tmp_path, has_surveyed, end, result, early):
+def test_every_worker_exit_releases_all_waiters(tmp_path, has_surveyed, end, result, early):
     reading, survey = Reading(tmp_path), {"event": "surveyed"}
     if has_surveyed:
         reading.say(survey)

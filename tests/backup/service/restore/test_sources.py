@@ -1,4 +1,4 @@
-"""A restore gives the newest state, whatever the vaults lack or have lost, or says what is missing."""
+"""Restores and history queries when vaults are paused, damaged or incomplete."""
 
 import json
 
@@ -72,7 +72,7 @@ def newest_image(world):
 
 
 @pytest.mark.parametrize("vault", [None, "main", "url"])
-def test_what_a_paused_vault_lacks_comes_from_the_servers_log(world, vault):
+def test_local_log_supplements_paused_vault(world, vault):
     fill(world, "main")
     pause(world)
     world.ask(r.table("t").delete())
@@ -84,7 +84,7 @@ def test_what_a_paused_vault_lacks_comes_from_the_servers_log(world, vault):
     assert restored(world, to="before-drop:test.t", **chosen) == [77]
 
 
-def test_a_restore_is_refused_where_neither_vault_nor_server_has_all_changes(world):
+def test_restore_across_gap_is_rejected(world):
     fill(world, "main")
     pause(world)
     for at in range(3):
@@ -96,13 +96,13 @@ def test_a_restore_is_refused_where_neither_vault_nor_server_has_all_changes(wor
     assert restored(world, to=f"index:{last}") == list(range(11))
 
 
-def test_a_damaged_part_of_a_vaults_log_is_read_from_the_servers(world):
+def test_damaged_segment_is_read_locally(world):
     fill(world, "main")
     damage(world, "main", "log/*")
     assert restored(world, vault="main") == list(range(11))
 
 
-def test_the_image_before_a_damaged_one_is_used(world):
+def test_older_image_replaces_damaged_one(world):
     fill(world, "main")
     assert world.do("backups")["state"] == "successful"
     world.ask(r.table("t").insert({"id": 11}))
@@ -115,7 +115,7 @@ def test_the_image_before_a_damaged_one_is_used(world):
 
 
 @pytest.mark.parametrize("pattern", ["images/*/*/*", "vault.json", "images/*/manifest"])
-def test_another_vault_is_read_where_the_first_is_damaged(world, pattern):
+def test_second_vault_replaces_damaged_one(world, pattern):
     fill(world, "main", "second")
     release_log(world)
     for name in ("main", "second"):
@@ -130,7 +130,7 @@ def test_another_vault_is_read_where_the_first_is_damaged(world, pattern):
 
 
 @pytest.mark.parametrize("pattern", ["images/*/*/*", "images/*/manifest"])
-def test_where_all_images_are_damaged_that_is_said(world, pattern):
+def test_all_images_damaged_is_reported(world, pattern):
     """And no other one is recommended."""
     fill(world, "main")
     assert world.do("backups")["state"] == "successful"
@@ -148,7 +148,7 @@ def test_where_all_images_are_damaged_that_is_said(world, pattern):
 
 
 @pytest.mark.parametrize("is_newest", [False, True])
-def test_questions_are_answered_without_a_damaged_image(world, is_newest):
+def test_history_and_diff_skip_damaged_image(world, is_newest):
     fill(world, "main")
     first = newest_image(world)
     assert world.do("backups")["state"] == "successful"
@@ -167,7 +167,7 @@ def test_questions_are_answered_without_a_damaged_image(world, is_newest):
     assert (table["inserted"], table["changed"], table["deleted"]) == (0, 1, 0)
 
 
-def test_a_short_log_does_not_speak_for_a_damaged_vault(world):
+def test_truncated_log_does_not_mask_damaged_vault(world):
     """It knows no older tables, which is no reason to say that there were none."""
     fill(world, "main")
     release_log(world)
@@ -177,7 +177,7 @@ def test_a_short_log_does_not_speak_for_a_damaged_vault(world):
         world.ask(SYSTEM.table("history").get(["test", "t", 5]))
 
 
-def test_what_only_a_short_log_has_is_no_deletion(world):
+def test_gap_before_truncated_log_is_not_a_deletion(world):
     """Between the vault and the server's own log entries are missing, and that log does not tell of older tables."""
     fill(world, "main")
     pause(world)
@@ -195,7 +195,7 @@ def test_what_only_a_short_log_has_is_no_deletion(world):
     assert told(5)[2:] == [("deleted", None, False)]
 
 
-def test_history_tells_what_only_the_servers_log_has_between_two_images(world):
+def test_history_uses_local_log_between_images(world):
     """While the vault was paused, entries were lost; of those behind them the vault has none either."""
     fill(world, "main")
     pause(world)
@@ -213,7 +213,7 @@ def test_history_tells_what_only_the_servers_log_has_between_two_images(world):
     ]
 
 
-def test_history_tells_what_became_of_tables_behind_a_gap(world):
+def test_history_follows_renames_and_drops_across_gap(world):
     """A new name is no deletion, and a dropped table is none either."""
     fill(world, "main")
     for name in ("renamed", "dropped"):
@@ -248,7 +248,7 @@ def test_history_tells_what_became_of_tables_behind_a_gap(world):
 
 
 @pytest.mark.parametrize("has_new_image", [False, True])
-def test_a_drop_before_a_gap_is_not_taken_for_the_last_one(world, has_new_image):
+def test_drop_before_gap_is_not_assumed_to_be_last(world, has_new_image):
     fill(world, "main")
     world.ask(r.table_drop("t"))
     world.ask(r.table_create("t"))
@@ -270,7 +270,7 @@ def test_a_drop_before_a_gap_is_not_taken_for_the_last_one(world, has_new_image)
     assert restored(world, to=f"index:{last}") == [77]
 
 
-def test_what_was_before_the_servers_own_log_is_not_taken_for_nothing(world):
+def test_time_before_local_log_is_unknown(world):
     """Without a vault, a time before the log's first entry is one of which nothing is known."""
     world.data._now_ms = lambda: world.now_ms
     world.ask(r.table_create("t"))
@@ -286,7 +286,7 @@ def test_what_was_before_the_servers_own_log_is_not_taken_for_nothing(world):
     assert "lacks the tables that are older" in restored(world, to=early)
 
 
-def test_differences_count_older_tables_that_were_renamed_or_dropped(world):
+def test_diff_counts_older_renamed_and_dropped_tables(world):
     """The server's own log does not have their names, and no vault could be asked."""
     for name in ("t", "renamed", "dropped", "same"):
         world.ask(r.table_create(name))
@@ -300,7 +300,7 @@ def test_differences_count_older_tables_that_were_renamed_or_dropped(world):
         world.ask(SYSTEM.table("differences").get([f"index:{then}", "latest", ["test.same"]]))
 
 
-def test_activity_tells_of_a_gap_before_the_servers_own_log(world):
+def test_activity_reports_gap_before_local_log(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     pause(world)
@@ -312,7 +312,7 @@ def test_activity_tells_of_a_gap_before_the_servers_own_log(world):
     assert gap[0] <= last < gap[1] == begin
 
 
-def test_writes_say_from_when_on_all_are_known(world):
+def test_writes_reports_start_of_complete_history(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     since = format_time(world.now_ms)
@@ -325,7 +325,7 @@ def test_writes_say_from_when_on_all_are_known(world):
     assert world.ask(SYSTEM.table("writes").get([since, "latest"]))["since"] == begin
 
 
-def test_all_writes_of_a_user_are_not_taken_back_where_some_are_unknown(world):
+def test_undo_by_user_needs_complete_history(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     since = format_time(world.now_ms)
@@ -337,7 +337,7 @@ def test_all_writes_of_a_user_are_not_taken_back_where_some_are_unknown(world):
     assert f"Not all that was written before {begin} is known" in world.do("undos", user="admin", since=since)
 
 
-def test_history_comes_from_the_vault_that_began_first(world):
+def test_history_prefers_oldest_vault(world):
     """A later one has more of the newest log, and knows nothing of what was there before it."""
     fill(world, "main")
     world.ask(r.table_create("old"))
@@ -362,7 +362,7 @@ def test_history_comes_from_the_vault_that_began_first(world):
     assert changes("old", 1) == ["created", "table dropped"]
 
 
-def test_nothing_is_read_from_another_clusters_vault(world):
+def test_vault_of_another_cluster_is_not_used(world):
     """Another volume was mounted in the vault's place. By its URL it can be read all the same."""
     fill(world, "main")
     pause(world)
@@ -375,7 +375,7 @@ def test_nothing_is_read_from_another_clusters_vault(world):
     assert "belongs to the cluster other" in world.do("backup_tasks", task="verify", vaults=["main"])
 
 
-def test_questions_read_a_damaged_part_of_a_vaults_log_from_the_servers(world):
+def test_history_queries_read_damaged_segment_locally(world):
     """That one has no older entries, so that both are needed."""
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
@@ -394,7 +394,7 @@ def test_questions_read_a_damaged_part_of_a_vaults_log_from_the_servers(world):
     assert world.do("undos", queries=[name])["changed"] == 1
 
 
-def test_a_document_of_which_only_the_newest_log_tells_is_not_taken_for_a_new_one(world):
+def test_document_known_only_from_local_log_is_not_new(world):
     """Its table got the name in entries that are missing."""
     fill(world, "main")
     world.ask(r.table_create("before"))
@@ -420,7 +420,7 @@ def test_a_document_of_which_only_the_newest_log_tells_is_not_taken_for_a_new_on
     assert changes(3) == [("created", {"id": 3})]
 
 
-def test_a_drop_behind_a_gap_is_told_with_the_name_that_the_vault_knows(world):
+def test_drop_after_gap_uses_name_from_vault(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     since = format_time(world.now_ms)
@@ -434,7 +434,7 @@ def test_a_drop_behind_a_gap_is_told_with_the_name_that_the_vault_knows(world):
 
 
 @pytest.mark.parametrize("has_both", [False, True])
-def test_what_a_clone_wrote_is_not_taken_for_the_past(world, has_both):
+def test_entries_written_by_clone_are_ignored(world, has_both):
     """A server that was started from a copy of the data folder has put its own entries into the vault."""
     fill(world, "main")
     vault, index = Vault(world.url("main")), world.log.applied_index
@@ -458,7 +458,7 @@ def test_what_a_clone_wrote_is_not_taken_for_the_past(world, has_both):
     assert row["state"] == "successful" and world.rows("then")[5] == {"id": 5}
 
 
-def test_writes_are_found_behind_an_image_whose_time_was_too_early(world, monkeypatch):
+def test_writes_are_found_after_image_with_early_time(world, monkeypatch):
     """The clock was an hour behind when it and the next one were taken, and was then set right."""
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)
     world.data._now_ms = lambda: world.now_ms

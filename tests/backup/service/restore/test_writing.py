@@ -1,4 +1,4 @@
-"""Restored tables appear all at once and as they were; what fails on the way leaves the server as it was."""
+"""Writing restored tables: atomic visibility, cleanup after failures, and permissions."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ def restore(data: DirectData, *targets: TableToRestore, **options):
     return restoring.run(), told
 
 
-def test_tables_come_back_as_they_were(data: DirectData) -> None:
+def test_tables_are_restored(data: DirectData) -> None:
     job = Job()
     (rows, size), told = restore(data, target(7, "shop.orders"), target(9, "gone.notes"), job=job)
     assert job.phases == ["rows of shop.orders", "rows of gone.notes", "indexes"]
@@ -200,7 +200,7 @@ def test_tables_come_back_as_they_were(data: DirectData) -> None:
     assert scratch_databases(data.catalog) == []
 
 
-def test_rows_are_not_unpacked_where_they_are_at_hand(data: DirectData, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decoded_rows_are_not_unpacked_again(data: DirectData, monkeypatch: pytest.MonkeyPatch) -> None:
     def unpack(packed: bytes) -> None:
         raise AssertionError
 
@@ -209,7 +209,7 @@ def test_rows_are_not_unpacked_where_they_are_at_hand(data: DirectData, monkeypa
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
 
 
-def test_nothing_is_seen_before_the_last_entry(data: DirectData) -> None:
+def test_tables_are_invisible_before_last_entry(data: DirectData) -> None:
     restoring = Restoring(data, [target(7, "shop.orders")])
     seen = []
     whole = data.commit
@@ -224,7 +224,7 @@ def test_nothing_is_seen_before_the_last_entry(data: DirectData) -> None:
     assert sorted(data.catalog.databases["shop"].tables) == ["orders"]
 
 
-def test_a_failure_at_any_commit_leaves_the_server_as_it_was(data: DirectData, tmp_path: Path) -> None:
+def test_failure_at_any_commit_changes_nothing(data: DirectData, tmp_path: Path) -> None:
     before = data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)
     tables = [target(7, "shop.orders"), target(9, "gone.notes")]
     data.commits = 0
@@ -248,7 +248,7 @@ def test_a_failure_at_any_commit_leaves_the_server_as_it_was(data: DirectData, t
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
 
 
-def test_a_log_that_is_full_is_waited_for(data: DirectData) -> None:
+def test_overloaded_log_is_retried(data: DirectData) -> None:
     whole, refused = data.commit_later, []
 
     def commit_later(effects, query, made):
@@ -264,7 +264,7 @@ def test_a_log_that_is_full_is_waited_for(data: DirectData) -> None:
 
 
 @pytest.mark.parametrize("waits_for", ["the log", "an index"])
-def test_what_waits_for_long_can_be_cancelled(data: DirectData, waits_for: str) -> None:
+def test_waits_can_be_cancelled(data: DirectData, waits_for: str) -> None:
     job, looked = Job(), []
 
     def look() -> None:
@@ -287,7 +287,7 @@ def test_what_waits_for_long_can_be_cancelled(data: DirectData, waits_for: str) 
 
 
 @pytest.mark.parametrize(("bytes_allowed", "most"), [(1, 1), (31_000, 3), (1 << 30, 4)])
-def test_no_more_is_under_way_than_the_log_may_hold(
+def test_writes_in_flight_are_bounded(
     data: DirectData, monkeypatch: pytest.MonkeyPatch, bytes_allowed: int, most: int
 ) -> None:
     """Four entries, and not many bytes of rows; one entry may have more."""
@@ -315,7 +315,7 @@ def test_no_more_is_under_way_than_the_log_may_hold(
     assert under_way == 0
 
 
-def test_what_a_crash_leaves_is_known_and_dropped(data: DirectData) -> None:
+def test_crash_leftovers_can_be_dropped(data: DirectData) -> None:
     def crash(*done) -> None:
         data.change_catalog = None
         raise KeyboardInterrupt
@@ -332,7 +332,7 @@ def test_what_a_crash_leaves_is_known_and_dropped(data: DirectData) -> None:
 
 
 @pytest.mark.parametrize("table_id", [7, 9])
-def test_a_cancelled_restore_ends_soon_and_leaves_nothing(data: DirectData, table_id: int) -> None:
+def test_cancelled_restore_leaves_nothing(data: DirectData, table_id: int) -> None:
     """Also after its last rows, with no index to wait for."""
     job, wanted = Job(), target(table_id, "shop.orders")
     wanted.source["indexes"] = []
@@ -347,7 +347,7 @@ def test_a_cancelled_restore_ends_soon_and_leaves_nothing(data: DirectData, tabl
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
 
 
-def test_names_that_are_taken_are_replaced_only_when_asked(data: DirectData) -> None:
+def test_existing_table_is_replaced_only_on_request(data: DirectData) -> None:
     live = "22222222-2222-4333-8444-555555555555"
     granted = {"tables": {live: {"read": True}, "other": {"read": True}}, "global": {"connect": True}}
     data.commit([(int(Kind.CREATE_TABLE), 1, live, "d1", "orders", "id", {})], "hard")
@@ -367,7 +367,7 @@ def test_names_that_are_taken_are_replaced_only_when_asked(data: DirectData) -> 
     assert live not in data.catalog.tables_by_uuid
 
 
-def test_a_table_that_somebody_makes_meanwhile_is_not_replaced_unasked(data: DirectData) -> None:
+def test_concurrently_created_table_is_not_replaced(data: DirectData) -> None:
     def on_rows(rows: int, size: int) -> None:
         if "orders" not in data.catalog.databases["shop"].tables:
             create(data, "shop.orders")
@@ -379,7 +379,7 @@ def test_a_table_that_somebody_makes_meanwhile_is_not_replaced_unasked(data: Dir
     assert scratch_databases(data.catalog) == []
 
 
-def test_a_copy_under_another_name_has_a_uuid_of_its_own(data: DirectData) -> None:
+def test_renamed_copy_gets_new_uuid(data: DirectData) -> None:
     restore(data, target(9, "shop.notes", "shop.copy"))
     assert data.catalog.databases["shop"].tables["copy"].uuid != UUID[:-1] + "9"
 
@@ -395,7 +395,7 @@ def test_a_copy_under_another_name_has_a_uuid_of_its_own(data: DirectData) -> No
         ("gone.notes", {"uuid": UUID, "db_uuid": UUID}, False, False),
     ],
 )
-def test_only_what_comes_back_under_its_name_keeps_its_uuid_if_that_is_one_and_free(
+def test_uuid_is_kept_only_if_valid_free_and_same_name(
     data: DirectData, to: str, source: dict, keeps_table: bool, keeps_database: bool
 ) -> None:
     """What was granted goes by UUIDs."""
@@ -410,7 +410,7 @@ def test_only_what_comes_back_under_its_name_keeps_its_uuid_if_that_is_one_and_f
     assert kept == (keeps_table, keeps_database) and len(table.uuid) == len(table.database) == 36
 
 
-def test_two_databases_never_get_one_uuid(data: DirectData) -> None:
+def test_databases_get_distinct_uuids(data: DirectData) -> None:
     restore(data, target(9, "gone.notes"), target(8, "lost.notes"))
     assert data.catalog.databases["gone"].uuid == OLD_DB != data.catalog.databases["lost"].uuid
 
@@ -433,7 +433,7 @@ def may(data: DirectData, user: str, name: str) -> list[str]:
 EVERYTHING = {"read": True, "write": True, "config": True}
 
 
-def test_only_admin_reaches_what_is_being_restored(data: DirectData) -> None:
+def test_scratch_database_is_admin_only(data: DirectData) -> None:
     put_user(data, "eve", **{"global": EVERYTHING})
     seen = []
 
@@ -453,7 +453,7 @@ def test_only_admin_reaches_what_is_being_restored(data: DirectData) -> None:
 
 @pytest.mark.parametrize("place", ["tables", "databases"])
 @pytest.mark.parametrize("to", ["shop.copy", "copies.orders"])
-def test_a_copy_keeps_the_denials_of_its_original(data: DirectData, place: str, to: str) -> None:
+def test_copy_keeps_denials_of_original(data: DirectData, place: str, to: str) -> None:
     denied = {"tables": UUID[:-1] + "7", "databases": OLD_DB}[place]
     put_user(data, "eve", **{"global": EVERYTHING, place: {denied: {"read": False, "config": False}}})
     put_user(data, "bob", **{"global": EVERYTHING})
@@ -462,7 +462,7 @@ def test_a_copy_keeps_the_denials_of_its_original(data: DirectData, place: str, 
     assert may(data, "bob", to) == ["read", "write", "config"]
 
 
-def test_denials_outlive_that_a_table_is_replaced_and_dropped(data: DirectData) -> None:
+def test_denials_survive_replace_and_drop(data: DirectData) -> None:
     put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
     for _ in range(2):
         restore(data, target(7, "shop.orders"), replace=True)
@@ -472,7 +472,7 @@ def test_denials_outlive_that_a_table_is_replaced_and_dropped(data: DirectData) 
     assert may(data, "eve", "shop.orders") == ["write", "config"]
 
 
-def test_what_was_granted_since_on_a_replaced_table_holds(data: DirectData) -> None:
+def test_later_grant_on_replaced_table_is_kept(data: DirectData) -> None:
     put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
     restore(data, target(7, "shop.orders"))
     restore(data, target(7, "shop.orders"), replace=True)
@@ -500,7 +500,7 @@ def create(data: DirectData, name: str) -> None:
     data.change_catalog(lambda catalog, unused: ([effect], None))
 
 
-def test_what_was_granted_on_a_dropped_table_comes_back_with_it(data: DirectData) -> None:
+def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     for user in ("eve", "bob", "kim"):
         put_user(data, user)
@@ -517,7 +517,7 @@ def test_what_was_granted_on_a_dropped_table_comes_back_with_it(data: DirectData
     assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS), "it is not gone any more"
 
 
-def test_what_was_taken_away_since_a_restore_does_not_come_back_with_the_next_one(data: DirectData) -> None:
+def test_revoked_grant_is_not_restored(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     put_user(data, "eve")
     grant(data, "eve", "shop.orders", read=True, write=True)
@@ -531,7 +531,7 @@ def test_what_was_taken_away_since_a_restore_does_not_come_back_with_the_next_on
     assert may(data, "eve", "shop.orders") == []
 
 
-def test_who_was_denied_a_table_is_denied_it_in_the_place_of_a_namesake(data: DirectData) -> None:
+def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     for user in ("pat", "kim"):
         put_user(data, user)
@@ -548,7 +548,7 @@ def test_who_was_denied_a_table_is_denied_it_in_the_place_of_a_namesake(data: Di
     assert restoring.opened == [told]
 
 
-def test_a_denial_after_a_restore_is_one_of_the_older_rows_too(data: DirectData) -> None:
+def test_later_denial_applies_to_past_rows(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     old = HistoricalTable("d1", "shop", data.catalog.databases["shop"].tables["orders"].uuid, "orders")
     put_user(data, "eve")
@@ -562,7 +562,7 @@ def test_a_denial_after_a_restore_is_one_of_the_older_rows_too(data: DirectData)
     assert not has_historical_permission(data.catalog, "eve", "read", old)
 
 
-def test_who_may_read_a_copy_but_not_its_original_is_told(data: DirectData) -> None:
+def test_newly_exposed_copy_is_reported(data: DirectData) -> None:
     data.commit([(int(Kind.CREATE_DATABASE), OLD_DB, "private"), (int(Kind.CREATE_DATABASE), "d2", "open")], "hard")
     put_user(data, "eve", databases={"d2": {"read": True}})
     restoring = Restoring(data, [target(7, "private.orders", "open.orders"), target(9, "private.notes")])
@@ -572,7 +572,7 @@ def test_who_may_read_a_copy_but_not_its_original_is_told(data: DirectData) -> N
     assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [told]
 
 
-def test_nothing_is_told_of_an_original_that_this_server_never_had(data: DirectData) -> None:
+def test_foreign_original_gives_no_warning(data: DirectData) -> None:
     """It comes from another cluster's vault."""
     put_user(data, "eve", databases={"d1": {"read": True}})
     restoring = Restoring(data, [target(9, "foreign.notes", "shop.notes")])
@@ -580,7 +580,7 @@ def test_nothing_is_told_of_an_original_that_this_server_never_had(data: DirectD
     assert may(data, "eve", "shop.notes") == ["read"] and restoring.opened == []
 
 
-def test_single_documents(data: DirectData) -> None:
+def test_put_documents(data: DirectData) -> None:
     data.commit([(int(Kind.CREATE_TABLE), 1, "t", "d1", "orders", "id", {})], "hard")
     put_documents(data, target(7, "shop.orders"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes(5): b'{"id":5}'}
@@ -596,7 +596,7 @@ def test_single_documents(data: DirectData) -> None:
         put_documents(data, target(7, "shop.named"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
 
 
-def test_settings_of_tables_are_taken_only_as_far_as_they_mean_something() -> None:
+def test_table_options_are_sanitized() -> None:
     assert table_options({"durability": "soft", "write_acks": "single", "shards": 4, "replicas": 9}) == {
         "durability": "soft",
         "write_acks": "single",

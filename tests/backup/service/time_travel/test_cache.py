@@ -1,4 +1,4 @@
-"""Moments of the past: brought back once, table by table, few at a time, and let go."""
+"""The cache of open points in time: sharing, limits and eviction."""
 
 import pytest
 from twisted.internet.defer import Deferred, succeed
@@ -111,7 +111,7 @@ def bench(tmp_path):
     return Bench(tmp_path)
 
 
-def test_a_table_comes_back_when_it_is_read_and_only_once(bench, tmp_path):
+def test_table_is_rebuilt_once_on_first_read(bench, tmp_path):
     data = bench.data("index:5")
     assert isinstance(data.catalog, Catalog)
     assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
@@ -125,7 +125,7 @@ def test_a_table_comes_back_when_it_is_read_and_only_once(bench, tmp_path):
         data.get(7, b"a")
 
 
-def test_a_moment_that_queries_come_back_to_stays_open(bench):
+def test_reads_keep_point_open(bench):
     for _ in range(4):
         bench.data("index:5")
         bench.now_s += IDLE_S * 0.6
@@ -133,13 +133,13 @@ def test_a_moment_that_queries_come_back_to_stays_open(bench):
     assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
 
 
-def test_a_server_that_lags_may_send_the_query_to_another_one(bench):
+def test_read_mode_is_checked(bench):
     query = Query("ann")
     bench.moments.data(query, "index:5")
     assert query.prepared == ["single"]
 
 
-def test_words_and_times_for_the_same_moment_are_one(bench):
+def test_equivalent_targets_share_a_point(bench):
     first = bench.data("1970-01-02T00:00:00Z")
     time = {"$reql_type$": "TIME", "epoch_time": 86400, "timezone": "+00:00"}
     assert bench.data(time).catalog is first.catalog
@@ -149,7 +149,7 @@ def test_words_and_times_for_the_same_moment_are_one(bench):
             bench.data(wrong)
 
 
-def test_what_could_not_be_brought_back_is_tried_again(bench):
+def test_failed_job_is_retried(bench):
     bench.past.error = RewindError("The vault is gone.")
     with pytest.raises(ReqlOpFailedError, match="The vault is gone"):
         bench.data("index:5")
@@ -162,7 +162,7 @@ def test_what_could_not_be_brought_back_is_tried_again(bench):
     assert data.get(7, b"a") == b"1"
 
 
-def test_a_query_that_is_interrupted_leaves_the_work_to_the_next(bench):
+def test_interrupted_query_does_not_cancel_job(bench):
     bench.past.held = []
     with pytest.raises(TimeoutError):
         bench.data("index:5")
@@ -172,7 +172,7 @@ def test_a_query_that_is_interrupted_leaves_the_work_to_the_next(bench):
     assert len(bench.past.asked) == 1
 
 
-def test_there_are_few_and_the_idlest_makes_room(bench):
+def test_least_recently_read_point_is_evicted(bench):
     opened = []
     for number in range(OF_ONE_USER):
         opened.append(bench.data(f"index:{number}"))
@@ -186,7 +186,7 @@ def test_there_are_few_and_the_idlest_makes_room(bench):
     assert opened[0].get(7, b"a") == b"1"
 
 
-def test_a_query_that_has_ended_keeps_no_place(bench):
+def test_finished_query_does_not_prevent_eviction(bench):
     first = bench.data("index:0")
     for number in range(1, 3 * OF_ONE_USER):
         assert bench.data(f"index:{number}").get(7, b"a") == b"1"
@@ -195,7 +195,7 @@ def test_a_query_that_has_ended_keeps_no_place(bench):
     assert first.get(7, b"a") == b"1"
 
 
-def test_one_whose_table_list_is_awaited_keeps_its_place(bench):
+def test_point_awaited_by_query_is_not_evicted(bench):
     opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER - 1)]
     bench.past.held = []
     with pytest.raises(TimeoutError):
@@ -209,7 +209,7 @@ def test_one_whose_table_list_is_awaited_keeps_its_place(bench):
     assert bench.removed == ["past-4"]
 
 
-def test_one_user_keeps_nobody_from_theirs(bench):
+def test_one_user_cannot_starve_others(bench):
     queries = [bench.data(f"index:{number}", "greedy") for number in range(OF_ONE_USER)]
     with pytest.raises(ReqlResourceLimitError, match="8 of them by the user `greedy`"):
         bench.data("index:99", "greedy")
@@ -222,7 +222,7 @@ def test_one_user_keeps_nobody_from_theirs(bench):
     assert [data.get(7, b"a") for data in others] == [b"1"] * 3
 
 
-def test_one_that_is_being_brought_back_stays(bench):
+def test_point_with_running_job_stays_open(bench):
     for number in range(OF_ONE_USER):
         bench.data(f"index:{number}")
         bench.now_s += 0.1
@@ -238,7 +238,7 @@ def test_one_that_is_being_brought_back_stays(bench):
     assert bench.removed[-1] == "past-1"
 
 
-def test_what_a_child_process_brings_after_the_server_has_stopped_goes(bench, tmp_path):
+def test_table_finished_after_shutdown_is_deleted(bench, tmp_path):
     data = bench.data("index:5")
     bench.past.held = []
     with pytest.raises(TimeoutError):
@@ -249,7 +249,7 @@ def test_what_a_child_process_brings_after_the_server_has_stopped_goes(bench, tm
     assert list(tmp_path.iterdir()) == []
 
 
-def test_one_that_nobody_reads_is_let_go(bench):
+def test_idle_point_is_closed(bench):
     data = bench.data("index:5")
     data.get(7, b"a")
     bench.now_s = IDLE_S - 1
@@ -264,7 +264,7 @@ def test_one_that_nobody_reads_is_let_go(bench):
         data.get(7, b"a")
 
 
-def test_those_that_were_let_go_leave_their_places(bench):
+def test_closed_points_free_their_slots(bench):
     for _ in range(2):
         opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER)]
         assert [data.get(7, b"a") for data in opened] == [b"1"] * OF_ONE_USER
@@ -274,7 +274,7 @@ def test_those_that_were_let_go_leave_their_places(bench):
         bench.removed.clear()
 
 
-def test_who_waits_before_the_work_is_done_is_told_when_it_is():
+def test_shared_result_reaches_all_waiters():
     """Each of them, also after one of them has given up; and who comes later, at once."""
 
     class Waiting:
@@ -303,7 +303,7 @@ def test_who_waits_before_the_work_is_done_is_told_when_it_is():
             assert once.wait(fibers) == "rows"
 
 
-def test_of_its_own_moments_at_rest_a_user_loses_the_one_that_was_not_read_for_longest(bench):
+def test_user_evicts_own_least_recently_read_point(bench):
     """Not one of somebody who has fewer, however long that is at rest."""
     for user, number in [("ann", 100), *(("greedy", number) for number in range(OF_ONE_USER)), ("greedy", 0)]:
         bench.data(f"index:{number}", user)
@@ -313,7 +313,7 @@ def test_of_its_own_moments_at_rest_a_user_loses_the_one_that_was_not_read_for_l
     assert bench.removed == ["past-3", "past-4"]
 
 
-def test_queries_that_wait_for_the_same_table_have_it_brought_back_once(bench):
+def test_concurrent_reads_share_one_rebuild(bench):
     data = bench.data("index:5")
     bench.past.held = []
     for _ in range(3):
@@ -326,7 +326,7 @@ def test_queries_that_wait_for_the_same_table_have_it_brought_back_once(bench):
     assert len(bench.past.held) == 1
 
 
-def test_a_moment_is_idle_only_from_when_its_table_has_come(bench, monkeypatch):
+def test_idle_time_starts_after_rebuild(bench, monkeypatch):
     data, run_job = bench.data("index:5"), bench.past.run_job
 
     def slowly(order):

@@ -1,4 +1,4 @@
-"""Indexes of a folder that nobody serves are built and stored, and the folder is free afterwards."""
+"""Building the indexes of a rebuilt storage directory."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def rows(tmp_path):
     return tmp_path
 
 
-def test_each_is_built_once_and_that_is_shown(rows, monkeypatch):
+def test_each_index_is_built_once_with_progress(rows, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.service.time_travel.indexes.BUILD_S", 0.0)
     shown = []
     assert build_indexes(rows, lambda *told: shown.append(told), []) == 0 and shown == []
@@ -36,7 +36,7 @@ def test_each_is_built_once_and_that_is_shown(rows, monkeypatch):
     assert build_indexes(rows, print) == 0
 
 
-def test_indexes_that_cannot_be_stored_are_an_error_and_leave_the_folder_free(rows, monkeypatch):
+def test_failed_flush_raises_and_closes_engine(rows, monkeypatch):
     def flush(machine):
         raise NoSpace("The disk is full.")
 

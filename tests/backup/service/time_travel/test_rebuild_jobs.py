@@ -1,4 +1,4 @@
-"""What a child process brings back for queries of the past: one table of a moment, with its indexes."""
+"""The worker jobs that rebuild tables for time-travel queries and branches."""
 
 import shutil
 from types import SimpleNamespace
@@ -35,7 +35,7 @@ class Pipe:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_tables_are_as_they_were(tmp_path, seed):
+def test_tables_match_model(tmp_path, seed):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), seed, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     for index in history.dice.sample(range(150, 200), 3):
@@ -60,7 +60,7 @@ def test_tables_are_as_they_were(tmp_path, seed):
     history.close()
 
 
-def test_queries_find_the_rows_of_a_moment_by_key_and_by_index(tmp_path):
+def test_rows_are_readable_by_key_and_index(tmp_path):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 6, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
@@ -89,7 +89,7 @@ def test_queries_find_the_rows_of_a_moment_by_key_and_by_index(tmp_path):
     history.close()
 
 
-def test_all_rows_of_a_moment_become_those_of_a_server(tmp_path):
+def test_full_rebuild_matches_model(tmp_path):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 5, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
@@ -110,7 +110,7 @@ def test_all_rows_of_a_moment_become_those_of_a_server(tmp_path):
     assert not (tmp_path / "then.building").exists()
 
 
-def test_a_copy_leaves_the_server_room(tmp_path, monkeypatch):
+def test_rebuild_is_refused_without_free_space(tmp_path, monkeypatch):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 4, entries=50)
     [table_id, *_] = history.model.tables
     folder = tmp_path / "copy"
@@ -122,7 +122,7 @@ def test_a_copy_leaves_the_server_room(tmp_path, monkeypatch):
     history.close()
 
 
-def test_only_the_table_itself_needs_room(tmp_path):
+def test_size_estimate_covers_only_the_table(tmp_path):
     """Not the others in the image, and twice as much has to be free."""
     block = lambda size: SimpleNamespace(uuid=f"u{size}", row_bytes=size)  # noqa: E731
     plan = SimpleNamespace(image=SimpleNamespace(tables=[block(5), block(7_000_000), block(90_000_000)]), replays=())

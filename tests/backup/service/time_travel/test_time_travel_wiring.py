@@ -1,4 +1,4 @@
-"""The run option `at` in a server with a vault: queries of the past beside those of the present."""
+"""The run option `at` on a server with a vault."""
 
 import pytest
 from rethinkdb import r
@@ -32,7 +32,7 @@ def source(world, monkeypatch):
     assert not list((world.folder.path / "backup").glob("past-*"))
 
 
-def test_a_query_reads_the_rows_and_indexes_of_a_moment(source):
+def test_query_reads_past_rows_and_indexes(source):
     by_price = T.get_all(3, index="price").count()
     assert (source.ask(by_price), source.ask(by_price, at=source.then)) == (0, 129)
     assert source.ask(T.get(5)["price"], at=source.then) == 5
@@ -42,7 +42,7 @@ def test_a_query_reads_the_rows_and_indexes_of_a_moment(source):
         source.ask(T.count(), at="index:1")
 
 
-def test_the_past_cannot_be_written(source):
+def test_past_is_read_only(source):
     with pytest.raises(ReqlOpFailedError, match="cannot be written to"):
         source.ask(T.delete(), at=source.then)
     assert source.ask(T.count()) == source.ask(T.count(), at=source.then) == 900

@@ -10,7 +10,7 @@ from tests.server.data.replica_fakes import Run, make_fake_replica
 OLD, WRONG = b'{"a":1}', b'{"a":2}'
 
 
-def test_a_change_and_its_reversal_count_before_they_are_applied(tmp_path):
+def test_unapplied_change_and_reversal_are_seen(tmp_path):
     log, _, replica = make_fake_replica()
     with closing(ConcurrentWrites(replica, log.applied_index, tmp_path / "later")) as later:
         Run(replica.commit, [(PUT_ROW, 1, b"k", b'{"a":3}')], "soft")

@@ -1,4 +1,4 @@
-"""What a row of `undos` becomes, how it is named, and who may have it."""
+"""Validation, naming and permissions of undo requests."""
 
 import pytest
 
@@ -43,7 +43,7 @@ USUAL = {
         ),
     ],
 )
-def test_each_field_is_as_it_was_meant_or_has_its_default(asked, fields, name):
+def test_fields_and_defaults(asked, fields, name):
     document = undo_fields(asked, NOW_MS)
     assert (document, undo_name(document)) == ({**USUAL, **fields}, name)
 
@@ -60,24 +60,24 @@ def test_each_field_is_as_it_was_meant_or_has_its_default(asked, fields, name):
         ({"query": 5, "keys": []}, "`keys`"),
     ],
 )
-def test_what_is_no_name_or_one_too_many_is_refused(asked, why):
+def test_invalid_request_is_rejected(asked, why):
     with pytest.raises(ReqlOpFailedError, match=why):
         undo_fields(asked, NOW_MS)
 
 
-def test_ids_with_many_tables_fit_into_the_name_of_a_job():
+def test_long_ids_fit_into_job_name():
     tables = "+".join(map(str, range(1, 100)))
     assert len(undo_name(undo_fields({"queries": [f"{entry}:t{tables}" for entry in range(1, 1001)]}, NOW_MS))) <= 200
 
 
-def test_the_log_names_an_undo_with_the_text_of_its_only_query():
+def test_origin_text_includes_single_query():
     document, query = {"queries": ["5"]}, {"text": "r.table('a').delete()"}
     assert undo_text(document, [query]) == "undo 5: r.table('a').delete()"
     assert undo_text(document, [query, query]) == "undo 5"
     assert undo_text(document, [{"text": "x" * MAX_TEXT}]) == f"undo 5: {'x' * (MAX_TEXT - 11)}..."
 
 
-def test_a_user_asks_for_writes_of_their_own_however_many_undos_are_finished_or_of_others():
+def test_user_is_restricted_to_own_writes():
     undos = [{"state": "failed", "requested_by": "ann"}, {"state": "queued", "requested_by": "bob"}] * MAX_PENDING
     by_name = {**USUAL, "queries": ["5"]}
     assert restrict_to_user(by_name, "ann", undos) == by_name

@@ -1,4 +1,4 @@
-"""What the row of an undo tells of its rows: all are counted, and only so many listed that it stays small."""
+"""An undo's totals: everything is counted, and the samples are bounded."""
 
 from rewinddb.backup.service.undo.totals import (
     INITIAL_FIELDS,
@@ -23,7 +23,7 @@ def row(**fields):
     return d.dumps(fields)
 
 
-def test_all_values_are_counted_and_the_first_are_listed():
+def test_preview_counts_all_values_and_lists_the_first():
     outcome = UndoTotals(INITIAL_FIELDS)
     for number in range(MAX_RETURNED):
         outcome.record_preview("shop.items", KEY, row(a=0, b=0), row(a=number + 1, b=1))
@@ -33,7 +33,7 @@ def test_all_values_are_counted_and_the_first_are_listed():
     assert told["returned"][-1] == {"table": "shop.items", "key": 1, "field": "b", "now": 0, "then": 1}
 
 
-def test_many_fields_are_counted_together():
+def test_excess_fields_are_counted_together():
     outcome = UndoTotals(INITIAL_FIELDS)
     for number in [*range(MAX_FIELDS + 5), 1]:
         outcome.record_preview("shop.items", KEY, row(**{f"f{number}": 0}), row(**{f"f{number}": 1}))
@@ -42,7 +42,7 @@ def test_many_fields_are_counted_together():
         assert len(counts) == MAX_FIELDS + 1 and counts[OTHER_FIELDS] == 5 and (counts["f0"], counts["f1"]) == (1, 2)
 
 
-def test_conflicts_are_listed_of_several_fields():
+def test_conflict_samples_cover_several_fields():
     outcome = UndoTotals(INITIAL_FIELDS)
     for field in "abcd":
         for number in range(MAX_CONFLICTS_PER_FIELD + 5):
@@ -62,7 +62,7 @@ def test_conflicts_are_listed_of_several_fields():
     assert (first["before"], "after" in first, first["now"]) == (0, False, f'"{"x" * (MAX_VALUE_CHARS - 1)}...')
 
 
-def test_an_undo_that_goes_on_counts_on():
+def test_resumed_undo_continues_totals():
     before = UndoTotals(INITIAL_FIELDS)
     before.record_preview("shop.items", KEY, None, row(a=1))
     before.record_conflict(conflict_row("shop.items", KEY, FieldConflict(("a",), 1, 2, 3)))

@@ -1,4 +1,4 @@
-"""A query is taken back beside everybody else's, whatever ends in between, by whoever may."""
+"""Undo under concurrent writes, interruptions and permission changes."""
 
 import pytest
 from rethinkdb import r
@@ -59,7 +59,7 @@ def undo(world, *queries, asker="admin", **fields):
     return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
 
 
-def test_a_query_is_taken_back_and_nothing_else(shop):
+def test_only_the_query_is_reverted(shop):
     done = undo(shop, shop.wrong)
     assert not list((shop.folder.path / "backup").glob("*")), "rows on their way"
     assert shop.rows("items") == right(shop)
@@ -74,7 +74,7 @@ def test_a_query_is_taken_back_and_nothing_else(shop):
     assert (told["undo"], told["query"], told["changed"]) == (done["id"], done["undo"], ROWS - 1)
 
 
-def test_an_undo_can_be_taken_back(shop):
+def test_undo_can_be_undone(shop):
     wrong = shop.rows("items")
     done = undo(shop, shop.wrong)
     again = undo(shop, done["undo"])
@@ -85,7 +85,7 @@ def test_an_undo_can_be_taken_back(shop):
     assert shop.rows("items") == right(shop)
 
 
-def test_a_dry_run_tells_the_same_and_changes_nothing(shop):
+def test_dry_run_matches_undo_and_changes_nothing(shop):
     rows, index = shop.rows("items"), shop.log.applied_index
     planned = undo(shop, shop.wrong, dry_run=True)
     assert shop.rows("items") == rows and planned["undo"] is None
@@ -97,7 +97,7 @@ def test_a_dry_run_tells_the_same_and_changes_nothing(shop):
     assert told == ["undo planned", "undo successful"]
 
 
-def test_a_dry_run_shows_the_values_that_come_back(shop):
+def test_dry_run_shows_restored_values(shop):
     shop.ask(ITEMS.get(0).delete(), "bob")
     gone = written(shop, ITEMS.get_all(8, 9).delete(), "bob")
     planned = undo(shop, shop.wrong, dry_run=True)
@@ -108,7 +108,7 @@ def test_a_dry_run_shows_the_values_that_come_back(shop):
     assert planned["returned"][1]["then"] == {"id": 9, "price": 0, "stock": 9} and "now" not in planned["returned"][1]
 
 
-def test_the_rows_can_be_looked_at_first(shop):
+def test_into_leaves_original_unchanged(shop):
     rows = shop.rows("items")
     undo(shop, shop.wrong, into="test.look")
     assert shop.rows("items") == rows
@@ -120,7 +120,7 @@ def test_the_rows_can_be_looked_at_first(shop):
     assert "the queries wrote to test.items, test.more" in undo(shop, shop.wrong, other, into="test.looks")
 
 
-def test_an_empty_table_that_is_there_may_be_the_new_one(shop):
+def test_into_accepts_existing_empty_table(shop):
     """Who may read and write it needs no right to make tables."""
     shop.ask(r.table_create("empty"))
     shop.ask(r.table_create("named", primary_key="name"))
@@ -134,7 +134,7 @@ def test_an_empty_table_that_is_there_may_be_the_new_one(shop):
     assert shop.rows("empty") == right(shop)
 
 
-def test_nobody_sees_more_in_the_new_table_than_in_the_original(shop):
+def test_into_table_keeps_denials(shop):
     shop.ask(r.table("items").grant("bob", {"read": False}))
     assert "does not have the required `config` permission on test.look" in undo(
         shop, shop.wrong, into="test.look", asker="anna"
@@ -145,13 +145,13 @@ def test_nobody_sees_more_in_the_new_table_than_in_the_original(shop):
         shop.ask(r.table("look").count(), "bob")
 
 
-def test_a_named_field_gets_its_old_value_in_conflicts_too(shop):
+def test_overwrite_resolves_conflicts(shop):
     done = undo(shop, shop.wrong, overwrite=["price"])
     assert shop.ask(ITEMS.get(5)["price"]) == 6
     assert (done["in_conflict"], done["changed"]) == ({}, ROWS)
 
 
-def test_rows_come_back_and_go_as_a_whole(shop):
+def test_deletes_and_inserts_are_reverted(shop):
     gone = written(shop, ITEMS.filter(r.row["id"] < 30).delete(), "bob")
     made = written(shop, ITEMS.insert([{"id": number} for number in range(100, 120)]), "bob")
     shop.ask(ITEMS.insert({"id": 3, "price": 1}), "anna")
@@ -163,7 +163,7 @@ def test_rows_come_back_and_go_as_a_whole(shop):
     assert done["in_conflict"] == {"": 2, "price": 1}
 
 
-def test_all_writes_of_a_user_in_a_span_of_time_are_taken_back(shop):
+def test_undo_by_user_and_time(shop):
     since = r.epoch_time(shop.now_ms / 1000)
     shop.ask(ITEMS.insert([{"id": number} for number in range(100, 103)]), "anna")
     shop.ask(ITEMS.get(1).update({"price": 55}), "anna")
@@ -200,7 +200,7 @@ def states(world):
     return [row["state"] for row in world.ask(SYSTEM.table("undos").coerce_to("array"))]
 
 
-def test_an_undo_goes_on_after_a_crash_with_the_rows_that_are_left(shop):
+def test_undo_resumes_after_crash(shop):
     begin(shop, shop.wrong)
     half = shop.ask(ITEMS.filter({"price": 0}).count())
     assert 0 < half < ROWS
@@ -219,7 +219,7 @@ def test_an_undo_goes_on_after_a_crash_with_the_rows_that_are_left(shop):
     assert {item["price"] for item in world.rows("items")} == {0, 7}
 
 
-def test_an_undo_goes_on_with_the_next_leader(shop):
+def test_undo_resumes_after_failover(shop):
     begin(shop, shop.wrong)
     shop.log.can_serve = False
     shop.until(lambda: shop.service.job_queues["undos"].running is None)
@@ -228,7 +228,7 @@ def test_an_undo_goes_on_with_the_next_leader(shop):
     assert shop.rows("items") == right(shop)
 
 
-def test_a_cancelled_undo_stays_half_done_and_the_next_does_the_rest(shop):
+def test_repeated_undo_finishes_cancelled_one(shop):
     begin(shop, shop.wrong)
     assert shop.ask(SYSTEM.table("undos").get("u").delete())["deleted"] == 1
     shop.until(lambda: shop.service.job_queues["undos"].running is None)
@@ -237,7 +237,7 @@ def test_a_cancelled_undo_stays_half_done_and_the_next_does_the_rest(shop):
     assert shop.rows("items") == right(shop)
 
 
-def test_an_undo_writes_nothing_more_once_its_deletion_is_on_its_way(shop):
+def test_undo_stops_writing_once_deletion_is_proposed(shop):
     """Its row goes with each entry, and would come back."""
     begin(shop, shop.wrong)
     job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
@@ -248,7 +248,7 @@ def test_an_undo_writes_nothing_more_once_its_deletion_is_on_its_way(shop):
     assert shop.ask(ITEMS.filter({"price": 0}).count()) == left > 0
 
 
-def test_an_undo_that_fails_at_its_first_rows_says_of_none_that_they_stay(shop):
+def test_failure_before_first_row_reports_no_reverted_rows(shop):
     commit = shop.data.commit
 
     def refusing(effects, *more):
@@ -260,7 +260,7 @@ def test_an_undo_that_fails_at_its_first_rows_says_of_none_that_they_stay(shop):
     assert undo(shop, shop.wrong) == "undo failed: The disk is full."
 
 
-def test_an_undo_that_fails_says_what_it_has_done(shop):
+def test_failure_reports_reverted_rows(shop):
     begin(shop, shop.wrong)
     shop.data.shortage = "The disk is full."
     shop.until(lambda: states(shop) == ["failed"])
@@ -273,7 +273,7 @@ def test_an_undo_that_fails_says_what_it_has_done(shop):
     assert shop.rows("items") == right(shop)
 
 
-def test_a_log_that_takes_nothing_for_a_moment_is_waited_for(shop):
+def test_overloaded_log_is_retried(shop):
     """Somebody writes meanwhile, which is seen when it is tried again."""
     commit, refused = shop.data.commit, []
 
@@ -292,7 +292,7 @@ def test_a_log_that_takes_nothing_for_a_moment_is_waited_for(shop):
     assert (len(refused), done["rows"], done["changed"]) == (3, ROWS, ROWS - 1)
 
 
-def test_it_shows_what_it_does_and_leaves_others_their_turns(shop, monkeypatch):
+def test_progress_and_yielding(shop, monkeypatch):
     """After each few rows, however many are in an entry."""
     for module in (undo_targets, row_histories):
         monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
@@ -317,7 +317,7 @@ def test_it_shows_what_it_does_and_leaves_others_their_turns(shop, monkeypatch):
     assert sorted({rows for _, _, rows in shown}) == list(range(0, ROWS + 1, 3))
 
 
-def test_writers_beside_it_lose_nothing(shop):
+def test_concurrent_writes_are_not_lost(shop):
     """Every row is counted up by somebody all the time."""
     begin(shop, shop.wrong, rows=1)
     ups = 0
@@ -333,7 +333,7 @@ def test_writers_beside_it_lose_nothing(shop):
 
 
 @pytest.mark.parametrize("has_crashed", [False, True])
-def test_an_undo_fails_if_its_new_table_is_dropped_meanwhile(shop, has_crashed):
+def test_undo_fails_if_into_table_is_dropped(shop, has_crashed):
     rows = shop.rows("items")
     begin(shop, shop.wrong, into="test.look")
     shop.apply((Kind.DROP_TABLE, shop.machine.catalog.databases["test"].tables["look"].table_id))
@@ -344,7 +344,7 @@ def test_an_undo_fails_if_its_new_table_is_dropped_meanwhile(shop, has_crashed):
     assert world.rows("items") == rows and world.ask(r.table_list()) == ["items"]
 
 
-def test_a_renamed_table_is_followed_and_a_dropped_one_is_reported(shop):
+def test_renamed_table_is_followed_and_dropped_one_reported(shop):
     shop.ask(r.table("items").config().update({"name": "goods"}))
     undo(shop, shop.wrong)
     assert shop.rows("goods") == right(shop)
@@ -356,7 +356,7 @@ def test_a_renamed_table_is_followed_and_a_dropped_one_is_reported(shop):
 # --- who may
 
 
-def test_users_take_back_their_own_queries_and_see_no_others(shop):
+def test_users_undo_and_see_only_their_own(shop):
     other = written(shop, ITEMS.get(9).update({"stock": 0}), "bob")
     assert "Only `admin` may undo queries of others" in undo(shop, other, asker="anna")
     assert "Only `admin` may" in undo(shop, user="bob", since="-1h", asker="anna")
@@ -371,7 +371,7 @@ def test_users_take_back_their_own_queries_and_see_no_others(shop):
         shop.ask(SYSTEM.table("restores").count(), "anna")
 
 
-def test_an_undo_shows_no_values_of_tables_that_its_user_may_not_read_any_more(shop):
+def test_values_are_hidden_after_read_is_revoked(shop):
     undo(shop, shop.wrong, asker="anna", dry_run=True)
     values = SYSTEM.table("undos").nth(0).pluck("returned", "conflicts")
     seen = shop.ask(values, "anna")
@@ -386,7 +386,7 @@ def test_an_undo_shows_no_values_of_tables_that_its_user_may_not_read_any_more(s
 
 
 @pytest.mark.parametrize("denied", ["read", "write"])
-def test_an_undo_ends_when_its_user_may_not_do_it_any_more(shop, denied):
+def test_undo_stops_when_permission_is_revoked(shop, denied):
     begin(shop, shop.wrong, asker="anna")
     shop.ask(r.table("items").grant("anna", {denied: False}))
     left = shop.ask(ITEMS.filter({"price": 0}).count())
@@ -396,7 +396,7 @@ def test_an_undo_ends_when_its_user_may_not_do_it_any_more(shop, denied):
     assert 0 < left - 10 <= shop.ask(ITEMS.filter({"price": 0}).count()) <= left, "an entry has ten rows"
 
 
-def test_a_user_has_few_undos_that_wait(shop):
+def test_pending_undos_per_user_are_limited(shop):
     """They run one after the other, and others want their turn."""
     shop.launcher.hanging.add("read_changes")
     table = SYSTEM.table("undos")
@@ -410,7 +410,7 @@ def test_a_user_has_few_undos_that_wait(shop):
 
 
 @pytest.mark.parametrize("denied", ["read", "write"])
-def test_who_may_not_use_a_table_any_more_takes_nothing_back(shop, denied):
+def test_undo_needs_read_and_write(shop, denied):
     shop.ask(r.table("items").grant("anna", {denied: False}))
     assert f"does not have the required `{denied}` permission on test.items" in undo(shop, shop.wrong, asker="anna")
     assert shop.ask(ITEMS.filter({"price": 0}).count()) == ROWS - 1
@@ -434,7 +434,7 @@ def test_who_may_not_use_a_table_any_more_takes_nothing_back(shop, denied):
         ({"query": 5, "colour": 1}, "has no field `colour`"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_at_once(world, row, why):
+def test_invalid_request_is_rejected(world, row, why):
     said = world.ask(SYSTEM.table("undos").insert(row))
     assert said["errors"] == 1 and why in said["first_error"]
     assert world.ask(SYSTEM.table("undos").count()) == 0

@@ -1,4 +1,4 @@
-"""An undo and the child process that reads for it: whatever either does, nothing of the child stays."""
+"""An undo job and its worker process."""
 
 from pathlib import Path
 
@@ -26,7 +26,7 @@ def surveyed(world):
 
 
 @pytest.mark.parametrize(("outcome", "error"), [({}, None), (WorkerFailed("it is damaged"), "it is damaged")])
-def test_an_undo_ends_as_its_child_does(world, outcome, error):
+def test_undo_ends_with_worker_outcome(world, outcome, error):
     worker = surveyed(world)
     assert world.ask(UNDOS.get("u"))["state"] == "running"
     worker.answer(outcome)
@@ -38,7 +38,7 @@ def test_an_undo_ends_as_its_child_does(world, outcome, error):
     assert (told["undo"], told["query"], told["error"]) == ("u", None, error)
 
 
-def test_the_past_is_needed_from_the_earliest_of_the_queries_on(world, monkeypatch):
+def test_history_is_needed_from_earliest_query(world, monkeypatch):
     needed, sources = [], HistoryReader.sources
     monkeypatch.setattr(
         HistoryReader, "sources", lambda past, moments: needed.extend(moments) or sources(past, moments)

@@ -1,4 +1,4 @@
-"""What a restore comes to when its vault fails at any point, and when the clock that the log tells of made steps."""
+"""Restores under vault faults and clock steps."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path
 
 
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
-def test_a_fault_at_any_read_leaves_nothing_of_a_whole_restore(tmp_path: Path, kind: str) -> None:
+def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: str) -> None:
     vault, folder = Vault(f"file://{tmp_path}/vault"), tmp_path / "back"
     history = random_history(tmp_path / "server", vault, 3, entries=120)
 
@@ -84,7 +84,7 @@ def test_a_fault_at_any_read_leaves_nothing_of_a_whole_restore(tmp_path: Path, k
 
 
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
-def test_a_fault_at_any_read_leaves_nothing_of_a_restore_of_tables(tmp_path: Path, kind: str) -> None:
+def test_fault_at_any_read_leaves_nothing_of_table_restore(tmp_path: Path, kind: str) -> None:
     vault, folder = Vault(f"file://{tmp_path}/vault"), tmp_path / "back"
     history = random_history(tmp_path / "server", vault, 4, entries=120)
     wanted = max(history.model.by_name(), key=lambda name: len(history.model.by_name()[name].rows))
@@ -114,7 +114,7 @@ class Stepping(History):
 
 
 @pytest.mark.slow
-def test_a_time_is_never_exceeded_whatever_the_clock_did(tmp_path: Path) -> None:
+def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
     """What comes back is a whole state of the past, with nothing in it that was written later than asked for."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = Stepping(tmp_path / "server", random.Random(8))
@@ -142,7 +142,7 @@ def test_a_time_is_never_exceeded_whatever_the_clock_did(tmp_path: Path) -> None
     history.close()
 
 
-def test_a_damaged_image_is_no_dead_end(tmp_path: Path) -> None:
+def test_damaged_image_suggests_older_one(tmp_path: Path) -> None:
     """The image before and the log lead to the same moment, and whoever restores is told so."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3, entries=120)

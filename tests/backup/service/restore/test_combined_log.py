@@ -1,4 +1,4 @@
-"""Restores from a vault that lacks a part of the log, which the server still has."""
+"""Restores from a vault that lacks part of the log, which the server still has."""
 
 import shutil
 
@@ -56,7 +56,7 @@ def segments(world):
 
 
 @pytest.mark.slow
-def test_the_newest_entries_are_the_servers(moments):
+def test_newest_entries_are_read_locally(moments):
     world = moments.world
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     moments.change(r.table("t").insert({"id": "late"}))
@@ -65,7 +65,7 @@ def test_the_newest_entries_are_the_servers(moments):
     moments.check()
 
 
-def test_a_slice_that_was_lost_or_damaged_is_the_servers(moments):
+def test_lost_segment_is_read_locally(moments):
     world = moments.world
     found = segments(world)
     assert len(found) > 3, found
@@ -74,7 +74,7 @@ def test_a_slice_that_was_lost_or_damaged_is_the_servers(moments):
     moments.check()
 
 
-def test_a_damaged_slice_is_the_servers(moments):
+def test_damaged_segment_is_read_locally(moments):
     world = moments.world
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     found = segments(world)
@@ -82,7 +82,7 @@ def test_a_damaged_slice_is_the_servers(moments):
     moments.check()
 
 
-def test_entries_of_two_histories_are_never_mixed(tmp_path, monkeypatch):
+def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
     """A copy of the server has written into the vault: what both have in common is not the newest moment."""
     original = FakeServer(tmp_path, monkeypatch)
     original.ask(r.table_create("t"))

@@ -1,7 +1,6 @@
-"""Whoever can write to a vault without a key can make its contents say anything: none of it does harm.
+"""Restores from a crafted vault whose checksums match but whose contents are invalid.
 
-Everything here is sealed as it should be, so that hashes match; what is inside is wrong. It is refused with an error
-of ours, in bounded time and memory, and leaves nothing behind.
+Each must fail with a RewindError, in bounded time and memory, and leave nothing behind.
 """
 
 from __future__ import annotations
@@ -136,7 +135,7 @@ def packed(keys: Any, rows: Any) -> bytes:
     return msgspec.msgpack.encode((keys, rows))
 
 
-def test_the_forge_makes_what_is_taken(forge: Forge) -> None:
+def test_valid_forged_vault_is_accepted(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     forge.log(encode_batch([(PUT_ROW, 1, primary_key_bytes(2), b'{"id":2}')], 6000))
     forge.part()
@@ -144,7 +143,7 @@ def test_the_forge_makes_what_is_taken(forge: Forge) -> None:
     forge.pieces()
 
 
-def test_the_forge_makes_blocks_that_are_passed_on(forge: Forge) -> None:
+def test_valid_forged_blocks_are_passed_on(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     forge.pieces()
 
@@ -153,7 +152,7 @@ def test_the_forge_makes_blocks_that_are_passed_on(forge: Forge) -> None:
     "name",
     ["../../../etc/passwd", "/etc/passwd", "images/../../x", "images//x", "", "images/i/t/..", "a\0b", "a" * 5000],
 )
-def test_names_that_lead_elsewhere(forge: Forge, name: str) -> None:
+def test_unsafe_object_names(forge: Forge, name: str) -> None:
     (forge.folder.parent / "x").write_bytes(b"outside")
     forge.image(forge.table(ImageBlock(name, 1, 1, 1, digest(b"outside"))))
     forge.refused()
@@ -173,7 +172,7 @@ def test_names_that_lead_elsewhere(forge: Forge, name: str) -> None:
         b"\x91" * 100_000,
     ],
 )
-def test_blocks_that_hold_no_rows(forge: Forge, content: bytes) -> None:
+def test_invalid_blocks(forge: Forge, content: bytes) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", content, 2)))
     forge.refused()
 
@@ -183,7 +182,7 @@ def sealed(name: str, body: bytes) -> bytes:
     return stored + _hash(VERSION, name, stored)
 
 
-def test_objects_that_would_fill_the_memory(forge: Forge) -> None:
+def test_decompression_bombs(forge: Forge) -> None:
     claims_much = zstandard.ZstdCompressor().compress(b"x" * 100)
     frame = bytearray(claims_much)
     frame[4:6] = bytes((0b1110_0000,)) + struct.pack("<Q", 1 << 40)  # content size: 8 bytes, a terabyte
@@ -214,7 +213,7 @@ def test_objects_that_would_fill_the_memory(forge: Forge) -> None:
         (DATABASE, TABLE, (int(Kind.PUT_SYSTEM), "users", {}, {})),
     ],
 )
-def test_catalogs_that_cannot_be(forge: Forge, catalog: Any) -> None:
+def test_invalid_catalogs(forge: Forge, catalog: Any) -> None:
     forge.image(forge.table(), catalog=catalog)
     with pytest.raises(RewindError):
         forge.whole()
@@ -222,7 +221,7 @@ def test_catalogs_that_cannot_be(forge: Forge, catalog: Any) -> None:
 
 
 @pytest.mark.parametrize("table_id", [-1, 1 << 32, 1 << 70])
-def test_numbers_of_tables_that_no_key_can_hold(forge: Forge, table_id: int) -> None:
+def test_out_of_range_table_ids(forge: Forge, table_id: int) -> None:
     block = forge.block("images/i/t/0", packed([KEY], [ROW]))
     table = (int(Kind.CREATE_TABLE), table_id, "t", "d", "orders", "id", {})
     manifest = orjson.loads(encode(ImageManifest("i", "c1", 5, 1, 5, 0, 0, "", (), (DATABASE,), (forge.table(block),))))
@@ -246,7 +245,7 @@ def test_numbers_of_tables_that_no_key_can_hold(forge: Forge, table_id: int) -> 
         b'{"a":' * 50_000 + b"1" + b"}" * 50_000,
     ],
 )
-def test_manifests_that_are_none(forge: Forge, text: bytes) -> None:
+def test_invalid_manifests(forge: Forge, text: bytes) -> None:
     forge.vault.put("images/i/manifest", text)
     assert [name for name, _ in list_contents(forge.vault).damaged] == ["images/i/manifest"]
     forge.refused()
@@ -277,19 +276,19 @@ def test_manifests_that_are_none(forge: Forge, text: bytes) -> None:
         msgspec.msgpack.encode((2, 1, [(PUT_ROWS, [1], pack_rows([KEY], [ROW]))])),
     ],
 )
-def test_entries_that_no_server_writes(forge: Forge, payload: bytes) -> None:
+def test_invalid_log_entries(forge: Forge, payload: bytes) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     forge.log(payload)
     forge.refused()
 
 
-def test_packed_rows_in_the_log_are_looked_at_as_others_are(forge: Forge) -> None:
+def test_packed_rows_in_log_are_validated(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     forge.log(encode_batch([(PUT_ROWS, 1, pack_rows([KEY], [b'{"id":2}']))], 1))
     forge.refused(forge.part, forge.pieces)
 
 
-def test_slices_that_are_not_what_their_names_say(forge: Forge) -> None:
+def test_segments_that_contradict_their_names(forge: Forge) -> None:
     good = encode_batch([(PUT_ROW, 1, KEY, ROW)], 6000)
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     name = SliceName(6, 7, 6000, 7000)
@@ -307,7 +306,7 @@ def test_slices_that_are_not_what_their_names_say(forge: Forge) -> None:
         forge.vault.delete(name.name)
 
 
-def test_search_in_blocks_that_lie_about_their_order_ends(tmp_path: Path) -> None:
+def test_search_in_unordered_blocks_terminates(tmp_path: Path) -> None:
     forge, dice = Forge(tmp_path), random.Random(2)
     blocks = []
     for at in range(64):
@@ -317,7 +316,7 @@ def test_search_in_blocks_that_lie_about_their_order_ends(tmp_path: Path) -> Non
         VaultRows(forge.vault, None).find(forge.table(*blocks), [primary_key_bytes(number)])
 
 
-def test_only_the_manifest_that_was_written_vouches_for_its_rows(forge: Forge) -> None:
+def test_rows_are_trusted_only_with_matching_manifest_hash(forge: Forge) -> None:
     """What a vault holds is this cluster's own by the hash in the cluster's log, not by its name."""
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [b"no JSON"]))))
     sha256 = digest(forge.vault.get_stored("images/i/manifest"))
@@ -336,7 +335,7 @@ def test_only_the_manifest_that_was_written_vouches_for_its_rows(forge: Forge) -
     assert not is_stored_as(forge.vault, replace(manifest, log_index=6), sha256), "it was another when it was read"
 
 
-def test_damaged_blocks_of_own_images_are_refused(forge: Forge) -> None:
+def test_damaged_blocks_of_own_images_are_rejected(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     own = {"i": digest(forge.vault.get_stored("images/i/manifest"))}
     job = {"vault": {"name": "v", "url": forge.vault.url}, "to": "latest", "image": None, "names": [], "now_ms": 0}

@@ -1,4 +1,4 @@
-"""Any moment that a server's own checkpoints and log lead to equals what a model says of it, row for row."""
+"""Recovery from local checkpoints and the WAL, checked against a model."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ class KeptHistory(History):
 
 
 @pytest.mark.parametrize("seed", range(60, 64))
-def test_every_moment_equals_the_model(tmp_path: Path, seed: int) -> None:
+def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
     history = KeptHistory(tmp_path, seed)
     oldest = history.kept[0].log_index
     for index in history.dice.sample(range(oldest, history.last_index + 1), 12):
@@ -114,7 +114,7 @@ def test_every_moment_equals_the_model(tmp_path: Path, seed: int) -> None:
     history.close()
 
 
-def test_checkpoints_on_another_disk_are_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Files cannot be linked from there. What the engine has beside the rows of a checkpoint stays where it is."""
     history = KeptHistory(tmp_path, 61)
     for checkpoint in history.kept:
@@ -138,7 +138,7 @@ def test_checkpoints_on_another_disk_are_copied(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("seed", range(70, 73))
-def test_chosen_tables_equal_the_model_and_checkpoints_stay_as_they_are(tmp_path: Path, seed: int) -> None:
+def test_selected_tables_match_model_and_checkpoints_are_unchanged(tmp_path: Path, seed: int) -> None:
     history = KeptHistory(tmp_path, seed)
     for index in history.dice.sample(range(history.kept[0].log_index, history.last_index + 1), 8):
         model = history.states[index]
@@ -179,7 +179,7 @@ class Leaping(KeptHistory):
 
 
 @pytest.mark.parametrize("seed", range(90, 93))
-def test_a_time_means_the_same_although_the_clock_leapt(tmp_path: Path, seed: int) -> None:
+def test_time_target_is_corrected_for_clock_steps(tmp_path: Path, seed: int) -> None:
     history = Leaping(tmp_path, seed)
     assert any(150 <= one.log_index < 220 for one in history.kept)
     for index in history.dice.sample(range(max(history.kept[0].log_index, 110), 300), 15):
@@ -191,7 +191,7 @@ def test_a_time_means_the_same_although_the_clock_leapt(tmp_path: Path, seed: in
     history.close()
 
 
-def test_a_checkpoint_is_either_read_or_deleted(tmp_path: Path) -> None:
+def test_lock_and_deletion_exclude_each_other(tmp_path: Path) -> None:
     folder = tmp_path / "kept"
     folder.mkdir()
     handle = lock_checkpoint(folder)
@@ -202,7 +202,7 @@ def test_a_checkpoint_is_either_read_or_deleted(tmp_path: Path) -> None:
         lock_checkpoint(folder)
 
 
-def test_one_that_is_deleted_before_it_could_be_locked_is_not_kept_open(
+def test_descriptor_is_closed_if_checkpoint_is_deleted_before_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder = tmp_path / "kept"
@@ -220,7 +220,7 @@ def test_one_that_is_deleted_before_it_could_be_locked_is_not_kept_open(
         os.fstat(opened[0])
 
 
-def test_versions_begin_with_the_oldest_checkpoint(tmp_path: Path) -> None:
+def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
     history = KeptHistory(tmp_path, 80)
     [span] = combined_spans(None, local_history(LocalLogInfo.parse(history.job("latest")["log"])))[-1:]
     assert span.plan.image.log_index == history.kept[0].log_index
@@ -246,7 +246,7 @@ class Backed(KeptHistory):
             self.image(self.vault)
 
 
-def test_a_vault_is_read_for_what_was_before_the_oldest_checkpoint_and_only_then(tmp_path: Path) -> None:
+def test_vault_is_read_only_before_oldest_checkpoint(tmp_path: Path) -> None:
     history = Backed(tmp_path, 82)
     own, oldest = local_history(LocalLogInfo.parse(history.job("latest")["log"])), history.kept[0].log_index
     for since in (StopPoint(index=oldest - 1), StopPoint(time_ms=history.time_ms(oldest) - 1)):
@@ -275,7 +275,7 @@ class Abandoned(KeptHistory):
             self.keep()
 
 
-def test_a_log_that_goes_on_right_where_the_vault_ends_leaves_no_gap(tmp_path: Path) -> None:
+def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
     history = Abandoned(tmp_path, 83)
     own = local_history(LocalLogInfo.parse(history.job("latest")["log"]))
     [span] = combined_spans(vault_history(history.vault), own)
@@ -283,7 +283,7 @@ def test_a_log_that_goes_on_right_where_the_vault_ends_leaves_no_gap(tmp_path: P
     history.close()
 
 
-def test_a_moment_before_the_oldest_checkpoint_is_refused_with_what_there_is(tmp_path: Path) -> None:
+def test_target_before_oldest_checkpoint_is_rejected(tmp_path: Path) -> None:
     history = KeptHistory(tmp_path, 81)
     with pytest.raises(NoBaseImage, match=r"any moment since 1970-01-01T00:0\d:\d\d"):
         plan_source(history.job(f"index:{history.kept[0].log_index - 1}"))

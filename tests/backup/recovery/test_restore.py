@@ -1,4 +1,4 @@
-"""Invariant 6: a restore to any log index equals what a model says of that moment, row for row."""
+"""Invariant 6: a restore to any log index matches the model, row for row."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def assert_equals(machine: Machine, model: Model) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_every_kth_moment_equals_the_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     if seed % 3 == 0:  # as a long log has it: changes of many rows are applied in several turns
         monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
@@ -76,7 +76,7 @@ def test_every_kth_moment_equals_the_model(tmp_path: Path, monkeypatch: pytest.M
     history.close()
 
 
-def test_numbers_of_dropped_tables_are_not_given_again(tmp_path: Path) -> None:
+def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
     """The image has no table any more, but knows which numbers there were: feeds and indexes go by them."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
@@ -90,7 +90,7 @@ def test_numbers_of_dropped_tables_are_not_given_again(tmp_path: Path) -> None:
     history.close()
 
 
-def test_a_ring_holds_in_every_moment(tmp_path: Path) -> None:
+def test_ring_invariant_holds_at_every_target(tmp_path: Path) -> None:
     """Each row points to the next; an entry swaps three links or moves money, so any cut between entries is whole."""
     nodes, dice = 12, random.Random(5)
     vault = Vault(f"file://{tmp_path}/vault")
@@ -139,7 +139,7 @@ def assert_ring(rows: dict[bytes, bytes], nodes: int) -> None:
     assert (at, len(seen)) == (0, nodes)
 
 
-def test_damage_is_named_where_it_leaves_no_image(tmp_path: Path) -> None:
+def test_damaged_manifest_is_named_if_no_image_remains(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path / "server", random.Random(1))
     history.steps(5)
@@ -151,7 +151,7 @@ def test_damage_is_named_where_it_leaves_no_image(tmp_path: Path) -> None:
     history.close()
 
 
-def test_after_damage_the_image_before_is_used_as_long_as_there_is_one(tmp_path: Path) -> None:
+def test_older_image_is_used_after_damage(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3)
     history.ship(vault)
@@ -183,7 +183,7 @@ def test_after_damage_the_image_before_is_used_as_long_as_there_is_one(tmp_path:
     history.close()
 
 
-def test_a_plan_says_what_is_left_aside_and_sums_up_a_long_log(tmp_path: Path) -> None:
+def test_plan_lists_damage_and_summarizes_long_log(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path / "server", random.Random(1))
     history.steps(5)
@@ -204,7 +204,7 @@ def test_a_plan_says_what_is_left_aside_and_sums_up_a_long_log(tmp_path: Path) -
     history.close()
 
 
-def test_a_restore_waits_where_the_engine_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_retries_on_write_stall(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 3)
     write, stalls = RocksEngine.write, {0, *(image.log_index for image in list_contents(vault).images)}
