@@ -1,4 +1,4 @@
-"""A source and a RewindDB in front of it that is ready to take its place, and applications that write all the while."""
+"""A source, a RewindDB that proxies and replicates it, and applications that write continuously."""
 
 import threading
 from collections import Counter
@@ -14,26 +14,26 @@ CUT_OVERS = SYSTEM.table("cut_overs")
 
 
 class Front(ServerProcess):
-    """In front of a source, which it can also follow. It may be started again on its port."""
+    """A server that proxies a source. It can be restarted on the same port."""
 
-    def __init__(self, folder, source, port=0, **options):
-        folder.mkdir(exist_ok=True)
-        settings = folder / "settings.yaml"
+    def __init__(self, directory, source, port=0, **options):
+        directory.mkdir(exist_ok=True)
+        settings = directory / "settings.yaml"
         settings.write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}\n")
-        super().__init__(folder / "data", "--config", str(settings), "--driver-port", str(port), **options)
+        super().__init__(directory / "data", "--config", str(settings), "--driver-port", str(port), **options)
 
 
-def prepared(conn, source, folder, *tables):
-    """Follows, compares and backs up, as a cut-over wants it."""
+def prepared(conn, source, directory, *tables):
+    """Meets the preconditions of a cutover: replicates, compares and takes a backup."""
     follow(conn, source, full_speed=True)
     in_step(conn, *tables)
-    add_vault(conn, f"file://{folder}/vault")
+    add_vault(conn, f"file://{directory}/vault")
     done(conn)
     compare(conn, *tables)
 
 
 def compare(conn, *tables):
-    """Has the copies compared with the source; they have to be equal."""
+    """Compares the replicated tables with the source, and asserts that they are equal."""
     in_step(conn, *tables)
     source = SYSTEM.table("sources").get("main")
     source.update({"compare": ["*"]}).run(conn)
@@ -43,17 +43,17 @@ def compare(conn, *tables):
 
 
 def cut_over(conn, **row):
-    """Asks for it and waits for its end; its row."""
-    asked = CUT_OVERS.insert({"accept": True, "wait": True, **row}, return_changes="always").run(conn)
-    assert not asked["errors"], asked["first_error"]
-    return asked["changes"][0]["new_val"]
+    """Runs a cutover job and returns its row."""
+    result = CUT_OVERS.insert({"accept": True, "wait": True, **row}, return_changes="always").run(conn)
+    assert not result["errors"], result["first_error"]
+    return result["changes"][0]["new_val"]
 
 
 class Writers:
-    """Applications that insert rows and count, each over one connection. Every acknowledged write is noted.
+    """Threads that insert rows and increment counters, and record every acknowledged write.
 
-    are_patient: an error is no failure; they connect again, and note that nobody knows what became of the write.
-    rest_s: between writes, which leaves CPU time to the servers.
+    With `are_patient`, a writer reconnects after an error and records the write's outcome as unknown. `rest_s` is the
+    pause between writes, which leaves CPU time for the servers.
     """
 
     def __init__(self, port, count=16, are_patient=False, rest_s=0.0):
@@ -72,23 +72,23 @@ class Writers:
             thread.start()
 
     def _run(self, number):
-        turn = 0
+        sequence = 0
         while not self._is_over.is_set():
             try:
                 with r.connect("127.0.0.1", self._port) as conn:
                     while not self._is_over.is_set():
-                        turn += 1
-                        self._write(conn, number, turn)
+                        sequence += 1
+                        self._write(conn, number, sequence)
                         self._is_over.wait(self._rest_s)
-            except Exception as error:  # told at the end
+            except Exception as error:  # reported by `stop`
                 self.errors.append(error)
                 if not self._are_patient:
                     return
                 self._is_over.wait(0.05)
 
-    def _write(self, conn, number, turn):
+    def _write(self, conn, number, sequence):
         begun_s = monotonic()
-        key, counter = f"{number}-{turn}", turn % 7
+        key, counter = f"{number}-{sequence}", sequence % 7
         self.doubtful_rows.add(key)
         answer = SHOP.table("rows").insert({"id": key, "by": number}).run(conn)
         assert answer["inserted"] == 1, answer
@@ -107,25 +107,25 @@ class Writers:
         until(lambda: self.errors or sum(map(len, self.inserted)) >= goal)
 
     def stop(self):
-        """Ends them; none may have had an error."""
+        """Stops the writers, and asserts that they had no errors."""
         self._is_over.set()
         for thread in self._threads:
             thread.join()
         assert self._are_patient or not self.errors, self.errors[0]
 
     def check(self, conn):
-        """Every acknowledged write is there once."""
+        """Asserts that every acknowledged write was applied exactly once."""
         there = {row["id"] for row in SHOP.table("rows").run(conn)}
-        noted = {key for keys in self.inserted for key in keys}
-        assert noted <= there <= (self.doubtful_rows if self._are_patient else noted)
+        acknowledged = {key for keys in self.inserted for key in keys}
+        assert acknowledged <= there <= (self.doubtful_rows if self._are_patient else acknowledged)
         counts = {row["id"]: row["count"] for row in SHOP.table("counters").run(conn)}
         for counter, count in counts.items():
-            most = self.doubtful_counts[counter] if self._are_patient else self.counted[counter]
-            assert self.counted[counter] <= count <= most, (counter, self.counted[counter], count, most)
+            upper = self.doubtful_counts[counter] if self._are_patient else self.counted[counter]
+            assert self.counted[counter] <= count <= upper, (counter, self.counted[counter], count, upper)
 
 
 def make_shop(there):
-    """The tables of the writers."""
+    """Creates the writers' tables."""
     r.db_create("shop").run(there)
     SHOP.table_create("rows").run(there)
     SHOP.table_create("counters").run(there)

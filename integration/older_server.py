@@ -1,9 +1,9 @@
-"""A server that answers as RethinkDB 2.3.6 does, where that differs from 2.4 for whoever copies its tables.
+"""A server that behaves like RethinkDB 2.3.6 wherever that matters for replication.
 
-python -m integration.older_server serve ...
+    python -m integration.older_server serve ...
 
-It has no write hooks and no bitwise terms, no system tables but its own, which only `admin` may read, and an older form
-of index functions. The differences are those between the sources of the two versions.
+It has no write hooks, no bitwise terms, only RethinkDB's system tables (readable only by `admin`), and the older
+encoding of index functions.
 """
 
 from __future__ import annotations

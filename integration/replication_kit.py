@@ -1,4 +1,4 @@
-"""What the tests of following have in common: a source, and looks at how far its copy is."""
+"""Fixtures and helpers for replication tests."""
 
 from datetime import UTC, datetime
 
@@ -16,7 +16,7 @@ RAW = {"time_format": "raw", "binary_format": "raw"}
 
 
 class Rewind:
-    """A RewindDB as the source, which may be started again on its port."""
+    """A RewindDB as the source. It can be restarted on the same port."""
 
     def __init__(self, folder):
         self.folder, self.port = folder, free_port()
@@ -61,7 +61,7 @@ def tables(conn):
 
 
 def in_step(conn, *names):
-    """Waits until these tables are in step, and no others are told of."""
+    """Waits until exactly these tables are replicated and in sync."""
     until(lambda: (row := status(conn))["in_step"] and {table["table"] for table in row["tables"]} == set(names))
 
 
@@ -82,6 +82,6 @@ def odd_documents():
 
 
 def rewinddb(*arguments, code=0):
-    """Runs a verb; what it prints."""
+    """Runs a subcommand and returns its output."""
     result = run_cli(*arguments, expect=code)
     return result.stdout + result.stderr * bool(code)

@@ -1,4 +1,4 @@
-"""A real RethinkDB in a process of its own, where the environment variable RETHINKDB names its binary."""
+"""A real RethinkDB process, available if the environment variable RETHINKDB names its binary."""
 
 import os
 import signal
@@ -15,7 +15,7 @@ START_S = 60
 
 
 class RethinkDB:
-    """Runs on `port` with its data in a folder; may be started again on the same port. join: another one's cluster."""
+    """Can be restarted on the same port. `join` is a server whose cluster it joins."""
 
     def __init__(self, folder, join=None, name=None, cache_mb=200, port=None):
         self.folder = folder

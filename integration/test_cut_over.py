@@ -1,4 +1,4 @@
-"""RewindDB takes the place of the server that it follows, while applications write through its port."""
+"""Cutover and rollback while applications write through the proxy port."""
 
 import pytest
 from rethinkdb import errors, r
@@ -19,13 +19,13 @@ def restore(conn, **row):
     assert not result["errors"], result
 
 
-@pytest.mark.parametrize("turns", [2])
-def test_no_write_is_lost_and_no_application_sees_an_error(source, front, tmp_path, turns):  # noqa: F811
+@pytest.mark.parametrize("cycles", [2])
+def test_no_write_is_lost_and_no_client_sees_an_error(source, front, tmp_path, cycles):  # noqa: F811
     with source.connect() as there, front.connect() as conn:
         make_shop(there)
         prepared(conn, source, tmp_path, "shop.rows", "shop.counters")
         writers = Writers(front.port, rest_s=0.03)
-        for _ in range(turns):
+        for _ in range(cycles):
             cut_over(conn)
             refused = SHOP.table("rows").insert({"id": "direct"}).run(there)
             assert "This table is served by RewindDB at" in refused["first_error"]
@@ -38,7 +38,7 @@ def test_no_write_is_lost_and_no_application_sees_an_error(source, front, tmp_pa
         writers.check(conn)
 
 
-def test_what_is_made_and_changed_here_is_so_there_after_the_way_back(source, front, tmp_path):  # noqa: F811
+def test_schema_and_user_changes_survive_rollback(source, front, tmp_path):  # noqa: F811
     with source.connect() as there, front.connect() as conn:
         make_shop(there)
         for name in ("dropped", "renamed"):

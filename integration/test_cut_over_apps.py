@@ -1,4 +1,4 @@
-"""Applications that know nothing of it go through a switch and back, without a restart. Needs node and npm."""
+"""Unmodified applications run through a cutover and a rollback without a restart. Needs node and npm."""
 
 import subprocess
 
@@ -9,11 +9,11 @@ from integration.cutover_kit import Front, compare, cut_over, prepared
 from integration.js_kit import programs  # noqa: F401 - a fixture
 from integration.replication_kit import source  # noqa: F401 - a fixture
 
-# What an application is called, and where its newest work is.
+# The table that shows each application's progress.
 APPLICATIONS = {"queue": ("jobs", "mails"), "sessions": ("test", "session"), "orm": ("library", "Book")}
 
 
-def test_a_job_queue_a_session_store_and_an_orm_go_on(source, programs, tmp_path):  # noqa: F811
+def test_job_queue_session_store_and_orm_keep_running(source, programs, tmp_path):  # noqa: F811
     with Front(tmp_path / "front", source) as front, front.connect() as conn:
         with source.connect() as there:
             if "test" not in r.db_list().run(there):
@@ -28,7 +28,6 @@ def test_a_job_queue_a_session_store_and_an_orm_go_on(source, programs, tmp_path
                 assert process.stdout.readline() == "ready\n", process.stderr.read()
 
             def newest():
-                """How far each is."""
                 jobs, sessions, books = (r.db(db).table(table) for db, table in APPLICATIONS.values())
                 found = [jobs.count(), sessions.max(r.row["session"]["turn"])["session"]["turn"], books.count()]
                 return [one.run(conn) for one in found]

@@ -1,4 +1,4 @@
-"""The same `kill -9` at each step of a cut-over, where the source is a RethinkDB cluster of three servers."""
+"""`kill -9` at each step of a cutover and a rollback, with a three-server RethinkDB cluster as the source."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from integration.test_cut_over_crashes import BACK, OVER, VICTIMS, kill_at_each,
 
 @pytest.fixture
 def first(tmp_path):
-    """The server that RewindDB connects to; each of the three has all rows."""
+    """The server that RewindDB connects to. All three have every row."""
     servers = [RethinkDB(tmp_path / "first")]
     servers += [RethinkDB(tmp_path / name, join=servers[0]) for name in ("second", "third")]
     with servers[0].connect() as there:
@@ -22,5 +22,5 @@ def first(tmp_path):
 
 
 @pytest.mark.parametrize("victim", VICTIMS)
-def test_one_side_owns_the_data_whoever_is_killed(first, tmp_path, victim):
+def test_exactly_one_owner_after_kill(first, tmp_path, victim):
     kill_at_each((*OVER, *BACK), victim, first, tmp_path)

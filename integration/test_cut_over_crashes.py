@@ -1,4 +1,4 @@
-"""`kill -9` of each process at each step of a cut-over: one side owns the data then, and no write is lost."""
+"""After `kill -9` of any process at any step of a cutover or rollback, one side owns the data and no write is lost."""
 
 import os
 import sys
@@ -17,42 +17,42 @@ from integration.replication_kit import SHOP
 
 OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")
-QUICK = ("the last changes arrive", "the last changes are written back")  # for others than the server, in a short run
-ROUNDS = 20  # from here on it is a long one
+QUICK = ("the last changes arrive", "the last changes are written back")  # in a short run, for victims other than the server
+ROUNDS = 20  # a run with this many rounds is a long one
 NAMES = ("shop.rows", "shop.counters", "shop.direct")
 VICTIMS = ("server", "children", "source")
 STATES = {"following": "source", "replaced": "here"}
 
 
 class World:
-    """A source, and a server in front of it that kills somebody when `order` says so."""
+    """A source, and a proxy that kills a process as the file `order` directs."""
 
-    def __init__(self, source, folder):
-        self.source, self.folder, self.port = source, folder, free_port()
-        self.order = folder / "order"
+    def __init__(self, source, directory):
+        self.source, self.directory, self.port = source, directory, free_port()
+        self.order = directory / "order"
         self.start()
 
     def start(self):
         command = (sys.executable, "-m", "integration.altered_server", KILLING, str(self.order))
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-        self.front = Front(self.folder / "front", self.source, self.port, command=command, environment=environment)
+        self.front = Front(self.directory / "front", self.source, self.port, command=command, environment=environment)
 
     def ask(self, query):
         with self.front.connect() as conn:
             return query(conn)
 
     def owner(self):
-        """Who owns the data, once that is decided."""
+        """The side that owns the data, or None while that is undecided."""
         row = self.ask(SYSTEM.table("sources").get("main").run)
         return None if row is None else STATES.get(row["state"])
 
     def cut(self, action):
-        """Asks for a cut-over; its error, if it has one."""
+        """Runs a job and returns its error, or ""."""
         answer = self.ask(CUT_OVERS.insert({"action": action, "accept": True, "wait": True}).run)
         return answer.get("first_error", "")
 
     def is_struck(self, action):
-        """Asks for a cut-over, in which somebody is to be killed; whether that has happened."""
+        """Runs a job, and returns whether the ordered kill has happened."""
         with suppress(errors.ReqlDriverError):  # the connection ends with the server, and with the source
             self.cut(action)
         return not self.order.exists()
@@ -65,7 +65,7 @@ class World:
             return False
 
     def give_to(self, owner):
-        """Gets to the state before the next step."""
+        """Makes a side the owner."""
         until(self.owner)
         if self.owner() != owner:
             if owner == "here":
@@ -76,22 +76,22 @@ class World:
 
 
 def make_tables(there):
-    """Those of the writers, and one that is written to directly."""
+    """Creates the writers' tables, and one for direct writes."""
     make_shop(there)
     SHOP.table_create("direct").run(there)
 
 
-def kill_at_each(places, victim, source, folder):
-    """A cut-over or the way back for each place, in which the victim is killed there. No write is lost or doubled."""
-    world = World(source, folder)
+def kill_at_each(steps, victim, source, directory):
+    """For each step, runs a cutover or rollback and kills the victim there. No write may be lost or duplicated."""
+    world = World(source, directory)
     writers = Writers(world.port, count=4, are_patient=True, rest_s=0.03)
     try:
-        world.ask(lambda conn: prepared(conn, source, folder, *NAMES))
-        for place in places:
-            world.give_to("here" if place in BACK else "source")
+        world.ask(lambda conn: prepared(conn, source, directory, *NAMES))
+        for step in steps:
+            world.give_to("here" if step in BACK else "source")
             pid = source.process.pid if hasattr(source, "process") else source.server.pid
-            world.order.write_text(f"{place}\n{pid if victim == 'source' else victim}\n")
-            until(partial(world.is_struck, "cut_back" if place in BACK else "cut_over"))
+            world.order.write_text(f"{step}\n{pid if victim == 'source' else victim}\n")
+            until(partial(world.is_struck, "cut_back" if step in BACK else "cut_over"))
             if victim == "server":
                 world.front.wait()
                 world.start()
@@ -113,7 +113,7 @@ def kill_at_each(places, victim, source, folder):
 
 
 @pytest.mark.parametrize("victim", VICTIMS)
-def test_one_side_owns_the_data_whoever_is_killed(source, tmp_path, victim, request):
+def test_exactly_one_owner_after_kill(source, tmp_path, victim, request):
     is_quick = victim != "server" and request.config.getoption("--rounds") < ROUNDS
     with source.connect() as there:
         make_tables(there)

@@ -1,4 +1,4 @@
-"""`rewinddb follow` as an operator types it, with slips and changes of mind."""
+"""`rewinddb follow` as an operator uses it, with typos and changed options."""
 
 import json
 
@@ -24,11 +24,11 @@ def command(source, there, server):
     return run
 
 
-def test_a_slip_in_a_name_or_an_address_changes_nothing(command, conn):
+def test_typo_in_name_or_url_changes_nothing(command, conn):
     assert "Did you mean `shop.users`?" in command("-e", "shop.usres", "-e", "shop.orders", code=1)
     assert "Did you mean `shop`?" in command("-e", "shpo", code=1)
     assert "refused" in command(url="rethinkdb://127.0.0.1:1", code=1)
-    assert "An address looks like" in command(url="127.0.0.1:28015", code=2)
+    assert "rethinkdb://" in command(url="127.0.0.1:28015", code=2)
     assert "need its URL" in command("--status", "--max-rate", "5", url=None, code=2)
     assert status(conn) is None
     command("-e", "shop.users")
@@ -38,7 +38,7 @@ def test_a_slip_in_a_name_or_an_address_changes_nothing(command, conn):
     in_step(conn, "shop.users")
 
 
-def test_a_second_operator_is_told_of_the_first_and_can_change_what_is_followed(command, source, conn, there):
+def test_second_invocation_reports_and_changes_the_source(command, source, conn, there):
     command("-e", "shop.users")
     in_step(conn, "shop.users")
     assert "as before: 1 table" in command()
@@ -59,7 +59,7 @@ def test_a_second_operator_is_told_of_the_first_and_can_change_what_is_followed(
     assert SHOP.table("users")["id"].coerce_to("array").run(conn) == ["users"]
 
 
-def test_a_chosen_table_stays_a_copy_under_a_new_name(command, conn, there):
+def test_renamed_table_stays_replicated(command, conn, there):
     command("-e", "shop.users")
     in_step(conn, "shop.users")
     SHOP.table("users").config().update({"name": "people"}).run(there)
@@ -71,7 +71,7 @@ def test_a_chosen_table_stays_a_copy_under_a_new_name(command, conn, there):
     in_step(conn, "shop.people")
 
 
-def test_after_a_stop_the_copy_goes_on(command, conn, there):
+def test_replication_resumes_with_replace_after_stop(command, conn, there):
     command()
     in_step(conn, "shop.orders", "shop.users")
     assert "--replace" in command("--stop", url=None)

@@ -1,4 +1,4 @@
-"""A live copy of another server: a second RewindDB is the source, and a real RethinkDB where there is one."""
+"""Live replication from a second RewindDB, and from a real RethinkDB if one is available."""
 
 import json
 import random
@@ -15,7 +15,7 @@ from integration.cluster_kit import Cluster, wait_until
 from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, same, status, tables
 
 
-def test_everything_arrives_and_stays_in_step_while_others_write(source, there, conn):
+def test_rows_and_schema_stay_in_sync_under_writes(source, there, conn):
     SHOP.table_create("orders", primary_key="number").run(there)
     SHOP.table_create("odd").run(there)
     SHOP.table("odd").insert(list(odd_documents())).run(there)
@@ -26,15 +26,15 @@ def test_everything_arrives_and_stays_in_step_while_others_write(source, there, 
     stopped = threading.Event()
 
     def write(seed):
-        dice = random.Random(seed)
+        rng = random.Random(seed)
         with source.connect() as writer:
             while not stopped.is_set():
-                key = dice.randrange(-50, 6050)
+                key = rng.randrange(-50, 6050)
                 row = SHOP.table("orders").get(key)
-                if dice.random() < 0.3:
+                if rng.random() < 0.3:
                     row.delete().run(writer)
                 else:
-                    SHOP.table("orders").insert({"number": key, "total": dice.random()}, conflict="replace").run(writer)
+                    SHOP.table("orders").insert({"number": key, "total": rng.random()}, conflict="replace").run(writer)
 
     writers = [threading.Thread(target=write, args=(seed,)) for seed in range(3)]
     for writer in writers:
@@ -62,7 +62,7 @@ def test_everything_arrives_and_stays_in_step_while_others_write(source, there, 
     assert SHOP.table("orders").info()["id"].run(conn) == SHOP.table("orders").info()["id"].run(there)
 
 
-def test_a_followed_table_can_only_be_read_until_following_ends(source, there, conn):
+def test_replicated_table_is_read_only_until_stopped(source, there, conn):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert({"id": 1}).run(there)
     follow(conn, source)
@@ -88,12 +88,12 @@ def test_a_followed_table_can_only_be_read_until_following_ends(source, there, c
     assert users.count().run(conn) == 2
 
 
-def test_after_a_break_only_what_differs_is_written(source, there, conn):
+def test_resync_writes_only_differences(source, there, conn):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert(r.range(3000).map(lambda at: {"id": at, "n": 0})).run(there)
     follow(conn, source)
     in_step(conn, "shop.users")
-    with SHOP.table("users").changes().run(conn) as told:
+    with SHOP.table("users").changes().run(conn) as reported:
         source.kill()
         until(lambda: not status(conn)["in_step"])
         assert until(lambda: status(conn)["error"])
@@ -111,11 +111,11 @@ def test_after_a_break_only_what_differs_is_written(source, there, conn):
         changes = []
         with suppress(ReqlDriverError):
             while True:
-                changes.append(told.next(wait=0.5))
+                changes.append(reported.next(wait=0.5))
     assert sorted(str((change["new_val"] or change["old_val"])["id"]) for change in changes) == ["7", "8", "new"]
 
 
-def test_tables_are_renamed_dropped_and_made_anew(source, there, conn):
+def test_tables_are_renamed_dropped_and_recreated(source, there, conn):
     for name in ("one", "two", "gone"):
         SHOP.table_create(name).run(there)
         SHOP.table(name).insert({"id": name}).run(there)
@@ -136,7 +136,7 @@ def test_tables_are_renamed_dropped_and_made_anew(source, there, conn):
     assert r.db_list().run(conn) == r.db_list().run(there)
 
 
-def test_another_cluster_at_the_old_address_leaves_the_copy_as_it_is(tmp_path, conn):
+def test_different_cluster_at_same_address_leaves_replica_intact(tmp_path, conn):
     source = Rewind(tmp_path / "old")
     with source.connect() as there:
         r.db_create("shop").run(there)
@@ -154,7 +154,7 @@ def test_another_cluster_at_the_old_address_leaves_the_copy_as_it_is(tmp_path, c
         source.kill()
 
 
-def test_a_first_copy_goes_on_where_it_was(source, there, start, tmp_path):
+def test_initial_scan_resumes_after_restart(source, there, start, tmp_path):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert(r.range(20_000).map(lambda at: {"id": at, "text": "a" * 100})).run(there)
     copy = start(data_dir=tmp_path / "copy")
@@ -173,7 +173,7 @@ def test_a_first_copy_goes_on_where_it_was(source, there, start, tmp_path):
         assert same(there, conn, SHOP.table("users"))
 
 
-def test_a_source_that_others_use_is_read_slowly(source, there, conn):
+def test_busy_source_is_throttled(source, there, conn):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert(r.range(5000).map(lambda at: {"id": at, "text": "x" * 100})).run(there)
     stopped = threading.Event()
@@ -198,7 +198,7 @@ def test_a_source_that_others_use_is_read_slowly(source, there, conn):
     assert not status(conn)["held_back"]
 
 
-def test_what_stands_in_the_way_is_said(source, there, conn, tmp_path):
+def test_problems_are_reported(source, there, conn, tmp_path):
     SHOP.table_create("users").run(there)
     r.db_create("shop").run(conn)
     SHOP.table_create("users").run(conn)
@@ -222,7 +222,7 @@ def test_what_stands_in_the_way_is_said(source, there, conn, tmp_path):
     assert "permission" in until(lambda: status(conn)["error"])
 
 
-def test_users_come_with_their_permissions_and_without_passwords(source, there, conn, server):
+def test_users_are_replicated_without_passwords(source, there, conn, server):
     for name in ("open", "secret"):
         SHOP.table_create(name).run(there)
     SYSTEM.table("users").insert({"id": "bob", "password": "there"}).run(there)
@@ -259,12 +259,12 @@ def test_users_come_with_their_permissions_and_without_passwords(source, there, 
         server.connect(user="nobody")
 
 
-def test_a_server_does_not_follow_itself(conn, server):
+def test_server_cannot_replicate_itself(conn, server):
     follow(conn, server)
-    assert "this very server" in until(lambda: status(conn)["error"])
+    assert "this server" in until(lambda: status(conn)["error"])
 
 
-def test_the_next_leader_goes_on_and_no_member_lets_others_write(source, there, tmp_path):
+def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_path):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert({"id": 1}).run(there)
     folder = tmp_path / "members"
@@ -293,7 +293,7 @@ def test_the_next_leader_goes_on_and_no_member_lets_others_write(source, there, 
         cluster.close()
 
 
-def test_the_copy_goes_back_in_time_and_a_restored_server_does_not_follow(source, there, start, tmp_path):
+def test_replica_has_history_and_restored_server_does_not_replicate(source, there, start, tmp_path):
     users = SHOP.table("users")
     SHOP.table_create("users").run(there)
     users.insert({"id": 1, "name": "old"}).run(there)
@@ -318,13 +318,13 @@ def test_the_copy_goes_back_in_time_and_a_restored_server_does_not_follow(source
 
 
 def changed(key):
-    """Makes a row, counts in it, and at last deletes it."""
+    """Creates a row, increments it, and eventually deletes it."""
     return lambda row: r.branch(
         row.eq(None), {"id": key, "n": 0}, r.branch(row["n"] > 3, None, {"id": key, "n": row["n"].add(1)})
     )
 
 
-def test_copies_are_compared_while_both_sides_are_written(source, there, conn, server):
+def test_comparison_under_concurrent_writes(source, there, conn, server):
     for name in ("busy", "odd"):
         SHOP.table_create(name).run(there)
     SHOP.table("odd").insert(list(odd_documents())).run(there)
@@ -335,30 +335,29 @@ def test_copies_are_compared_while_both_sides_are_written(source, there, conn, s
     stopped = threading.Event()
 
     def write(seed):
-        """Makes, changes and deletes rows; how often."""
-        dice = random.Random(seed)
+        rng = random.Random(seed)
         written = 0
         with source.connect() as writer:
             while not stopped.is_set():
-                key = dice.randrange(5000)
+                key = rng.randrange(5000)
                 answer = busy.get(key).replace(changed(key), durability="soft").run(writer)
                 assert not answer["errors"], answer
                 written += 1
         return written
 
-    place = ("-c", f"127.0.0.1:{server.port}")
+    connect_flags = ("-c", f"127.0.0.1:{server.port}")
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, seed) for seed in range(2)]
         try:
-            told = json.loads(rewinddb("follow", "--compare", "--json", *place))["tables"]
+            reported = json.loads(rewinddb("follow", "--compare", "--json", *connect_flags))["tables"]
         finally:
             stopped.set()
         assert all(writer.result() > 100 for writer in writers)
-    found = {table["table"]: table["compared"] for table in told}
+    found = {table["table"]: table["compared"] for table in reported}
     assert {name: compared["different"] for name, compared in found.items()} == {"shop.busy": 0, "shop.odd": 0}
     assert found["shop.odd"]["rows"] == SHOP.table("odd").count().run(there)
     assert found["shop.busy"]["rows"] > 3000
-    assert "all as in the source" in rewinddb("follow", "--compare", "shop.odd", *place)
+    assert "all as in the source" in rewinddb("follow", "--compare", "shop.odd", *connect_flags)
     assert tables(conn)["shop.odd"]["compared"]["time"] > tables(conn)["shop.busy"]["compared"]["time"]
 
 

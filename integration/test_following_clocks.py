@@ -1,4 +1,4 @@
-"""A source whose clock is an hour wrong: all times of its copy are those of the copy's clock."""
+"""With a source whose clock is an hour off, all times of the replica come from its own clock."""
 
 import json
 import time
@@ -31,7 +31,7 @@ time_of = datetime.fromisoformat
 
 
 @pytest.mark.parametrize("behind_s", [HOUR_S, -HOUR_S])
-def test_the_clock_of_the_copy_counts(start, tmp_path, behind_s):
+def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
     source, copy = Moved(tmp_path / "source", behind_s), start(data_dir=tmp_path / "copy")
     try:
         with source.connect() as there, copy.connect() as conn:
@@ -45,14 +45,14 @@ def test_the_clock_of_the_copy_counts(start, tmp_path, behind_s):
             follow(conn, source)
             in_step(conn, "shop.users")
             done(conn)
-            time.sleep(1.1)  # a moment that is asked for may be rounded to seconds
+            time.sleep(1.1)  # recovery targets may be rounded to seconds
             moment = now()
             time.sleep(1.1)
             USERS.get(1).update({"name": "new"}).run(there)
             until(lambda: same(there, conn, USERS))
-            told = tables(conn)["shop.users"]
-            assert time_of(began) < told["since"] < time_of(moment)
-            assert told["delay_ms"] < HOUR_S * 1000 / 10
+            table = tables(conn)["shop.users"]
+            assert time_of(began) < table["since"] < time_of(moment)
+            assert table["delay_ms"] < HOUR_S * 1000 / 10
             assert "all as in the source" in rewinddb("follow", "--compare", "-c", f"127.0.0.1:{copy.port}")
             assert time_of(moment) < tables(conn)["shop.users"]["compared"]["time"] < time_of(now())
 

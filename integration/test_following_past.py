@@ -1,4 +1,4 @@
-"""Whoever reads the past of a copy is told where changes may be missing."""
+"""Reads of a replica's past report the periods in which it was out of sync."""
 
 import json
 import time
@@ -12,11 +12,11 @@ from integration.replication_kit import SHOP, follow, in_step, rewinddb, status
 
 @pytest.fixture
 def server(start, tmp_path):
-    """One of its own, since it gets a vault."""
+    """A dedicated server, because it gets a vault."""
     return start(data_dir=tmp_path / "copy")
 
 
-def test_times_out_of_step_are_marked_wherever_the_past_is_read(source, there, conn, server, tmp_path):
+def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn, server, tmp_path):
     users = SHOP.table("users")
     SHOP.table_create("users").run(there)
     users.insert({"id": 1, "n": 0}).run(there)
@@ -29,7 +29,7 @@ def test_times_out_of_step_are_marked_wherever_the_past_is_read(source, there, c
     done(conn)
     fine = r.now().to_iso8601().run(conn)
     server_flags = ("-c", f"127.0.0.1:{server.port}")
-    time.sleep(1.1)  # the moments that are asked for are times
+    time.sleep(1.1)  # recovery targets may be rounded to seconds
     source.kill()
     until(lambda: not status(conn)["in_step"])
     time.sleep(1.1)
@@ -46,11 +46,11 @@ def test_times_out_of_step_are_marked_wherever_the_past_is_read(source, there, c
     def gaps(*arguments):
         return json.loads(rewinddb(*arguments, "--json")).get("not_in_step", [])
 
-    for place in (server_flags, ("--vault", vault)):
-        [first_copy, gap] = gaps("history", "shop.users", "1", *place)
+    for location in (server_flags, ("--vault", vault)):
+        [first_copy, gap] = gaps("history", "shop.users", "1", *location)
         assert first_copy["since"] is None and gap["since"] < broken < gap["until"]
-        assert gaps("diff", "--from", broken, "--to", "latest", *place) == [gap]
-        assert "shop.users was not in step" in rewinddb("diff", "--from", fine, "--to", broken, *place)
+        assert gaps("diff", "--from", broken, "--to", "latest", *location) == [gap]
+        assert "shop.users was not in step" in rewinddb("diff", "--from", fine, "--to", broken, *location)
     restore = ("restore", "-i", "shop.users", "--as", "shop.users=shop.old", *server_flags)
     assert gaps(*restore, "--to", broken, "--dry-run") == [gap]
     assert gaps(*restore, "--to", broken) == [gap]
@@ -62,7 +62,7 @@ def test_times_out_of_step_are_marked_wherever_the_past_is_read(source, there, c
     assert "not_in_step" not in about.run(conn)
 
 
-def test_times_at_which_the_copy_itself_was_down_are_marked(source, there, start, tmp_path):
+def test_replica_outage_is_reported(source, there, start, tmp_path):
     SHOP.table_create("users").run(there)
     vault = (tmp_path / "vault").as_uri()
     copy = start(data_dir=tmp_path / "copy")
@@ -84,8 +84,8 @@ def test_times_at_which_the_copy_itself_was_down_are_marked(source, there, start
         in_step(conn, "shop.users")
         until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
         shipped(conn)
-        told = SHOP.table("users").info().run(conn, at=down)["not_in_step"]
-        assert told["since"] < down < told["until"]
+        gap = SHOP.table("users").info().run(conn, at=down)["not_in_step"]
+        assert gap["since"] < down < gap["until"]
         assert "was not in step" in rewinddb(
             "restore", "--to", down, "--db-prefix", "old_", "--dry-run", "-c", f"127.0.0.1:{copy.port}"
         )

@@ -1,4 +1,4 @@
-"""A sharded table of a real RethinkDB is followed while its primaries move and one of its servers dies."""
+"""Replicates a sharded RethinkDB table while its primaries move and one server dies."""
 
 import threading
 
@@ -10,7 +10,7 @@ from integration.rethinkdb_process import RethinkDB
 from integration.test_following_storm import COUNTED, DELETED, KEYS, WRITERS, write
 
 
-def test_a_sharded_table_whose_primaries_move(conn, server, tmp_path):
+def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
     first = RethinkDB(tmp_path / "first")
     servers = [first, *(RethinkDB(tmp_path / name, join=first) for name in ("second", "third"))]
     is_over = threading.Event()
@@ -25,7 +25,7 @@ def test_a_sharded_table_whose_primaries_move(conn, server, tmp_path):
             address = ",".join(f"127.0.0.1:{each.port}" for each in servers)
             SYSTEM.table("sources").insert({"id": "main", "url": f"rethinkdb://{address}"}).run(conn)
             in_step(conn, "shop.counted", "shop.deleted")
-            writers += [threading.Thread(target=write, args=(first, seed, is_over)) for seed in range(WRITERS)]
+            writers += [threading.Thread(target=write, args=(first, seed, is_over, [])) for seed in range(WRITERS)]
             for writer in writers:
                 writer.start()
             SHOP.reconfigure(shards=2, replicas=3).run(there)

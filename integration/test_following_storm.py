@@ -1,4 +1,4 @@
-"""Random writes while links are cut, the source is killed and its queues overflow: after that the copy is equal."""
+"""Replication converges after random writes with cut connections, a killed source and feed overflows."""
 
 import random
 import signal
@@ -24,7 +24,7 @@ DELETED = SHOP.table("deleted")
 
 
 class Wire:
-    """Passes connections on to a port until they are cut."""
+    """A TCP proxy whose connections can be cut."""
 
     def __init__(self, to_port):
         self._to_port = to_port
@@ -55,10 +55,10 @@ class Wire:
                 far.settimeout(None)
                 self._ends += (near, far)
                 for ends in ((near, far), (far, near)):
-                    threading.Thread(target=self._pass_on, args=ends, daemon=True).start()
+                    threading.Thread(target=self._forward, args=ends, daemon=True).start()
 
     @staticmethod
-    def _pass_on(source, target):
+    def _forward(source, target):
         with suppress(OSError):
             while data := source.recv(1 << 16):
                 target.sendall(data)
@@ -68,40 +68,40 @@ class Wire:
 
 
 def write(source, seed, is_over, acknowledged):
-    """Writes at random for as long as it takes; while the source is away, it tries again.
-
-    acknowledged: gets the key and the number of each counted row whose update was answered.
-    """
-    dice = random.Random(seed)
+    """Writes randomly until stopped, and appends (key, number) of each acknowledged update to `acknowledged`."""
+    rng = random.Random(seed)
     while not is_over.is_set():
         with suppress(ReqlError), source.connect() as conn:
             while not is_over.is_set():
-                key = dice.randrange(KEYS)
-                if dice.random() < 0.6:
+                key = rng.randrange(KEYS)
+                if rng.random() < 0.6:
                     done = COUNTED.get(key).update(lambda row: {"n": row["n"] + 1}, return_changes=True).run(conn)
                     acknowledged.append((key, done["changes"][0]["new_val"]["n"]))
-                elif dice.random() < 0.3:
+                elif rng.random() < 0.3:
                     DELETED.get(key).delete().run(conn)
                 else:
-                    DELETED.insert({"id": key, "by": seed, "n": dice.random()}, conflict="replace").run(conn)
+                    DELETED.insert({"id": key, "by": seed, "n": rng.random()}, conflict="replace").run(conn)
 
 
 def listen(conn, numbers):
-    """Notes each version of the counted rows that the copy had."""
+    """Records every version of the counted rows on the replica."""
     with suppress(ReqlError):
         for change in COUNTED.changes().run(conn):
             numbers[change["new_val"]["id"]].append(change["new_val"]["n"])
 
 
-def is_in_order(told, kept):
-    """Whether a copy had the versions of a row in order. kept: the last one that was acknowledged before the source was
-    killed. RethinkDB tells its feeds of a change before it is on disk, so those behind `kept` may be lost once."""
-    backwards = [after for before, after in pairwise(told) if after <= before]
+def is_in_order(versions, kept):
+    """Whether the replica had a row's versions in order.
+
+    RethinkDB notifies feeds before a change is durable, so versions after `kept`, the last one acknowledged before the
+    kill, may be lost once.
+    """
+    backwards = [after for before, after in pairwise(versions) if after <= before]
     return not backwards or (len(backwards) == 1 and backwards[0] >= kept)
 
 
 def overflow(source, copy):
-    """The process that reads from the source is stopped while more changes come than the source keeps."""
+    """Suspends the worker while more changes occur than the source buffers."""
     children = subprocess.run(
         ["ps", "-o", "pid=,args=", "--ppid", str(copy.pid)], capture_output=True, text=True
     ).stdout
@@ -117,8 +117,8 @@ def overflow(source, copy):
             kill(reader, signal.SIGCONT)
 
 
-def test_after_quiet_the_copy_is_equal_and_had_each_version_in_order(source, start, tmp_path):
-    dice = random.Random(7)  # the rest of chance is in the threads
+def test_replica_converges_with_versions_in_order(source, start, tmp_path):
+    rng = random.Random(7)  # thread timing is random too
     with source.connect() as conn:
         r.db_create("shop").run(conn)
         for name in ("counted", "deleted"):
@@ -127,7 +127,7 @@ def test_after_quiet_the_copy_is_equal_and_had_each_version_in_order(source, sta
     copy, wire = start(data_dir=tmp_path / "copy"), Wire(source.port)
     is_over, numbers, acknowledged, kept = threading.Event(), defaultdict(list), [], {}
     writers = [
-        threading.Thread(target=write, args=(source, dice.random(), is_over, acknowledged)) for _ in range(WRITERS)
+        threading.Thread(target=write, args=(source, rng.random(), is_over, acknowledged)) for _ in range(WRITERS)
     ]
     with copy.connect() as conn, copy.connect() as listening:
         follow(conn, wire)
@@ -136,7 +136,7 @@ def test_after_quiet_the_copy_is_equal_and_had_each_version_in_order(source, sta
         for writer in writers:
             writer.start()
         faults = ["cut", "kill", "cut", "overflow", "cut"]
-        dice.shuffle(faults)
+        rng.shuffle(faults)
         for fault in faults:
             if fault == "overflow":
                 overflow(source, copy)
@@ -147,7 +147,7 @@ def test_after_quiet_the_copy_is_equal_and_had_each_version_in_order(source, sta
                 source.start()
             else:
                 wire.cut()
-            is_over.wait(dice.random() * 2)
+            is_over.wait(rng.random() * 2)
         is_over.set()
         for writer in writers:
             writer.join()
@@ -158,5 +158,5 @@ def test_after_quiet_the_copy_is_equal_and_had_each_version_in_order(source, sta
             assert same(there, conn, DELETED)
     wire.close()
     assert sum(map(len, numbers.values())) > KEYS
-    for key, told in numbers.items():
-        assert is_in_order(told, kept.get(key, 0)), f"versions of {key} came out of order: {told}"
+    for key, versions in numbers.items():
+        assert is_in_order(versions, kept.get(key, 0)), f"versions of {key} came out of order: {versions}"

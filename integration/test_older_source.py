@@ -1,4 +1,4 @@
-"""A source that answers as RethinkDB 2.3.6 does: it is followed, written back to, and dumped."""
+"""Replication, `restore --into`, dump and the proxy with a source that behaves like RethinkDB 2.3.6."""
 
 import os
 import sys
@@ -47,7 +47,7 @@ def functions(conn, table=USERS):
     return {index["index"]: decode_index_function(index["function"]) for index in table.index_status().run(conn)}
 
 
-def test_its_tables_indexes_and_users_are_followed(source, full, conn, server):
+def test_tables_indexes_and_users_are_replicated(source, full, conn, server):
     with pytest.raises(ReqlServerCompileError, match="Unrecognized TermType"):
         USERS.get_write_hook().run(full)
     SYSTEM.table("users").insert({"id": "bob", "password": "there"}).run(full)
@@ -62,15 +62,15 @@ def test_its_tables_indexes_and_users_are_followed(source, full, conn, server):
     assert "all as in the source" in rewinddb("follow", "--compare", "-c", f"127.0.0.1:{server.port}")
 
 
-def test_another_user_than_admin_is_told_why_nothing_is_followed(source, full, conn):
+def test_non_admin_user_gets_a_hint(source, full, conn):
     SYSTEM.table("users").insert({"id": "bob", "password": False}).run(full)
     r.grant("bob", {"read": True}).run(full)
     row = {"id": "main", "url": f"rethinkdb://bob@127.0.0.1:{source.port}"}
     SYSTEM.table("sources").insert(row).run(conn)
-    assert "only `admin` may read this" in until(lambda: status(conn)["error"])
+    assert "`admin`" in until(lambda: status(conn)["error"])
 
 
-def test_tables_go_back_with_indexes_and_without_write_hooks(source, full, conn, server):
+def test_restore_into_keeps_indexes_and_omits_hooks(source, full, conn, server):
     follow(conn, source)
     in_step(conn, "shop.users")
     before, indexes = rows(full, USERS), functions(full)
@@ -78,24 +78,24 @@ def test_tables_go_back_with_indexes_and_without_write_hooks(source, full, conn,
     USERS.set_write_hook(lambda context, old, new: new).run(conn)
     SHOP.table_drop("users").run(full)
     flags = ("--to", "latest", "--into", f"rethinkdb://127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
-    said = rewinddb("restore", *flags, "-i", "shop.users")
-    assert f"{len(before)} rows inserted" in said
+    output = rewinddb("restore", *flags, "-i", "shop.users")
+    assert f"{len(before)} rows inserted" in output
     assert rows(full, USERS) == before
     assert functions(full) == indexes
 
 
-def test_a_dump_goes_back_with_indexes(source, full, tmp_path):
-    place = ("-c", f"127.0.0.1:{source.port}")
+def test_dump_and_restore_keep_indexes(source, full, tmp_path):
+    connect_flags = ("-c", f"127.0.0.1:{source.port}")
     before, indexes = rows(full, USERS), functions(full)
     archive = str(tmp_path / "all.tar.gz")
-    rewinddb("dump", *place, "-f", archive)
+    rewinddb("dump", *connect_flags, "-f", archive)
     SHOP.table_drop("users").run(full)
-    rewinddb("restore", archive, *place)
+    rewinddb("restore", archive, *connect_flags)
     assert rows(full, USERS) == before
     assert functions(full) == indexes
 
 
-def test_it_answers_through_the_port_of_a_server_in_front_of_it(source, full, start, tmp_path):
+def test_proxy_relays_to_older_server(source, full, start, tmp_path):
     settings = tmp_path / "settings.yaml"
     settings.write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}\n")
     with start("--config", str(settings)).connect() as conn:

@@ -1,4 +1,4 @@
-"""A cluster behind the driver port: a second RewindDB, or a real RethinkDB where RETHINKDB names its binary."""
+"""The proxy on the driver port, with a second RewindDB or a real RethinkDB as the upstream cluster."""
 
 import socket
 import struct
@@ -18,7 +18,7 @@ from tests import pem
 SYSTEM = r.db("rethinkdb")
 
 
-def test_a_client_has_the_clusters_data_cursors_and_feeds(front, behind):
+def test_data_cursors_and_feeds_are_relayed(front, behind):
     with front.connect() as conn, behind.connect() as direct:
         assert conn.server() == direct.server()
         r.db_create("shop").run(conn)
@@ -38,7 +38,7 @@ def test_a_client_has_the_clusters_data_cursors_and_feeds(front, behind):
         r.db_drop("shop").run(conn)
 
 
-def test_own_tables_are_answered_by_the_server_in_front(front, behind, tmp_path):
+def test_local_system_tables_are_served_locally(front, behind, tmp_path):
     with front.connect() as conn:
         inserted = SYSTEM.table("vaults").insert({"name": "main", "url": f"file://{tmp_path}/vault"}).run(conn)
         assert inserted["inserted"] == 1
@@ -51,7 +51,7 @@ def test_own_tables_are_answered_by_the_server_in_front(front, behind, tmp_path)
     assert [path.name for path in (tmp_path / "vault" / "images").iterdir()]
 
 
-def test_users_of_the_cluster_log_in_and_have_no_rights_here(front, behind):
+def test_upstream_users_have_no_local_permissions(front, behind):
     with behind.connect() as direct:
         SYSTEM.table("users").insert({"id": "bob", "password": "secret"}).run(direct)
         r.db_create("bobs").run(direct)
@@ -76,26 +76,26 @@ def test_pools_that_discover_servers_find_the_proxy(front, behind):
         assert first["network"] == row["network"]
 
 
-def test_nothing_is_answered_before_the_login_is_done(front):
+def test_no_query_runs_before_login(front):
     query = b'[1,[15,[[14,["rethinkdb"]],"vaults"]],{}]'
     first = b'{"protocol_version":0,"authentication_method":"SCRAM-SHA-256","authentication":"n,,n=admin,r=abc"}\0'
     with socket.create_connection(("127.0.0.1", front.port), timeout=30) as wire:
         wire.sendall(struct.pack("<I", MAGIC_V1_0) + first + b'{"authentication":"c=biws,r=abc,p=wrong"}\0')
         wire.sendall(struct.pack("<QI", 7, len(query)) + query)
-        said = b""
+        received = b""
         with suppress(ConnectionResetError):  # the query is never read
             while part := wire.recv(4096):
-                said += part
-    assert said.startswith(b"{")
-    assert struct.pack("<Q", 7) not in said
+                received += part
+    assert received.startswith(b"{")
+    assert struct.pack("<Q", 7) not in received
 
 
 @pytest.mark.parametrize("loop", ["plain", "twisted"])
-def test_the_official_driver_works_through_it(front, loop):
+def test_official_driver_works_through_proxy(front, loop):
     tell(f"loop_{loop}.py", front)
 
 
-def test_a_cluster_that_speaks_tls(tmp_path):
+def test_upstream_with_tls(tmp_path):
     certificate_file, key_file = pem.make(tmp_path)
     other_file, _ = pem.make(tmp_path, "other")
     tls = f"tls: {{certificate_file: {certificate_file}, key_file: {key_file}, ca_file: ''}}"
@@ -117,7 +117,7 @@ def test_a_cluster_that_speaks_tls(tmp_path):
             server.connect()
 
 
-def test_no_readers_are_started_where_they_would_answer_nothing(behind, tmp_path):
+def test_proxy_starts_no_readers(behind, tmp_path):
     (tmp_path / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n")
     front = ServerProcess(tmp_path / "data", "--config", str(tmp_path / "settings.yaml"), "--readers", "2")
     with front, front.connect() as conn, behind.connect() as direct:
@@ -126,7 +126,7 @@ def test_no_readers_are_started_where_they_would_answer_nothing(behind, tmp_path
         assert "no readers are started" in front.output
 
 
-def test_a_connection_ends_with_that_to_the_cluster(tmp_path):
+def test_client_is_closed_with_upstream_connection(tmp_path):
     behind = ServerProcess(tmp_path / "behind")
     (tmp_path / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n")
     with ServerProcess(tmp_path / "front", "--config", str(tmp_path / "settings.yaml")) as front:
@@ -140,7 +140,7 @@ def test_a_connection_ends_with_that_to_the_cluster(tmp_path):
         assert front.stop() == 0
 
 
-def test_a_server_that_stops_lets_queries_of_the_cluster_end(behind, tmp_path):
+def test_shutdown_lets_relayed_queries_finish(behind, tmp_path):
     (tmp_path / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n")
     with ServerProcess(tmp_path / "data", "--config", str(tmp_path / "settings.yaml")) as front:
         conn, following = front.connect(), front.connect()
@@ -158,7 +158,7 @@ def test_a_server_that_stops_lets_queries_of_the_cluster_end(behind, tmp_path):
             feed.next(wait=5)
 
 
-def test_the_server_in_front_can_follow_the_cluster_but_not_itself(front, behind):
+def test_proxy_replicates_upstream_but_not_itself(front, behind):
     with front.connect() as conn:
         r.db_create("store").run(conn)
         r.db("store").table_create("users").run(conn)

@@ -1,4 +1,4 @@
-"""A moment of the copy goes back into the server that it follows, by way of its driver port."""
+"""`rewinddb restore --into`: restoring tables of a replica into its source."""
 
 import signal
 import subprocess
@@ -24,13 +24,13 @@ def hook(context, old, new):
 
 @pytest.fixture
 def server(start, tmp_path):
-    """One of its own, since it gets a vault."""
+    """A dedicated server, because it gets a vault."""
     return start(data_dir=tmp_path / "copy")
 
 
 @pytest.fixture
 def moment(source, there, conn, tmp_path):
-    """A time at which the source had odd documents and some thousand others, all of them here, too."""
+    """A recovery target at which the replicated table had a few thousand rows, some of them unusual."""
     SHOP.table_create("users").run(there)
     USERS.index_create("n").run(there)
     USERS.set_write_hook(hook).run(there)
@@ -43,7 +43,7 @@ def moment(source, there, conn, tmp_path):
     return backup_kit.moment(conn)
 
 
-def test_rows_that_differ_are_counted_and_then_written(source, there, conn, server, moment):
+def test_differing_rows_are_counted_and_written(source, there, conn, server, moment):
     before = rows(there, USERS)
     flags = ("--to", moment, "--into", f"rethinkdb://127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
     USERS.between(100, 200).delete().run(there)
@@ -67,7 +67,7 @@ def test_rows_that_differ_are_counted_and_then_written(source, there, conn, serv
     until(lambda: rows(conn, USERS) == before)
 
 
-def test_a_dropped_database_comes_back_whole_also_after_an_interruption(
+def test_dropped_database_is_restored_after_interruption(
     source,
     there,
     conn,
@@ -84,14 +84,14 @@ def test_a_dropped_database_comes_back_whole_also_after_an_interruption(
     running = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     until(lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there))
     running.send_signal(signal.SIGINT)
-    said, _ = running.communicate(timeout=DEADLINE_S)
-    assert (running.returncode == 1 and "goes on with what is left" in said) or "successful" in said
+    output, _ = running.communicate(timeout=DEADLINE_S)
+    assert (running.returncode == 1 and "goes on with what is left" in output) or "successful" in output
     restore(*flags, "-i", "shop")
     assert rows(there, USERS) == before
     assert USERS.index_status().pluck("index", "function").run(there) == index
     assert "hooked" in USERS.get_write_hook()["query"].run(there)
 
-    # As an earlier run left it that was interrupted right after it had made the table and its index.
+    # The state after a run that was interrupted right after creating the table and its index.
     SHOP.table_create("old").run(there)
     SHOP.table("old").index_create("n").run(there)
     vault = (tmp_path / "vault").as_uri()
@@ -100,15 +100,15 @@ def test_a_dropped_database_comes_back_whole_also_after_an_interruption(
     assert "hooked" in SHOP.table("old").get_write_hook()["query"].run(there)
 
 
-def test_what_cannot_be_is_said_before_anything_is_written(source, there, conn, server, moment, tmp_path):
-    place = ("-c", f"127.0.0.1:{server.port}")
+def test_invalid_request_fails_before_writing(source, there, conn, server, moment, tmp_path):
+    connect_flags = ("-c", f"127.0.0.1:{server.port}")
     url = f"rethinkdb://127.0.0.1:{source.port}"
     wrong = tmp_path / "password"
     wrong.write_text("wrong\n")
-    flags = ("--to", moment, "-i", "shop.users", *place)
+    flags = ("--to", moment, "-i", "shop.users", *connect_flags)
     assert "password" in restore(*flags, "--into", url, "--into-password-file", str(wrong), code=1)
-    assert "no address" in restore(*flags, "--into", "postgres://there", code=2)
+    assert "rethinkdb://" in restore(*flags, "--into", "postgres://there", code=2)
     assert "--into" in restore(*flags, "--into-password-file", str(wrong), code=2)
-    assert "shop.none" in restore("--to", moment, *place, "-i", "shop.none", "--into", url, code=1)
+    assert "shop.none" in restore("--to", moment, *connect_flags, "-i", "shop.none", "--into", url, code=1)
     SHOP.table_create("other", primary_key="number").run(there)
     assert "primary key" in restore(*flags, "--into", url, "--as", "shop.users=shop.other", code=1)

@@ -1,4 +1,4 @@
-"""A server in front of another one: a second RewindDB, or a real RethinkDB where RETHINKDB names its binary."""
+"""Fixtures for a proxy and its upstream server: a second RewindDB, or a real RethinkDB if RETHINKDB is set."""
 
 import pytest
 
@@ -8,20 +8,20 @@ from rewinddb.app.server_process import ServerProcess
 
 @pytest.fixture(scope="module")
 def behind(tmp_path_factory):
-    """The server behind the port."""
-    folder = tmp_path_factory.mktemp("behind") / "data"
-    server = RethinkDB(folder) if BINARY else ServerProcess(folder)
+    """The upstream server."""
+    directory = tmp_path_factory.mktemp("behind") / "data"
+    server = RethinkDB(directory) if BINARY else ServerProcess(directory)
     yield server
     server.kill()
 
 
 @pytest.fixture(scope="module")
 def front(behind, tmp_path_factory):
-    """The server in front of it; the first address that it knows is that of a dead server."""
-    folder = tmp_path_factory.mktemp("front")
-    (folder / "settings.yaml").write_text(
+    """The proxy. The first of its two upstream addresses is unreachable."""
+    directory = tmp_path_factory.mktemp("front")
+    (directory / "settings.yaml").write_text(
         f"driver: {{upstream: {{servers: '127.0.0.1:1, 127.0.0.1:{behind.port}'}}}}\n"
     )
-    server = ServerProcess(folder / "data", "--config", str(folder / "settings.yaml"))
+    server = ServerProcess(directory / "data", "--config", str(directory / "settings.yaml"))
     yield server
     server.kill()

@@ -1,7 +1,6 @@
-"""The login of a user whose password another server has: what both sides say is passed on, message by message.
+"""Delegates the authentication of a user to the server that has the password, by relaying the SCRAM messages.
 
-One rule: nobody is let in before the other server has said that the password is right, and what the client says after
-that stays here.
+The client is admitted only after that server has accepted the password. Nothing after the handshake is relayed.
 """
 
 from __future__ import annotations
@@ -30,25 +29,25 @@ log = logging.getLogger("rewinddb.proxy")
 
 CHALLENGE_TIMEOUT_S: Final = 5.0  # a server that accepts the connection and stays silent counts as unreachable
 _GREETING: Final = struct.pack("<I", MAGIC_V1_0)
-_NOT_CHECKED: Final = 0  # error codes: nothing is known of the password
+_NOT_CHECKED: Final = 0  # error codes
 _TOO_LONG: Final = 7
 _NOT_A_DRIVER_PORT: Final = "it does not answer as a driver port does"
 
 
 class AuthServers(Protocol):
-    """The servers that have the passwords of some of this server's users."""
+    """The servers that authenticate some of this server's users."""
 
     def have(self, user: str) -> bool:
-        """Whether this user's password is there, and not here."""
+        """Whether they, rather than this server, have the user's password."""
 
     def allows_local_fallback(self, user: str) -> bool:
-        """Whether the password that this server has counts while none of them can be reached."""
+        """Whether the local password is accepted while none of them is reachable."""
 
     def is_trusted(self, user: str, salt: str) -> bool:
-        """Whether a server that names this salt (base64) may check the user's password."""
+        """Whether a server that presents this salt (base64) may authenticate the user."""
 
     def connect(self, make: Callable[[], AuthLink]) -> Awaitable[AuthLink]:
-        """A connection to one of them. Raises RewindError."""
+        """Connects to one of them. Raises RewindError."""
 
 
 class _NoAuthServers:
@@ -69,7 +68,7 @@ NO_AUTH_SERVERS: Final[AuthServers] = _NoAuthServers()
 
 
 class AuthLink(asyncio.StreamReaderProtocol):
-    """A connection to another server, of which messages are read."""
+    """A connection to an authenticating server."""
 
     def __init__(self) -> None:
         self._reader = asyncio.StreamReader(MAX_MESSAGE_BYTES)
@@ -81,16 +80,20 @@ class AuthLink(asyncio.StreamReaderProtocol):
         self.transport = transport
 
     async def answer(self) -> bytes:
-        """The next message. Raises RewindError."""
+        """Reads the next message. Raises RewindError."""
         return await _read_message(self._reader)
 
 
 @dataclass(frozen=True, slots=True)
 class LoginClient:
-    """What passing on needs of the client's connection. pause: stops reading, or goes on. perform: see `HandshakeEvent`.
+    """The callbacks of the client's connection.
 
-    note: whether the password was right. refusal: why the user is not let in all the same, or None. check_here: begins
-    again with what the client has said so far, and checks the password here.
+    Attributes:
+        pause: Pauses or resumes reading.
+        perform: Executes handshake events.
+        note: Records whether the password was correct, for rate limiting.
+        refusal: Returns why the user is rejected despite a correct password, or None.
+        check_here: Restarts the handshake locally with the bytes received so far.
     """
 
     pause: Callable[[bool], None]
@@ -101,30 +104,30 @@ class LoginClient:
 
 
 class DelegatedLogin:
-    """Goes on where a `Handshake` has ended with `begun`. The client is not read from before this says so."""
+    """Continues a `Handshake` that ended with `Elsewhere`. Reading from the client must be paused initially."""
 
-    def __init__(self, begun: DelegateLogin, servers: AuthServers, client: LoginClient) -> None:
-        self._begun = begun
+    def __init__(self, start: DelegateLogin, servers: AuthServers, client: LoginClient) -> None:
+        self._start = start
         self._servers = servers
         self._client = client
-        self._said = asyncio.StreamReader(MAX_MESSAGE_BYTES)  # by the client
-        self._said.feed_data(begun.rest)
+        self._received = asyncio.StreamReader(MAX_MESSAGE_BYTES)
+        self._received.feed_data(start.rest)
         self._link: AuthLink | None = None
         self._running = asyncio.ensure_future(self._run())
 
     def receive(self, data: bytes) -> list[HandshakeEvent]:
-        """What the client says. The events come later."""
-        self._said.feed_data(data)
+        """Takes bytes from the client. The resulting events are delivered later, through `perform`."""
+        self._received.feed_data(data)
         return []
 
     def take_connection(self) -> Any:
-        """The transport to the other server, on which the user is logged in. The caller closes it."""
+        """Returns the authenticated transport to the other server. The caller must close it."""
         link, self._link = self._link, None
         assert link is not None
         return link.transport
 
     def close(self) -> None:
-        """The client is gone, or logged in."""
+        """Call when the client has logged in or disconnected."""
         self._running.cancel()
         if self._link is not None:
             self._link.transport.close()
@@ -133,20 +136,20 @@ class DelegatedLogin:
         try:
             events = await self._log_in()
         except RewindError as error:
-            why = (
-                f"The password of `{self._begun.user}` could not be checked by the server that has it: {error.message}"
+            reason = (
+                f"The password of `{self._start.user}` could not be checked by the server that has it: {error.message}"
             )
-            events = [_failure(_NOT_CHECKED, why), HandshakeFailed(why)]
+            events = [_failure(_NOT_CHECKED, reason), HandshakeFailed(reason)]
         except Exception:
-            log.exception("a login could not be passed on")
-            why = f"The password of `{self._begun.user}` could not be checked."
-            events = [_failure(_NOT_CHECKED, why), HandshakeFailed(why)]
+            log.exception("delegated login failed")
+            reason = f"The password of `{self._start.user}` could not be checked."
+            events = [_failure(_NOT_CHECKED, reason), HandshakeFailed(reason)]
         self._client.perform(events)
 
     async def _challenge(self) -> tuple[AuthLink, bytes]:
-        """The connection, and the other server's challenge or refusal. Raises RewindError."""
+        """Returns the connection and the other server's challenge or rejection. Raises RewindError."""
         self._link = link = await self._servers.connect(AuthLink)
-        link.transport.write(_GREETING + self._begun.message)
+        link.transport.write(_GREETING + self._start.message)
         try:
             async with asyncio.timeout(CHALLENGE_TIMEOUT_S):
                 greeting = await link.answer()
@@ -155,46 +158,46 @@ class DelegatedLogin:
                 challenge = await link.answer()
         except TimeoutError:
             raise RewindError("it does not answer") from None
-        if _is_success(challenge) and not self._servers.is_trusted(self._begun.user, _salt_of(challenge)):
+        if _is_success(challenge) and not self._servers.is_trusted(self._start.user, _salt_of(challenge)):
             raise RewindError("it is not the cluster that had the password")
         return link, challenge
 
     async def _log_in(self) -> list[HandshakeEvent]:
-        """The events that end it."""
+        """Returns the events that end the handshake."""
         try:
             link, challenge = await self._challenge()
         except RewindError:
-            if not self._servers.allows_local_fallback(self._begun.user):
+            if not self._servers.allows_local_fallback(self._start.user):
                 raise
             if self._link is not None:
                 self._link.transport.close()
-            self._client.check_here(_GREETING + self._begun.message + self._begun.rest)
+            self._client.check_here(_GREETING + self._start.message + self._start.rest)
             return []
         if not _is_success(challenge):
             return [challenge, HandshakeFailed("the server that has the password refused the user")]
         self._client.perform([challenge])
         self._client.pause(False)
         try:
-            proof = await _read_message(self._said)
+            proof = await _read_message(self._received)
         except RewindError:
             return [_failure(_TOO_LONG, "Limited read buffer size."), HandshakeFailed("a message was too long")]
         self._client.pause(True)
         link.transport.write(proof)
-        verdict = await link.answer()
-        is_right = _is_success(verdict)
-        self._client.note(is_right)
-        if not is_right:
-            return [verdict, HandshakeFailed("the server that has the password says that it is wrong")]
+        outcome = await link.answer()
+        is_correct = _is_success(outcome)
+        self._client.note(is_correct)
+        if not is_correct:
+            return [outcome, HandshakeFailed("the server that has the password says that it is wrong")]
         refusal = self._client.refusal()
         if refusal is not None:
             return [_failure(_NOT_CHECKED, refusal), HandshakeFailed(refusal)]
         self._client.pause(False)
-        self._said.feed_eof()
-        return [verdict, HandshakeDone(self._begun.user, one_at_a_time=False, rest=await self._said.read())]
+        self._received.feed_eof()
+        return [outcome, HandshakeDone(self._start.user, one_at_a_time=False, rest=await self._received.read())]
 
 
 async def _read_message(reader: asyncio.StreamReader) -> bytes:
-    """One message with its end. Raises RewindError."""
+    """Reads one message, including its terminator. Raises RewindError."""
     try:
         return await reader.readuntil(b"\0")
     except asyncio.LimitOverrunError as error:
@@ -215,5 +218,5 @@ def _salt_of(challenge: bytes) -> str:
     return "" if found is None else found[1]
 
 
-def _failure(code: int, why: str) -> bytes:
-    return orjson.dumps({"error": why, "error_code": code, "success": False}) + b"\0"
+def _failure(code: int, reason: str) -> bytes:
+    return orjson.dumps({"error": reason, "error_code": code, "success": False}) + b"\0"

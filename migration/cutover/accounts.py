@@ -26,15 +26,20 @@ Row = dict[str, Any]
 
 
 class SourceAdmin(NamedTuple):
-    """salt: of its password at the source. password: None unless replication logs in with it."""
+    """The user `admin` at the source. `password` is None unless replication logs in as `admin`."""
 
     salt: str
     password: str | None
 
 
 class Accounts(NamedTuple):
-    """documents: of all users. replicated: those that come from the source. unshared: those with a password here that
-    may not be the source's."""
+    """The users after a cutover.
+
+    Attributes:
+        documents: The documents of all users, by name.
+        replicated: The users that come from the source.
+        unshared: The users whose local password may differ from the source's.
+    """
 
     documents: dict[str, Row]
     replicated: list[str]
@@ -49,7 +54,7 @@ class Accounts(NamedTuple):
 def accounts_after_cutover(
     catalog: Catalog, source: Inventory, admin: SourceAdmin, system_tables: Iterable[str]
 ) -> Accounts:
-    """system_tables: the names of all that this server has."""
+    """`system_tables` are the names of all local system tables."""
     present, followed = catalog.documents(USERS), catalog.documents(REPLICATED_USERS)
     names = {**scope_names(catalog), **{system_table_uuid(name): f"{SYSTEM_DB}.{name}" for name in system_tables}}
     shared = {*source.tables, *SHARED_SYSTEM_NAMES.values()}
@@ -72,7 +77,7 @@ def accounts_after_cutover(
 
 
 def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping[str, str]) -> Row:
-    """uuids: by the names of scopes. local_tables: the names of the tables that only this cluster has, by UUID."""
+    """Translates grants. `uuids` maps scope names to UUIDs; `local_tables` names the local-only tables by UUID."""
     known = {scope: dict(granted) for scope, granted in grants.items() if scope in uuids}
     tables = {uuids[scope]: granted for scope, granted in known.items() if "." in scope}
     for uuid, name in sorted(local_tables.items()):
@@ -83,7 +88,7 @@ def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping
 
 
 def _admin(document: Row, has_source_password: bool, password: str | None) -> tuple[Row, bool]:
-    """The document of `admin`, and whether its password is the source's. One that the operator has set stays."""
+    """Returns the document of `admin` and whether it has the source's password. Keeps one that the operator set."""
     if not has_source_password:
         password = ""
     if password is None:

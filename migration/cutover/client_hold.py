@@ -1,9 +1,7 @@
 """Holds and releases the clients of all members during a cutover or a rollback.
 
-Each member acts when it applies the document of `ownership`. It reports to the leader once none of its clients writes
-any more, and again once all of them run.
-
-No client is held for longer than MOST_S. A member that gives up releases its clients to the side that owns the data.
+Each member acts when it applies the ownership document. It reports to the leader once its clients' writes have
+finished, and again once they are released. After MAX_HOLD_S a member releases its clients to the current owner.
 """
 
 from __future__ import annotations
@@ -21,18 +19,17 @@ from rewinddb.server.cluster.members import CONFIRMS_RELEASE
 
 log = logging.getLogger("rewinddb.server")
 
-HOLD_REPORT: Final = CONTROL_PREFIX + b"H"  # and the id of the attempt: none of this member's clients writes any more
+HOLD_REPORT: Final = CONTROL_PREFIX + b"H"  # followed by the ID of the hold or release
 HOLDING_CLIENTS: Final = "holding the queries of all clients for a change of owner"
 POLL_S: Final = 0.005
-REPORT_INTERVAL_S: Final = 0.1  # as messages may be lost
+REPORT_INTERVAL_S: Final = 0.1  # reports are repeated because messages may be lost
 MAX_HOLD_S: Final = 15.0
 STALL_TIMEOUT_S: Final = 2.0  # until a connection is closed on which the source has left a response unfinished
 CONFIRMATIONS: Final = 20
 
 
 class ClientHold:
-    """One per server. front: None for a server that is not in front of another one. `sync` is to be called when the
-    document may have changed."""
+    """One per server. `switch` is None if the server does not proxy an upstream cluster."""
 
     def __init__(
         self,
@@ -47,29 +44,29 @@ class ClientHold:
         self._members = members
         self._call_later = call_later
         self._seconds = seconds
-        self._attempt = ""  # for which clients wait
-        self._job_id = ""  # of that attempt
+        self._attempt = ""  # the current hold
+        self._job_id = ""
         self._since_s = 0.0
         self._reported_s = 0.0
-        self._reports: dict[int, str] = {}  # the attempt for which each member's clients wait
+        self._reports: dict[int, str] = {}  # the latest report of each member
         members.add_handler(HOLD_REPORT, self._on_report)
 
     def missing(self, attempt: str) -> list[int]:
-        """On the leader: the members of which it is not known that their clients wait, and none writes any more."""
-        present = [member for member, about in self._members.members.items() if not about.is_removed]
+        """On the leader: the members that have not reported that their clients are held and their writes finished."""
+        present = [member for member, info in self._members.members.items() if not info.is_removed]
         return [member for member in present if self._reports.get(member) != attempt]
 
     def unreleased(self, job_id: str) -> list[str]:
         """On the leader: the names of the members that have not confirmed that their clients run again."""
         return [
-            about.name
-            for member, about in self._members.members.items()
-            if not about.is_removed and CONFIRMS_RELEASE in about.features
+            info.name
+            for member, info in self._members.members.items()
+            if not info.is_removed and CONFIRMS_RELEASE in info.features
             if self._reports.get(member) != _release_id(job_id)
         ]
 
     def sync(self) -> None:
-        """Does what the document says."""
+        """Holds or releases clients according to the ownership document. Call it when that may have changed."""
         document = ownership(self._catalog())
         if not is_held(document):
             job_id, self._attempt, self._job_id = self._job_id, "", ""
@@ -94,12 +91,12 @@ class ClientHold:
             switch.release(is_local)
 
     def _poll_writes(self, attempt: str) -> None:
-        """Until clients may go on, looks whether any still writes, and tells the leader if none does."""
+        """Runs while clients are held, and reports to the leader once their writes have finished."""
         if attempt != self._attempt:
             return
         now_s = self._seconds()
         if now_s - self._since_s > MAX_HOLD_S:
-            log.warning("a cut-over took too long: the clients of this server go on")
+            log.warning("the cutover took too long; releasing this server's clients")
             self._release()
             return
         has_writes = self._switch is not None and self._switch.has_writes

@@ -48,9 +48,9 @@ ROLLBACK: Final = Direction(
 def compare(
     owner: Inventory, successor: Inventory, direction: Direction, row_slack: Mapping[str, int] | None = None
 ) -> list[Problem]:
-    """Every difference between the side that owns the data and the side that is to own them.
+    """Returns every difference between the side that owns the data and its successor.
 
-    row_slack: by table, how many rows were written while it was counted.
+    `row_slack` has, by table, the number of rows that were written while it was counted.
     """
     found = [*_databases(owner, successor, direction)]
     for name in sorted({*owner.tables, *successor.tables}):

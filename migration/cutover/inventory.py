@@ -31,8 +31,14 @@ class LocalData(Protocol):
 def local_inventory(
     data: LocalData, source_ids: Mapping[int, str], users: Mapping[str, Row], replicas: int
 ) -> Inventory:
-    """source_ids: the tables' IDs at the source, by their numbers here. users: their documents. replicas: the number of
-    servers, each of which has every table."""
+    """Describes this cluster.
+
+    Args:
+        data: The catalog and the rows.
+        source_ids: The tables' IDs at the source, by local ID.
+        users: The user documents, by name.
+        replicas: The number of servers, each of which has every table.
+    """
     catalog = data.catalog
     names = scope_names(catalog)
     tables = {
@@ -59,7 +65,7 @@ def local_inventory(
 
 
 def scope_names(catalog: Catalog) -> dict[str, str]:
-    """ "db" or "db.table" by UUID."""
+    """Maps UUIDs to "db" or "db.table" names."""
     names = dict(SHARED_SYSTEM_NAMES)
     for database in catalog.databases.values():
         names[database.uuid] = database.name

@@ -1,6 +1,6 @@
-"""The rows of followed tables here: read with all that is being written, written in order.
+"""Reads and writes the local rows of replicated tables.
 
-One rule: an entry of the log holds a row once, so that every version that was told is one that history can show.
+A log entry contains a key at most once, so that every replicated version is visible to point-in-time recovery.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.model.origin import Origin, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.responses import Fibers
 
-BATCH_ROWS: Final = 250  # more per entry would keep other queries waiting for longer than 2 ms
+BATCH_ROWS: Final = 250  # a larger entry would block other queries for more than 2 ms
 BATCH_BYTES: Final = 256 << 10
 SCAN_ROWS: Final = 1000
 OVERLOAD_RETRY_S: Final = 0.02
@@ -27,17 +27,17 @@ Scan = Callable[[int, bytes | None, bytes | None, int], tuple[list[bytes], list[
 
 
 class RowWriter:
-    """Puts rows into the log, some entries ahead of the disk. To be used in a fiber. origin: as the log names them."""
+    """Proposes rows to the log, with several entries in flight. Use it in a fiber."""
 
     def __init__(self, data: PipelinedData, fibers: FiberPool, origin: Origin) -> None:
         self._data = data
         self._origin = origin
         self._fibers = fibers
         self._pending: deque[tuple[Callable[[], None], list[Effect]]] = deque()
-        self.ended: str | None = None  # why nothing more may be written: the tables may be others' by now
+        self.ended: str | None = None  # once set, writes fail with this message: the tables may have a new owner
 
     def write(self, table_id: int, writes: RowWrites) -> None:
-        """Proposes the rows; `drain` waits for them."""
+        """Proposes the rows. `drain` waits for them."""
         effects: list[Effect] = []
         keys: set[bytes] = set()
         size = 0
@@ -52,17 +52,17 @@ class RowWriter:
             self._commit(effects)
 
     def write_packed(self, table_id: int, packed: bytes, keys: list[bytes], rows: list[bytes]) -> None:
-        """Proposes rows that are packed already, as they are: one entry, which the server applies in turns."""
+        """Proposes an already packed block of rows as one entry."""
         effect = (PUT_ROWS, table_id, packed)
         self._commit([effect], [with_rows(effect, keys, rows)])
 
     def drain(self) -> None:
-        """Returns when all that was written is on disk and applied. Raises what went wrong."""
+        """Waits until all proposals are durable and applied. Raises the error of a failed one."""
         while self.wait_oldest():
-            """One entry after the other."""
+            pass
 
     def wait_oldest(self) -> bool:
-        """Waits for the oldest entry that is not on disk and applied; whether there was one."""
+        """Waits for the oldest proposal. Returns False if there is none."""
         if not self._pending:
             return False
         self._pending[0][0]()
@@ -70,7 +70,7 @@ class RowWriter:
         return True
 
     def pending_keys(self, table_id: int) -> dict[bytes, bool]:
-        """The keys that were written and may not be applied yet, and whether each is there then."""
+        """Maps each key that may not be applied yet to whether it will exist."""
         found: dict[bytes, bool] = {}
         for _, effects in self._pending:
             for effect in effects:
@@ -82,7 +82,7 @@ class RowWriter:
                     found[effect[2]] = effect[0] == PUT_ROW
         return found
 
-    def _commit(self, effects: list[Effect], made: list[Effect] | None = None) -> None:
+    def _commit(self, effects: list[Effect], unpacked_effects: list[Effect] | None = None) -> None:
         while len(self._pending) >= MAX_IN_FLIGHT:
             self.wait_oldest()
         while True:
@@ -90,14 +90,16 @@ class RowWriter:
                 raise RewindError(self.ended)
             try:
                 query = WritingQuery(*self._origin)
-                self._pending.append((self._data.commit_later(effects, query, made), made or effects))
+                self._pending.append(
+                    (self._data.commit_later(effects, query, unpacked_effects), unpacked_effects or effects)
+                )
                 return
             except Overloaded:
                 self._fibers.sleep(OVERLOAD_RETRY_S)
 
 
 class LocalCopy:
-    """One table (the port `merge.Copy`)."""
+    """Implements `merge.LocalRows` for one table."""
 
     def __init__(self, table_id: int, data: PipelinedData, scan: Scan, writer: RowWriter, fibers: Fibers) -> None:
         self._table_id = table_id
@@ -110,7 +112,7 @@ class LocalCopy:
         return self._data.get_pending_many(self._table_id, keys) if keys else []
 
     def keys(self, after: bytes | None, upto: bytes | None) -> list[bytes]:
-        newer = self._writer.pending_keys(self._table_id)  # only the applied state can be read in order
+        pending = self._writer.pending_keys(self._table_id)  # only the applied state can be scanned
         low = None if after is None else after + b"\0"
         high = None if upto is None else upto + b"\0"
         found: list[bytes] = []
@@ -121,7 +123,7 @@ class LocalCopy:
                 break
             low = keys[-1] + b"\0"
             self._fibers.maybe_yield()
-        if newer:
-            there = {key for key, is_there in newer.items() if is_there and is_between(key, after, upto)}
-            found = sorted(there.union(key for key in found if key not in newer))
+        if pending:
+            inserted = {key for key, exists in pending.items() if exists and is_between(key, after, upto)}
+            found = sorted(inserted.union(key for key in found if key not in pending))
         return found

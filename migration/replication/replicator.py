@@ -270,8 +270,8 @@ class Replicator:
         if kind == "changes":
             changes = event["changes"]
             if table.comparison is not None:
-                table.comparison.changed(changes)
-            self._writer.write(table_id, merge.changed(changes))
+                table.comparison.on_changes(changes)
+            self._writer.write(table_id, merge.on_changes(changes))
             self._finish_comparison(table, merge)
             table.changes += len(changes)
             self._record_delay(table, self._launcher.seconds() - event["at_s"])
@@ -280,15 +280,15 @@ class Replicator:
             for question in merge.on_range_end(event["rows"], last):
                 self._send(event["table"], table, question)
         elif kind == "told":
-            self._writer.write(table_id, merge.told(unpack_read_items(event["data"])))
+            self._writer.write(table_id, merge.on_rows(unpack_read_items(event["data"])))
         elif kind == "rows":
             packed, keys, rows = unpack_block(event["data"])
             if merge.on_new_rows(keys):
                 self._writer.write_packed(table_id, packed, keys, rows)
             else:
-                self._writer.write(table_id, merge.told(zip(keys, rows, strict=True)))
+                self._writer.write(table_id, merge.on_rows(zip(keys, rows, strict=True)))
         elif kind == "answered":
-            self._writer.write(table_id, merge.answered())
+            self._writer.write(table_id, merge.on_read_complete())
         self._update_sync_state(table, merge)
 
     def _record_delay(self, table: ReplicatedTable, delay_s: float) -> None:
@@ -404,9 +404,9 @@ class Replicator:
             last = None if event["last"] is None else bytes.fromhex(event["last"])
             self._send(event["table"], table, comparison.on_range_end(event["rows"], last), is_comparison=True)
         elif event["event"] == "told":
-            comparison.told(unpack_read_items(event["data"]))
+            comparison.on_rows(unpack_read_items(event["data"]))
         else:
-            comparison.answered()
+            comparison.on_read_complete()
         if table.comparison is comparison:  # else following ended meanwhile
             self._finish_comparison(table, merge)
 
@@ -422,7 +422,7 @@ class Replicator:
         table.comparison = None
         if different and table.since_ms is not None:  # nobody knows for how long
             table.last_in_sync_ms, table.since_ms = table.since_ms, None
-        merge.doubt(different)  # so that the copy becomes right
+        merge.recheck(different)  # so that the copy becomes right
         self._update_sync_state(table, merge)
 
     # -- databases and tables

@@ -1,6 +1,5 @@
-"""A RethinkDB cluster behind the driver port: its clients' connections are passed on to it, frame by frame, until this
-server takes its place (`front`).
+"""A proxy for a RethinkDB cluster on the driver port, which can switch its clients to this server and back.
 
-driver ─► listener ─► connection ─► one server of the cluster     (login, queries, cursors, changefeeds)
-                          └──────► a session of this server      (queries on its own system tables, `at`)
+driver ─► RelayedConnection ─► an upstream server   (login, queries, cursors, changefeeds)
+                  └──────────► a local session      (RewindDB's system tables, `at`; everything after a cutover)
 """

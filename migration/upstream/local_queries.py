@@ -1,7 +1,6 @@
-"""Which queries this server answers itself, although a cluster is behind its driver port. Pure.
+"""Selects the queries that this server runs itself while it proxies an upstream cluster.
 
-One rule: a query is answered here as a whole if it names a system table that RethinkDB does not have, or asks for the
-past (`at`); everything else is the cluster's.
+A query runs locally, as a whole, if it names a system table that RethinkDB lacks or has the run option `at`.
 """
 
 from __future__ import annotations
@@ -27,19 +26,19 @@ _AT: Final = b'"at"'
 
 
 class LocalQueryFilter:
-    """has_table: whether this server has a system table of this name."""
+    """`has_table` returns whether this server has a system table of the given name."""
 
     def __init__(self, has_table: Callable[[str], bool]) -> None:
         self._has_table = has_table
 
     def __call__(self, body: bytes) -> bool:
-        """Whether a START is answered here."""
-        if _SYSTEM not in body and _AT not in body:  # nearly all
+        """Whether a START runs locally."""
+        if _SYSTEM not in body and _AT not in body:  # fast path
             return False
         try:
             _, root, *options = parse_query(body)
         except (ReqlError, ValueError):
-            return False  # the cluster says what is wrong with it
+            return False  # the upstream cluster reports the error
         if options and "at" in options[0]:
             return True
         names = (system_table_name(term, options[0] if options else {}) for term in iter_terms(root))
@@ -49,8 +48,7 @@ class LocalQueryFilter:
 
 
 def system_table_name(term: list[Any], options: dict[str, Any]) -> str | None:
-    """The name of the system table that a term stands for, if it does. options: the query's, with its default
-    database."""
+    """Returns the system table that a term refers to, if any. `options` supplies the default database."""
     system = [Term.DB, [SYSTEM_DB]]
     match term:
         case [Term.TABLE, [database, str(name)], *_] if database == system:

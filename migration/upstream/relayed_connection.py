@@ -1,10 +1,8 @@
-"""A driver's connection at a port in front of a cluster: the cluster answers its queries, or this server does.
+"""A driver connection whose queries go either to the upstream cluster or to this server.
 
-While the cluster answers, the two connections live and end together, and each is read only as fast as the other takes
-what it is sent. While this server answers, the one to the cluster stays open: cursors of before go on there, and the
-client need not log in once more if the cluster takes over again.
-
-One rule: the side that answers changes only while all queries wait (`UpstreamSwitch`).
+While the upstream cluster serves it, the client and upstream connections end together, and each applies backpressure to
+the other. While this server serves it, the upstream connection stays open: earlier cursors continue there, and a
+rollback needs no new login. The side changes only while `UpstreamSwitch` holds all queries.
 """
 
 from __future__ import annotations
@@ -37,28 +35,26 @@ STREAM_LOST: Final = "The server that this stream is read from was lost."
 
 
 class RelayedConnection(Connection):
-    """The side of the client."""
-
     def __init__(self, clients: Clients, switch: UpstreamSwitch) -> None:
         super().__init__(clients)
         self._switch = switch
         self._is_local = switch.is_local
         self.is_local_user = switch.is_local
         self._upstream = UpstreamConnection(self)
-        self._server: Any = None  # the transport to the cluster's server, while it stands
-        self._is_full = False  # that one
-        self._is_client_slow = False  # it does not read what it is sent
+        self._server: Any = None  # the upstream transport, while it is connected
+        self._is_full = False  # its write buffer is full
+        self._is_client_slow = False  # the client does not read its responses
         self._connecting: asyncio.Task[None] | None = None
         self._login = LoginObserver()
         self._queries = QueryStream(self._is_intercepted, self._upstream.note_forwarded)
         self._queries.is_held = switch.is_held
-        self._waits: dict[int, bytes] = {}  # NOREPLY_WAITs by token, to be passed on when this server's part is done
-        self._early = b""  # what came before there was a server, or before the login was done
-        self._refusal = ""  # why there will be none
-        self._running: list[Query] = []  # that are waited for, see `hold`
-        self._ended_feeds: set[int] = set()  # of which the client is still to hear that
+        self._waits: dict[int, bytes] = {}  # NOREPLY_WAITs by token, forwarded once the local session has finished them
+        self._early = b""  # received before the upstream connection or the login was ready
+        self._refusal = ""  # why the connection is rejected
+        self._running: list[Query] = []  # local queries that `hold` waits for
+        self._ended_feeds: set[int] = set()  # not yet reported to the client
 
-    # -- called by the client's transport -------------------------------------------------------------------------
+    # -- called by the client's transport
 
     def connected(self, wire: ConnectionTransport, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
         if self._is_local:
@@ -84,11 +80,11 @@ class RelayedConnection(Connection):
             self._early += data  # a transport may hand over what it had read before it was paused
             self._send_refusal()
             return
-        of_login = self._login.feed_client(data)
-        if of_login:
-            self._server.write(data[:of_login])
-            data = data[of_login:]
-        if data and not self._login.is_done:  # nothing is answered before the cluster has let the client in
+        login_bytes = self._login.feed_client(data)
+        if login_bytes:
+            self._server.write(data[:login_bytes])
+            data = data[login_bytes:]
+        if data and not self._login.is_done:  # no query runs before the login has succeeded
             self._early += data
             self._update_relay()
         elif data:
@@ -131,20 +127,20 @@ class RelayedConnection(Connection):
             self._update_relay()
 
     def _update_relay(self) -> None:
-        """Reads from the client, or not, while the cluster answers."""
+        """Pauses or resumes reading from the client while the upstream cluster serves it."""
         is_waiting = (self._server is None and not self._refusal) or bool(self._early)
         is_held = self._login.is_done and self._queries.is_held and not self._queries.is_passing
         self._pause(is_waiting or is_held or self._is_full or self._is_finishing)
 
-    # -- the cluster's server -------------------------------------------------------------------------------------
+    # -- upstream connection
 
     async def _connect(self) -> None:
         try:
             await self._switch.servers.connect(lambda: self._upstream)
         except UpstreamUnreachable as error:
-            why = f"No server behind this port can be reached: {error.message}"
-            log.warning("connection from %s:%d refused: %s", *self.address, why)
-            self._refuse(why)
+            reason = f"No server behind this port can be reached: {error.message}"
+            log.warning("connection from %s:%d refused: %s", *self.address, reason)
+            self._refuse(reason)
         except Exception:
             log.exception("connection from %s:%d could not be passed on", *self.address)
             self._wire.abort()
@@ -162,37 +158,36 @@ class RelayedConnection(Connection):
             self.data_received(early)
 
     def server_data(self, data: bytes) -> None:
-        """Bytes for the client."""
-        of_login = self._login.feed_server(data)
-        if of_login:
-            self._wire.write(data[:of_login])
+        login_bytes = self._login.feed_server(data)
+        if login_bytes:
+            self._wire.write(data[:login_bytes])
             if not self._login.is_done:
                 return
             self._stop_timer()
             self.user = self._login.user
-            data = data[of_login:]
+            data = data[login_bytes:]
             early, self._early = self._early, b""
             self._relay(early)
         if data:
             self._write_out()
-            self._wire.write(self._upstream.answers.feed(data))
+            self._wire.write(self._upstream.responses.feed(data))
             if self._is_finishing:
                 self._disconnect_if_finished()
         if self._switch.is_local is not self._is_local:
             self._switch_sides()
 
     def server_lost(self) -> None:
-        """While the cluster answers, the client sees just that: the end of its connection."""
+        """Closes the client's connection too, unless this server serves it."""
         self._server = None
         if self._is_lost:
             return
         if self._login.is_done:
             log.info("the upstream server closed its connection for the client at %s:%d", *self.address)
-        if not self._is_local or not self._upstream.answers.is_between_frames:
+        if not self._is_local or not self._upstream.responses.is_between_frames:
             self._wire.close()
             return
         self._write_out()
-        for token in self._upstream.lose():
+        for token in self._upstream.abandon_queries():
             self._wire.write(error_frame(token, ReqlOpFailedError(STREAM_LOST)))
 
     def server_is_full(self, is_full: bool) -> None:
@@ -202,13 +197,13 @@ class RelayedConnection(Connection):
 
     @property
     def cluster_port(self) -> int | None:
-        """The port of this machine from which the cluster is connected to."""
+        """The local port of the upstream connection."""
         return None if self._server is None else int(self._server.get_extra_info("sockname")[1])
 
-    # -- queries on this server's own tables, while the cluster answers the others -----------------------------------
+    # -- local queries while the upstream cluster serves the others
 
     def _is_intercepted(self, token: int, body: bytes) -> bool:
-        """Whether a query is answered here, or forwarded in another form."""
+        """Whether a query is served locally or rewritten, rather than forwarded unchanged."""
         kind = query_kind(body)
         if kind == START:
             self._ended_feeds.discard(token)
@@ -240,22 +235,22 @@ class RelayedConnection(Connection):
         return self.session or self._open_session(self.user, one_at_a_time=is_old, returns_empty_batches=is_old)
 
     def _send(self, data: bytes) -> None:
-        waited = self._waits.pop(unpack_header(data[:12])[0], None) if self._waits else None
-        if waited is None:
+        noreply_wait = self._waits.pop(unpack_header(data[:12])[0], None) if self._waits else None
+        if noreply_wait is None:
             super()._send(data)
-        elif self._server is not None:  # all that this server had to do is done: the cluster has the last word
-            self._forward(unpack_header(waited[:12])[0], waited[12:])
+        elif self._server is not None:  # local noreply queries are done; the upstream server sends the response
+            self._forward(unpack_header(noreply_wait[:12])[0], noreply_wait[12:])
 
     def _write(self, data: bytes) -> None:
         if self._is_local:
             super()._write(data)
-        elif not self._is_lost and (answer := self._upstream.answers.put(data)):
-            self._wire.write(answer)
+        elif not self._is_lost and (response := self._upstream.responses.put(data)):
+            self._wire.write(response)
 
-    # -- a change of sides, see `UpstreamSwitch` -----------------------------------------------------------------------------
+    # -- switching sides
 
     def hold(self) -> None:
-        """Queries that have not begun wait from now on."""
+        """Queues all queries that have not started."""
         if self._is_local:
             if self.session is not None:
                 self.session.set_held(True)
@@ -269,7 +264,7 @@ class RelayedConnection(Connection):
 
     @property
     def has_writes(self) -> bool:
-        """Whether a query that was begun before `hold` may still write."""
+        """Whether a query that started before `hold` may still write."""
         if self._is_local:
             self._running = [query for query in self._running if query.is_running and is_write(query.body)]
             return bool(self._running)
@@ -277,16 +272,16 @@ class RelayedConnection(Connection):
 
     @property
     def is_stalled(self) -> bool:
-        """See `switch.Switched`. A client that does not read its responses only delays itself."""
+        """See `Switchable`. A client that does not read its responses only delays itself."""
         is_on_old_side = self._switch.is_local and not self._is_local and self._login.is_done
         return is_on_old_side and not self._is_client_slow and not self._is_lost
 
     def release(self) -> None:
-        """They go on, where `UpstreamSwitch` says."""
+        """Runs the queued queries on the side that the switch selects."""
         if self._is_lost or self._switch_sides():
             return
         if not self._is_local:
-            self._queries.is_held = self._switch.is_local  # it will change sides once it can
+            self._queries.is_held = self._switch.is_local  # stays held until it can switch
             if self._server is not None:
                 self._relay(b"")
         elif self.session is not None:
@@ -294,7 +289,7 @@ class RelayedConnection(Connection):
             self._resume()
 
     def _switch_sides(self) -> bool:
-        """Goes over to the side that answers, if it is on the other one and can; whether it did."""
+        """Moves to the selected side if that is necessary and possible now. Returns whether it moved."""
         switch = self._switch
         if switch.is_local == self._is_local or switch.is_held or self._is_lost or not self._login.is_done:
             return False
@@ -304,9 +299,9 @@ class RelayedConnection(Connection):
         return True
 
     def _switch_to_local(self) -> bool:
-        if not self._upstream.answers.is_between_frames:
+        if not self._upstream.responses.is_between_frames:
             return False
-        if not self.user or self._queries.is_passing:  # its user is unknown (see `login`), or a query was sent in part
+        if not self.user or self._queries.is_passing:  # the user is unknown, or a query is partly forwarded
             self._disconnect()
             return True
         self._waits.clear()
@@ -338,13 +333,13 @@ class RelayedConnection(Connection):
         self._relay(held)
 
     def _end_feed(self, token: int, is_awaited: bool) -> None:
-        """The driver is told at once if it waits for changes, else when it asks for them."""
+        """Reports the end of a feed now if a CONTINUE is outstanding, otherwise in response to the next one."""
         self._ended_feeds.add(token)
         if is_awaited:
             self._answer_ended_feed(token, b"")
 
     def _answer_ended_feed(self, token: int, body: bytes) -> bool:
-        """Answers a query on a changefeed that has ended; false for any other."""
+        """Responds to a query on an ended changefeed. Returns False for any other query."""
         if token not in self._ended_feeds:
             return False
         self._ended_feeds.remove(token)
@@ -356,7 +351,7 @@ class RelayedConnection(Connection):
         return self._pass_to_stream
 
     def _pass_to_stream(self, token: int, body: bytes) -> bool:
-        """A CONTINUE or STOP of a stream that is not open here: the cluster may have it."""
+        """Forwards a CONTINUE or STOP for a cursor that is not open locally but may be open upstream."""
         if self._answer_ended_feed(token, body):
             return True
         if not self._is_local or self._server is None:
@@ -364,7 +359,7 @@ class RelayedConnection(Connection):
         self._forward(token, body)
         return True
 
-    # -- a login while this server answers ----------------------------------------------------------------------------
+    # -- logging in while this server serves the queries
 
     def _make_handshake(self, is_elsewhere: Callable[[str], bool]) -> Handshake:
         """A login that a rollback overtakes is passed on to the cluster, which is to answer its queries."""
@@ -385,10 +380,10 @@ class RelayedConnection(Connection):
         session.set_held(self._is_local and self._switch.is_held)
         return session
 
-    # -- the end --------------------------------------------------------------------------------------------------
+    # -- closing
 
     def finish(self, message: str | None) -> None:
-        """Passes no more queries on, and closes once the cluster has answered those that run. With a message: now."""
+        """Stops forwarding, and closes when the running queries are answered, or at once if there is a message."""
         if message is not None:
             self._upstream.in_flight.clear()
         if self._upstream.in_flight:
@@ -399,23 +394,22 @@ class RelayedConnection(Connection):
         if not self._upstream.in_flight:
             super()._disconnect_if_finished()
 
-    def _refuse(self, why: str) -> None:
-        """There will be no connection. What that looks like depends on the version in which the client begins."""
-        self._refusal = why
+    def _refuse(self, reason: str) -> None:
+        """Rejects the connection. The error's format depends on the protocol version that the client sends."""
+        self._refusal = reason
         self._update_relay()
         self._send_refusal()
 
     def _send_refusal(self) -> None:
         if not self._refusal or len(self._early) < 4:
             return
-        why, self._refusal = self._refusal, ""
+        reason, self._refusal = self._refusal, ""
         if int.from_bytes(self._early[:4], "little") == MAGIC_V1_0:
-            self._wire.write(orjson.dumps({"error": why, "error_code": 0, "success": False}) + b"\0")
+            self._wire.write(orjson.dumps({"error": reason, "error_code": 0, "success": False}) + b"\0")
         else:
-            self._wire.write(b"ERROR: " + why.encode() + b"\n\0")
+            self._wire.write(b"ERROR: " + reason.encode() + b"\n\0")
         self._wire.close()
 
 
 def relayed_connections(clients: Clients) -> list[RelayedConnection]:
-    """All such connections."""
     return [connection for connection in clients.connections.values() if isinstance(connection, RelayedConnection)]

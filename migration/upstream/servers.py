@@ -1,7 +1,4 @@
-"""The servers of the cluster behind the driver port: which of them a new connection goes to.
-
-One rule: connections take turns, and a server that could not be reached is asked last for a while.
-"""
+"""Selects an upstream server for each new connection: round robin, with recently failed servers last."""
 
 from __future__ import annotations
 
@@ -26,11 +23,11 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 
 class UpstreamUnreachable(RewindError):
-    """None of the cluster's servers could be reached: the message has each one's reason."""
+    """No upstream server is reachable. The message lists the error of each."""
 
 
 def parse_servers(text: str) -> tuple[Address, ...]:
-    """HOST[:PORT], several of them separated by commas. Raises BadSetting."""
+    """Parses a comma-separated list of HOST[:PORT]. Raises BadSetting."""
     found = []
     for part in filter(None, (part.strip() for part in text.split(","))):
         host, colon, port = part.rpartition(":") if not part.endswith("]") else (part, "", "")
@@ -45,8 +42,14 @@ def parse_servers(text: str) -> tuple[Address, ...]:
 
 
 class UpstreamServers:
-    """addresses: at least one. ca_file: certificates to trust, for a cluster that speaks TLS; empty for none. setting:
-    where that is said."""
+    """The servers of one cluster.
+
+    Args:
+        addresses: At least one.
+        ca_file: The certificates to trust, or "" for a cluster without TLS.
+        seconds: A monotonic clock.
+        setting: The name of the setting for `ca_file`, for error messages.
+    """
 
     def __init__(
         self,
@@ -57,7 +60,7 @@ class UpstreamServers:
     ) -> None:
         self._addresses = addresses
         self._seconds = seconds
-        self._turn = 0
+        self._next = 0
         self._failed_s: dict[Address, float] = {}
         try:
             self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
@@ -65,16 +68,16 @@ class UpstreamServers:
             raise BadSetting(f"{setting}: {ca_file} cannot be used: {error}") from error
 
     def in_order(self) -> list[Address]:
-        """The addresses as the next connection tries them."""
-        turn, self._turn = self._turn, (self._turn + 1) % len(self._addresses)
+        """Returns the addresses in the order in which the next connection tries them."""
+        first, self._next = self._next, (self._next + 1) % len(self._addresses)
         now_s = self._seconds()
-        turned = self._addresses[turn:] + self._addresses[:turn]
+        rotated = self._addresses[first:] + self._addresses[:first]
         return sorted(
-            turned, key=lambda address: now_s - self._failed_s.get(address, float("-inf")) < FAILURE_PENALTY_S
+            rotated, key=lambda address: now_s - self._failed_s.get(address, float("-inf")) < FAILURE_PENALTY_S
         )
 
     async def connect(self, make: Callable[[], P]) -> P:
-        """Connects a protocol to the first server that can be reached. Raises NoServer."""
+        """Connects a protocol to the first reachable server. Raises UpstreamUnreachable."""
         loop = asyncio.get_running_loop()
         reasons = []
         for address in self.in_order():
@@ -84,7 +87,7 @@ class UpstreamServers:
                     _, protocol = await loop.create_connection(make, host, port, ssl=self._tls)
             except (OSError, TimeoutError) as error:
                 if address not in self._failed_s:
-                    log.warning("the server %s:%d, where clients log in, cannot be reached: %s", host, port, error)
+                    log.warning("cannot connect to the upstream server %s:%d: %s", host, port, error)
                 self._failed_s[address] = self._seconds()
                 reasons.append(f"{host}:{port}: {error or 'no answer'}")
             else:

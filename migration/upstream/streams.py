@@ -1,6 +1,6 @@
-"""The frames in streams that are passed on: where they begin and end, without keeping what need not be looked at. Pure.
+"""Finds frame boundaries in relayed byte streams, buffering only what must be inspected. No I/O.
 
-One rule: bytes leave in the order in which they came, and nothing is put between the bytes of one frame.
+Invariant: bytes keep their order, and nothing is inserted into the middle of a frame.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from rewinddb.proxy.frames import HEADER_BYTES, unpack_header
 
 MAX_INSPECTED_BYTES: Final = 1 << 20
-"""Longer queries are passed on as they arrive: those on this server's own tables are short."""
+"""Longer queries are forwarded as they arrive; queries on this server's system tables are short."""
 
-TAIL_BYTES: Final = 1024  # of a longer query are looked at: its options
+TAIL_BYTES: Final = 1024  # inspected at the end of a longer query, for its options
 
 
 class QueryFrame(NamedTuple):
@@ -22,41 +22,45 @@ class QueryFrame(NamedTuple):
 
 
 class QueryStream:
-    """What a client sends. `is_wanted(token, body)`: whether a query is to be taken out of the stream. `passes(token,
-    body, is_whole)` is called for each of the others; of one that is long, body is only the end.
+    """The stream from a client.
 
-    is_held: frames that begin from now on wait, until this is false again and `feed` is called with b"".
+    While `is_held` is set, frames that have not started are buffered. Clear it and call `feed(b"")` to resume.
+
+    Args:
+        should_intercept: Given the token and body, whether to remove a query from the stream.
+        on_forward: Called with (token, body, is_whole) for every other query. For a long one, body is only its tail.
+        inspected_bytes: The size above which a query counts as long.
     """
 
     def __init__(
         self,
         should_intercept: Callable[[int, bytes], bool],
-        passes: Callable[[int, bytes, bool], object] = lambda token, body, is_whole: None,
+        on_forward: Callable[[int, bytes, bool], object] = lambda token, body, is_whole: None,
         inspected_bytes: int = MAX_INSPECTED_BYTES,
     ) -> None:
         self.is_held = False
         self._should_intercept = should_intercept
-        self._on_forward = passes
+        self._on_forward = on_forward
         self._inspected_bytes = inspected_bytes
-        self._held = bytearray()  # frames that wait, or the beginning of one that is not whole yet
-        self._missing = 0  # so many bytes more, and the held frame can be looked at
-        self._passing = 0  # so many bytes of a long frame are still to come
-        self._long = QueryFrame(0, b"")  # that frame: its token, and the end of what there is of it
+        self._held = bytearray()  # held frames, or the start of an incomplete one
+        self._missing = 0  # until the buffered frame can be inspected
+        self._passing = 0  # remaining bytes of a long frame
+        self._long = QueryFrame(0, b"")  # its token and its tail so far
 
     @property
     def is_passing(self) -> bool:
-        """Whether the client is in the middle of a frame that is passed on already."""
+        """Whether a long frame is partly forwarded."""
         return self._passing > 0
 
     def take_held(self) -> bytes:
-        """What waits, which the caller deals with."""
+        """Removes and returns the buffered bytes."""
         held = bytes(self._held)
         self._held.clear()
         self._missing = 0
         return held
 
     def feed(self, data: bytes) -> list[bytes | QueryFrame]:
-        """What is to be done in turn: bytes are passed on, a Frame is answered here."""
+        """Returns, in order, bytes to forward and intercepted frames."""
         if self._held:
             self._held += data
             if len(data) < self._missing:
@@ -97,7 +101,7 @@ class QueryStream:
         return done
 
     def _pass_long(self, data: bytes, low: int, high: int) -> int:
-        """A part of a long frame is passed on; where it ends."""
+        """Accounts for a forwarded chunk of a long frame, and returns its end offset."""
         self._passing -= high - low
         token, end = self._long
         self._long = QueryFrame(token, (end + data[max(low, high - TAIL_BYTES) : high])[-TAIL_BYTES:])
@@ -107,47 +111,47 @@ class QueryStream:
 
 
 class ResponseStream:
-    """What the cluster's server sends, among which this server's own answers are put. `answered(token)` is called at
-    the end of each frame.
+    """The stream from an upstream server, into which local responses are inserted between frames.
 
-    dropped: tokens whose answers the client does not get, while whole frames are passed on.
+    `on_response` is called with the token at the end of each frame. After `pass_whole`, the responses to the tokens in
+    `dropped` are discarded.
     """
 
-    def __init__(self, answered: Callable[[int], object] = lambda token: None) -> None:
+    def __init__(self, on_response: Callable[[int], object] = lambda token: None) -> None:
         self.dropped: set[int] = set()
-        self._answered = answered
-        self._token = 0  # of the frame that is under way
+        self._on_response = on_response
+        self._token = 0  # of the current frame
         self._waiting: list[bytes] = []
-        self._header = b""  # the beginning of one that is not whole yet
-        self._left = 0  # so many bytes of a frame are still to come
+        self._header = b""  # an incomplete header
+        self._left = 0  # remaining bytes of the current frame
         self._is_whole = False
-        self._part = bytearray()  # of a frame that is passed on once it is whole
+        self._part = bytearray()  # buffered after `pass_whole`
 
     @property
     def is_between_frames(self) -> bool:
-        """Whether the client has no frame in part."""
+        """Whether the client has received only whole frames."""
         return not self._left and not self._header
 
     def feed(self, data: bytes) -> bytes:
-        """What the client is sent: `data`, with own answers behind the last frame that ends in it."""
+        """Returns the bytes for the client: `data`, with queued local responses after its last complete frame."""
         if self._is_whole:
             return self._feed_whole(data)
         ends = self._advance(data)
         if not self._waiting or ends < 0:
             return data
-        own = b"".join(self._waiting)
+        local = b"".join(self._waiting)
         self._waiting.clear()
-        return data[:ends] + own + data[ends:]
+        return data[:ends] + local + data[ends:]
 
-    def put(self, answer: bytes) -> bytes:
-        """An own answer: what the client is sent at once, which is nothing while a frame is under way."""
+    def put(self, response: bytes) -> bytes:
+        """Returns a local response to send now, or queues it and returns b"" while a frame is incomplete."""
         if self._left or self._header:
-            self._waiting.append(answer)
+            self._waiting.append(response)
             return b""
-        return answer
+        return response
 
     def pass_whole(self) -> None:
-        """Frames that begin from now on are passed on once they are whole."""
+        """From now on, buffers each frame until it is complete."""
         self._is_whole = True
 
     def _feed_whole(self, data: bytes) -> bytes:
@@ -165,7 +169,7 @@ class ResponseStream:
             ends = at + HEADER_BYTES + size
             if ends > len(self._part):
                 break
-            self._answered(token)
+            self._on_response(token)
             if token not in self.dropped:
                 passed += self._part[at:ends]
             at = ends
@@ -173,7 +177,7 @@ class ResponseStream:
         return passed
 
     def _rest_of_frame(self, data: bytes) -> int:
-        """How many bytes of `data` belong to the frame that the client has in part."""
+        """Returns how many bytes of `data` belong to the partly forwarded frame."""
         if self._left:
             return min(self._left, len(data))
         missing = HEADER_BYTES - len(self._header)
@@ -183,14 +187,14 @@ class ResponseStream:
         return min(missing + size, len(data))
 
     def _advance(self, data: bytes) -> int:
-        """The place behind the last frame that ends in `data`; -1 if none does."""
+        """Returns the offset after the last frame that ends in `data`, or -1 if none does."""
         last, size = -1, len(data)
         at = min(self._left, size)
         if at:
             self._left -= at
             if not self._left:
                 last = at
-                self._answered(self._token)
+                self._on_response(self._token)
         while at < size:
             header = self._header + data[at : at + HEADER_BYTES - len(self._header)]
             at += len(header) - len(self._header)
@@ -203,5 +207,5 @@ class ResponseStream:
             at = min(at + length, size)
             if not self._left:
                 last = at
-                self._answered(self._token)
+                self._on_response(self._token)
         return last

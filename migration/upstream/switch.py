@@ -16,7 +16,7 @@ log = logging.getLogger("rewinddb.proxy")
 
 
 class Switchable(Protocol):
-    """A client's connection (`connection.RelayedConnection`)."""
+    """A client connection, implemented by `RelayedConnection`."""
 
     @property
     def has_writes(self) -> bool:
@@ -30,7 +30,7 @@ class Switchable(Protocol):
         """Queues all queries that have not started."""
 
     def release(self) -> None:
-        """Runs the queued queries on the side that `UpstreamSwitch` names."""
+        """Runs the queued queries on the side that the switch selects."""
 
     def abort(self) -> None: ...
 
@@ -38,8 +38,12 @@ class Switchable(Protocol):
 class UpstreamSwitch:
     """One per server.
 
-    is_own(body): whether a query is answered here although the cluster answers the others. rewrite(body): the query to
-    forward in its place, or None to forward it unchanged.
+    Args:
+        servers: The upstream servers.
+        is_local_query: Whether a query is served locally even while the upstream cluster serves the others.
+        connections: Returns the open client connections.
+        is_local: Whether this server serves the queries initially.
+        rewrite: Returns the query to forward in place of the given one, or None to forward it unchanged.
     """
 
     def __init__(

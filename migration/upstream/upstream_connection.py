@@ -1,7 +1,4 @@
-"""The connection to a server of the cluster behind the port, and what is under way on it.
-
-One rule: what the cluster has yet to answer is known by token, so that others can wait for it, or end it.
-"""
+"""The connection to an upstream server. Tracks outstanding queries by token, so that a cutover can wait for them."""
 
 from __future__ import annotations
 
@@ -23,33 +20,31 @@ from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP, pars
 _MAY_BE_CHANGES: Final = re.compile(rb"\[\s*%d\b" % Term.CHANGES)
 _STOP: Final = b"[%d]" % STOP
 _NOREPLY_WAIT: Final = b"[%d]" % NOREPLY_WAIT
-_OWN_TOKEN: Final = 1 << 62  # of a query of this server's; drivers count from 1
+_OWN_TOKEN: Final = 1 << 62  # for this server's own query; drivers count from 1
 
 
 class ClientSide(Protocol):
-    """The connection to the client."""
+    """The callbacks of the client's connection."""
 
     def server_connected(self, transport: Any) -> None:
-        """The connection to the cluster stands."""
+        """The upstream connection is established."""
 
     def server_data(self, data: bytes) -> None: ...
     def server_lost(self) -> None:
-        """The cluster's server closed the connection, or it was cut."""
+        """The upstream connection was closed or broke."""
 
     def server_is_full(self, is_full: bool) -> None:
-        """The cluster's server does not read what it is sent, or does again."""
+        """Backpressure from the upstream server has started or ended."""
 
 
 class UpstreamConnection(asyncio.Protocol):
-    """The side of the cluster's server."""
-
     def __init__(self, client: ClientSide) -> None:
-        self.answers = ResponseStream(self._answered)
-        self.in_flight: dict[int, bytes] = {}  # queries that are not answered, by token, but for changefeeds
-        self.feeds: dict[int, bool] = {}  # open changefeeds by token: whether the client waits for changes
+        self.responses = ResponseStream(self._on_response)
+        self.in_flight: dict[int, bytes] = {}  # unanswered queries by token, except changefeeds
+        self.feeds: dict[int, bool] = {}  # open changefeeds by token: whether a CONTINUE is outstanding
         self._client = client
         self._wire: Any = None
-        self._has_noreply = False  # since nobody waited for such queries
+        self._has_noreply = False  # since the last NOREPLY_WAIT
         self._awaited: set[int] = set()
 
     def connection_made(self, transport: Any) -> None:
@@ -68,10 +63,10 @@ class UpstreamConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._client.server_is_full(False)
 
-    # -- what is under way
+    # -- outstanding queries
 
     def note_forwarded(self, token: int, body: bytes, is_whole: bool = True) -> None:
-        """The cluster gets a query; of a long one, body is the end."""
+        """Records a forwarded query. Unless `is_whole`, `body` is only its tail."""
         if not is_whole:
             if _ends_noreply(body):
                 self._has_noreply = True
@@ -80,7 +75,7 @@ class UpstreamConnection(asyncio.Protocol):
             return
         kind = query_kind(body)
         if kind == START:
-            self.answers.dropped.discard(token)  # a driver may use the token of an ended feed again
+            self.responses.dropped.discard(token)  # a driver may reuse the token of an ended feed
             self.feeds.pop(token, None)
             if is_noreply(body):
                 self._has_noreply = True
@@ -97,50 +92,49 @@ class UpstreamConnection(asyncio.Protocol):
         if not is_noreply(body):
             self.in_flight.setdefault(token, body)
 
-    def _answered(self, token: int) -> None:
+    def _on_response(self, token: int) -> None:
         self.in_flight.pop(token, None)
         if token in self.feeds:
             self.feeds[token] = False
 
     def await_writes(self) -> None:
-        """From now on `has_writes` tells whether what was sent so far may still write. Nothing that writes may be sent
-        meanwhile."""
+        """Starts tracking the writes sent so far, for `has_writes`. No write may be sent until they have finished."""
         self._awaited = {token for token, body in self.in_flight.items() if is_write(body)}
         if self._has_noreply:
             self._has_noreply = False
-            self.answers.pass_whole()
-            self.answers.dropped.add(_OWN_TOKEN)
+            self.responses.pass_whole()
+            self.responses.dropped.add(_OWN_TOKEN)
             self.in_flight[_OWN_TOKEN] = _NOREPLY_WAIT
             self._awaited.add(_OWN_TOKEN)
             self._wire.write(frame(_OWN_TOKEN, _NOREPLY_WAIT))
 
     @property
     def has_writes(self) -> bool:
-        """See `await_writes`."""
+        """Whether a write that was sent before `await_writes` may still be running."""
         return not self._awaited.isdisjoint(self.in_flight)
 
-    def lose(self) -> list[int]:
-        """The connection is lost; the tokens of what will not be answered."""
+    def abandon_queries(self) -> list[int]:
+        """Forgets all queries after the connection was lost, and returns the tokens that will get no response."""
         lost = [token for token in self.in_flight if token != _OWN_TOKEN]
         self.in_flight.clear()
         self.feeds.clear()
         return lost
 
     def end_feeds(self) -> dict[int, bool]:
-        """Ends all changefeeds, of whose answers the client gets no more; they are as in `feeds`."""
+        """Stops all changefeeds and drops their further responses. Returns the former `feeds`."""
         feeds, self.feeds = self.feeds, {}
-        self.answers.pass_whole()
-        self.answers.dropped |= feeds.keys()
+        self.responses.pass_whole()
+        self.responses.dropped |= feeds.keys()
         for token in feeds:
             self._wire.write(frame(token, _STOP))
         return feeds
 
 
-_NO_TERM: Final = b""  # of a query that was too long to be kept
+_NO_TERM: Final = b""  # stands for a query that was too long to keep
 
 
 def query_kind(body: bytes) -> int:
-    """The type of a query; 0 for one that cannot be parsed, which the cluster refuses."""
+    """Returns the query type, or 0 if the query cannot be parsed."""
     try:
         return query_type(body)
     except ReqlError:
@@ -158,7 +152,7 @@ def opens_feed(body: bytes) -> bool:
 
 
 def is_write(body: bytes) -> bool:
-    """Whether a query may write. In doubt it does."""
+    """Whether a query may write. True if that cannot be determined."""
     if body == _NO_TERM:
         return True
     try:
@@ -171,7 +165,7 @@ _decode_options: Final[Callable[[bytes], dict[str, Any]]] = msgspec.json.Decoder
 
 
 def _ends_noreply(end: bytes) -> bool:
-    """Whether the options at the end of a query, `...,{...}]`, say `noreply`."""
+    """Whether the options in the tail of a query, `...,{...}]`, set `noreply`."""
     end = end.rstrip().removesuffix(b"]")
     at = end.find(b"{")
     while at >= 0:

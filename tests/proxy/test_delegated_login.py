@@ -1,4 +1,4 @@
-"""Logins that another server checks: the official driver against two listeners, and a server that answers badly."""
+"""Delegated authentication with the official driver and two listeners, and with a misbehaving server."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ from rewinddb.proxy.auth import make_credential
 in_thread = threads.deferToThread
 
 
-class There:
+class FakeAuthServers:
     """The servers that have the passwords of `users`."""
 
     def __init__(self, port, *users):
@@ -39,10 +39,10 @@ def ask(port, user, password):
 
 
 @pytest_twisted.ensureDeferred
-async def test_the_other_server_checks_the_password_and_this_one_answers(serving):
+async def test_other_server_authenticates_and_this_one_serves(serving):
     there = await serving()
     there.users["ann"] = make_credential("of ann")
-    here = await serving(other_servers=There(there.port, "ann", "nobody"))
+    here = await serving(other_servers=FakeAuthServers(there.port, "ann", "nobody"))
     assert await in_thread(ask, here.port, "ann", "of ann") == ["ann", 1]
     assert [context.user for context in here.evaluator.contexts] == ["ann"]
     assert there.evaluator.contexts == []
@@ -54,9 +54,9 @@ async def test_the_other_server_checks_the_password_and_this_one_answers(serving
 
 
 @pytest_twisted.ensureDeferred
-async def test_wrong_passwords_slow_down_further_attempts(serving):
+async def test_wrong_passwords_are_rate_limited(serving):
     there = await serving()
-    here = await serving(other_servers=There(there.port, "ann"))
+    here = await serving(other_servers=FakeAuthServers(there.port, "ann"))
     for _ in range(5):
         with pytest.raises(ReqlAuthError):
             await in_thread(ask, here.port, "ann", "wrong")
@@ -64,8 +64,8 @@ async def test_wrong_passwords_slow_down_further_attempts(serving):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_password_that_is_here_too_counts_while_nobody_else_can_be_asked(serving):
-    here = await serving(other_servers=There(1, "ann", "bob"))
+async def test_local_password_is_fallback_when_unreachable(serving):
+    here = await serving(other_servers=FakeAuthServers(1, "ann", "bob"))
     assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
     with pytest.raises(ReqlAuthError):
         await in_thread(ask, here.port, "bob", "wrong")
@@ -74,7 +74,7 @@ async def test_a_password_that_is_here_too_counts_while_nobody_else_can_be_asked
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("response", "why"),
     [
         (b"", "it closed the connection"),
         (b"ERROR: no\n\0", "it does not answer as a driver port does"),
@@ -83,24 +83,24 @@ async def test_a_password_that_is_here_too_counts_while_nobody_else_can_be_asked
     ],
 )
 @pytest_twisted.ensureDeferred
-async def test_who_does_not_answer_properly_lets_nobody_in(serving, said, why):
+async def test_malformed_response_rejects_login(serving, response, why):
     async def answer(reader, writer):
         await reader.read(4)
-        writer.write(said)
+        writer.write(response)
         writer.close()
 
     other = await Deferred.fromFuture(asyncio.ensure_future(asyncio.start_server(answer, "127.0.0.1", 0)))
-    here = await serving(other_servers=There(other.sockets[0].getsockname()[1], "ann"))
+    here = await serving(other_servers=FakeAuthServers(other.sockets[0].getsockname()[1], "ann"))
     with pytest.raises(ReqlDriverError, match=why):
         await in_thread(ask, here.port, "ann", "of ann")
     other.close()
 
 
 @pytest_twisted.ensureDeferred
-async def test_server_with_another_salt_does_not_check_the_password(serving):
+async def test_server_with_different_salt_is_not_trusted(serving):
     there = await serving()
     there.users["bob"] = make_credential("")
-    servers = There(there.port, "bob")
+    servers = FakeAuthServers(there.port, "bob")
     servers.salt = "recorded earlier"
     here = await serving(other_servers=servers)
     with pytest.raises(ReqlAuthError):

@@ -9,7 +9,7 @@ from typing import Any, Final
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession
 from rewinddb.model.errors import ToolFailed
 
-POOL_SIZE: Final = 8  # a change of a table's settings takes several disk accesses there
+POOL_SIZE: Final = 8  # each change of a table's configuration takes several disk accesses
 
 
 class SourcePool:
@@ -21,11 +21,11 @@ class SourcePool:
             list(pool.map(lambda session: session.connection, self._sessions))
 
     def run(self, query: Any) -> Any:
-        """The result of a query; a sequence comes as a list. Raises ToolFailed."""
+        """Returns the result of a query, with a sequence as a list. Raises ToolFailed."""
         return self._sessions[0].run("The source reports", query)
 
     def run_all(self, queries: Sequence[Any]) -> list[Any]:
-        """Runs queries concurrently; their results. Raises ToolFailed once all have ended, if one failed."""
+        """Runs queries concurrently and returns their results. If one fails, raises ToolFailed after all have ended."""
         results = self.try_all(queries)
         for result in results:
             if isinstance(result, ToolFailed):
@@ -33,7 +33,7 @@ class SourcePool:
         return results
 
     def try_all(self, queries: Sequence[Any]) -> list[Any]:
-        """Runs queries concurrently; for each, its result or its ToolFailed."""
+        """Runs queries concurrently and returns the result or the ToolFailed of each."""
         results: list[Any] = [None] * len(queries)
 
         def run_share(first: int) -> None:

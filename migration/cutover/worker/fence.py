@@ -23,9 +23,9 @@ Hooks = Mapping[str, str | None]
 
 
 def fence(connections: SourcePool, former: Hooks, where: str) -> None:
-    """Makes all tables refuse writes, with an error that says where to write. Raises ToolFailed.
+    """Makes tables reject writes with an error that names `where` (HOST:PORT). Raises ToolFailed.
 
-    former: their hooks, as the caller has recorded them. where: HOST:PORT.
+    `former` has their current hooks, as the caller has recorded them.
     """
     rows = _configs(connections, former)
     changed = [_name(row) for row in rows if hook_of(row) != former[row["id"]]]
@@ -46,9 +46,9 @@ def fence_hook(where: str) -> Any:
 
 
 def remove_fence(connections: SourcePool, former: Hooks, restores_missing: bool) -> None:
-    """Gives fenced tables their own hooks. Raises ToolFailed.
+    """Restores the original hooks of fenced tables. Raises ToolFailed.
 
-    restores_missing: also tables that have no hook, as after a `reconfigure`, which drops the fence.
+    With `restores_missing`, also those of tables that have no hook, as after a `reconfigure`, which drops the fence.
     """
     present = [row for row in connections.run(r.db(SYSTEM_DATABASE).table("table_config")) if row["id"] in former]
     queries = []

@@ -27,7 +27,7 @@ class SourceUnavailable(ToolFailed):
 
 @dataclass(frozen=True)
 class VerifiedTarget(ConnectionParams):
-    """known_ids: of the source's servers and databases. It grows with every connection, as servers may be replaced."""
+    """`known_ids` are the source's server and database IDs. Each connection adds to them, as servers get replaced."""
 
     known_ids: set[str] = field(default_factory=set)
 

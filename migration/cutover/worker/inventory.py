@@ -18,15 +18,22 @@ Grants = dict[str, dict[str, bool]]
 
 
 class IndexEntry(Struct):
-    """function: in base64, as `index_status` returns it."""
+    """`function` is in base64, as `index_status` returns it."""
 
     function: str
     is_ready: bool
 
 
 class TableEntry(Struct):
-    """id: at the source; empty for a table that is not replicated. write_hook: in base64. rows: None if not counted.
-    replicas: of the shard that has the fewest. error: why the other fields are unknown."""
+    """One table.
+
+    Attributes:
+        id: Its ID at the source, or "" if it is not replicated.
+        write_hook: The function in base64.
+        replicas: The smallest number of replicas of any shard.
+        rows: None if they were not counted.
+        error: Why the other fields are unknown.
+    """
 
     id: str
     primary_key: str = ""
@@ -43,7 +50,7 @@ class TableEntry(Struct):
 
 
 class UserEntry(Struct):
-    """is_password_shared: whether the other side accepts the same password, as far as this side knows."""
+    """`is_password_shared` is whether the other side accepts the same password, as far as this side knows."""
 
     has_password: bool
     grants: Grants = {}
@@ -51,7 +58,7 @@ class UserEntry(Struct):
 
 
 class Inventory(Struct):
-    """databases: IDs by name. tables: by "db.table". servers: their IDs."""
+    """Database IDs by name, tables by "db.table", users by name, and server IDs."""
 
     databases: dict[str, str] = {}
     tables: dict[str, TableEntry] = {}

@@ -1,6 +1,6 @@
-"""Where a source is: `rethinkdb://USER@HOST:PORT,HOST:PORT`, several servers of one cluster.
+"""Parses a source's URL: `rethinkdb://USER@HOST:PORT,HOST:PORT`.
 
-One rule: a password never stands in it, because addresses are shown and logged.
+A URL must not contain a password, because it is displayed and logged.
 """
 
 from __future__ import annotations
@@ -18,32 +18,32 @@ _SERVER: Final = re.compile(r"(?P<host>\[[0-9A-Fa-f:.]+\]|[^\s:/@,\[\]]+)(:(?P<p
 
 
 class SourceAddress(NamedTuple):
-    """A cluster's servers, any of which will do, and the user to log in as."""
+    """The user to log in as, and interchangeable servers of one cluster."""
 
     user: str
     servers: tuple[tuple[str, int], ...]
 
 
 def parse_address(text: str) -> SourceAddress:
-    """The address in a URL. Raises BadSetting."""
+    """Raises BadSetting."""
     if not text.startswith(SCHEME):
-        raise BadSetting(f"{text!r} is no address of a source.", f"An address looks like {EXAMPLE}.")
-    user, at, places = text.removeprefix(SCHEME).removesuffix("/").rpartition("@")
+        raise BadSetting(f"{text!r} is not a valid source URL.", f"A URL looks like {EXAMPLE}.")
+    user, at, servers_text = text.removeprefix(SCHEME).removesuffix("/").rpartition("@")
     if ":" in user:
-        raise BadSetting("The address of a source may not hold a password.", "Put the password into a file.")
+        raise BadSetting("The source URL must not contain a password.", "Put the password into a file.")
     servers = []
-    for place in places.split(","):
-        found = _SERVER.fullmatch(place.strip())
-        port = int(found["port"] or DEFAULT_PORT) if found else 0
-        if found is None or not 0 < port < 1 << 16:
-            raise BadSetting(f"{place!r} in the address of a source is no HOST:PORT.", f"An address is {EXAMPLE}.")
-        servers.append((found["host"].strip("[]"), port))
+    for server in servers_text.split(","):
+        match = _SERVER.fullmatch(server.strip())
+        port = int(match["port"] or DEFAULT_PORT) if match else 0
+        if match is None or not 0 < port < 1 << 16:
+            raise BadSetting(f"{server!r} in the source URL is not HOST:PORT.", f"A URL looks like {EXAMPLE}.")
+        servers.append((match["host"].strip("[]"), port))
     if at and not user:
-        raise BadSetting("The address of a source has no user before the @.", f"An address looks like {EXAMPLE}.")
+        raise BadSetting("The source URL has no user before the @.", f"A URL looks like {EXAMPLE}.")
     return SourceAddress(user or "admin", tuple(servers))
 
 
 def replication_origin(text: str) -> Origin:
-    """Who writes the rows that follow the source at this address, as the log says it."""
+    """Returns the origin that the log records for rows replicated from this URL."""
     host = parse_address(text).servers[0][0]
     return Origin("", host, f"copied from {text}")

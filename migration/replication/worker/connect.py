@@ -1,7 +1,4 @@
-"""Connects to a cluster by its address: to the first of its servers that answers.
-
-One rule: a password comes from a file.
-"""
+"""Finds a reachable server of a cluster from its URL, password file and CA file."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ from rewinddb.model.user_paths import expand_home
 
 
 def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> ConnectionParams:
-    """The first server that answers. Files: "" for none. Raises ToolFailed."""
+    """Returns the first server that accepts a login. An empty file name means none. Raises ToolFailed."""
     address = parse_address(url)
     password_file, tls_ca_file = expand_home(password_file), expand_home(tls_ca_file)
     password = None
@@ -30,7 +27,7 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
         try:
             Path(tls_ca_file).read_bytes()
         except OSError as error:
-            raise ToolFailed(f"The file of the source's CA cannot be read: {error}") from error
+            raise ToolFailed(f"The source's CA file cannot be read: {error}") from error
     refused: list[ServerUnreachable] = []
     for host, port in address.servers:
         target = ConnectionParams(host, port, address.user, password, tls_ca_file or None)
@@ -38,7 +35,7 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
             target.connect().close(noreply_wait=False)
         except ServerUnreachable as error:
             refused.append(error)
-        except ToolFailed as error:  # the hints are about the flags of other commands
+        except ToolFailed as error:  # its hint names the flags of other commands
             raise ToolFailed(error.message, "Check the user in the address, and the password file.") from error
         else:
             return target
@@ -48,12 +45,12 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
 
 def _hint(reasons: str, has_tls: bool) -> str:
     if has_tls and "WRONG_VERSION_NUMBER" in reasons:
-        return "The source does not speak TLS there: leave out the file of its CA."
+        return "The source does not use TLS on that port: omit its CA file."
     if "as a driver port does" in reasons:
-        return f"The driver port is {DEFAULT_PORT}, unless the server was told otherwise."
+        return f"The driver port is {DEFAULT_PORT}, unless it is configured otherwise."
     if not has_tls and "Connection is closed" in reasons:
         return (
-            "It may be another port than the driver port. "
-            "If the source speaks TLS, name the file of its CA: --source-tls-ca, or `tls_ca_file`."
+            "This may not be the driver port. "
+            "If the source uses TLS, give its CA file with --source-tls-ca or `tls_ca_file`."
         )
     return ""

@@ -1,10 +1,10 @@
-"""Proof that a changefeed has told all that was written before somebody asked.
+"""A barrier that proves that a changefeed has delivered every write made before the barrier was requested.
 
-The feed's own connection is used for a question that each shard of the table has to answer: what was written before is
-on its way to the feed then, and nothing on one connection overtakes the rest. Once a second such question was answered,
-and the feed has told nothing in between, there is nothing on its way any more.
+A query that every shard must answer is sent on the feed's own connection. Once it is answered, earlier writes are on
+their way to the feed, and messages on one connection stay in order. If a second such query is answered and the feed has
+delivered nothing in between, no change is in flight.
 
-One rule: only the thread that reads a feed uses its connection.
+Only the thread that reads a feed may use its connection.
 """
 
 from __future__ import annotations
@@ -20,60 +20,68 @@ ROUND_TRIPS: Final = 2
 
 
 class BarrierRound(NamedTuple):
-    """A round: its number, and a file that can be read from once there is another round."""
+    """A requested barrier. `superseded_fd` becomes readable when the next one is requested."""
 
     number: int
-    over: int
+    superseded_fd: int
 
 
 class BarrierRounds:
-    """What all feeds of a process are asked. Files stay open, since somebody may still wait for them."""
+    """Requests barriers from all feeds of the process. Old descriptors stay open, since a feed may be polling them."""
 
     def __init__(self) -> None:
-        over, self._ends = os.pipe()
-        self.asked = BarrierRound(0, over)
+        superseded_fd, self._write_fd = os.pipe()
+        self.current = BarrierRound(0, superseded_fd)
 
-    def ask(self, number: int) -> None:
-        """Asks each feed to prove that it has told all. Numbers go up."""
-        over, ends = os.pipe()
-        self.asked = BarrierRound(number, over)
-        os.close(self._ends)
-        self._ends = ends
+    def request(self, number: int) -> None:
+        """Requests a barrier. Numbers must increase."""
+        superseded_fd, write_fd = os.pipe()
+        self.current = BarrierRound(number, superseded_fd)
+        os.close(self._write_fd)
+        self._write_fd = write_fd
 
 
 class FeedBarrier:
-    """Of one feed. ask: a query that all shards of the table answer. proved: gets the numbers of rounds."""
+    """The barrier of one feed.
 
-    def __init__(self, rounds: BarrierRounds, ask: Callable[[Any], object], proved: Callable[[int], object]) -> None:
+    Args:
+        rounds: The requests.
+        query_shards: Runs a query that every shard of the table must answer.
+        on_passed: Called with the number of a barrier that the feed has passed.
+    """
+
+    def __init__(
+        self, rounds: BarrierRounds, query_shards: Callable[[Any], object], on_passed: Callable[[int], object]
+    ) -> None:
         self._rounds = rounds
-        self._ask = ask
-        self._proved = proved
+        self._query_shards = query_shards
+        self._on_passed = on_passed
         self._number = 0
 
-    def rest(self, connection: Any, cursor: Any) -> None:
-        """Returns when the feed has more to tell; to be called when all that it told was dealt with."""
+    def wait(self, connection: Any, cursor: Any) -> None:
+        """Blocks until the feed has more changes, serving barriers meanwhile. Call it after processing each batch."""
         wire = get_socket(connection)
         while not cursor.items and cursor.error is None:
             cursor._maybe_fetch_batch()
-            asked = self._rounds.asked
-            if asked.number > self._number:
+            current = self._rounds.current
+            if current.number > self._number:
                 for _ in range(ROUND_TRIPS):
-                    self._ask(connection)
+                    self._query_shards(connection)
                 if not cursor.items:
-                    self._number = asked.number
-                    self._proved(asked.number)
-            elif _wait_readable(wire, asked.over):
+                    self._number = current.number
+                    self._on_passed(current.number)
+            elif _wait_readable(wire, current.superseded_fd):
                 if len(cursor.conn._cursor_cache) <= 1:
                     return
-                # It may be a late answer to a question, after which the driver would wait for a change, deaf to rounds.
-                r.expr(1).run(connection)  # reads all that has come
+                # The data may be a late barrier response; the driver would then block and miss further barriers.
+                r.expr(1).run(connection)  # consumes everything received so far
 
 
-def _wait_readable(wire: Any, over: int) -> bool:
-    """Waits until the connection has something, or there is another round; whether it has."""
-    if getattr(wire, "pending", int)():  # of TLS: what was received and not read yet
+def _wait_readable(wire: Any, superseded_fd: int) -> bool:
+    """Blocks until the connection is readable (True) or another barrier is requested (False)."""
+    if getattr(wire, "pending", int)():  # TLS data that was received but not read yet
         return True
     poll = select.poll()
     poll.register(wire, select.POLLIN)
-    poll.register(over, select.POLLIN)
-    return any(file == wire.fileno() for file, _ in poll.poll())
+    poll.register(superseded_fd, select.POLLIN)
+    return any(fd == wire.fileno() for fd, _ in poll.poll())

@@ -1,4 +1,4 @@
-"""One event of a changefeed as the driver hands it over, its rows left as text."""
+"""Decodes a changefeed event, leaving its rows as JSON text."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _NULL: Final = msgspec.Raw(b"null")
 
 
 class RawFeedEvent(msgspec.Struct):
-    """A change or an initial value; or a state, or what went wrong with the feed."""
+    """A change, an initial value, a state notification or an error."""
 
     old_val: msgspec.Raw = _NULL
     new_val: msgspec.Raw = _NULL

@@ -117,7 +117,7 @@ class SourceFeed:
                 if self._stopped.is_set():  # while it waited for its turn
                     return
                 arrival = FeedBarrier(self._rounds, self._ask_shards, partial(self._arrived, number))
-                for batch in read_rows(connection, self.query().changes(include_states=True), {}, arrival.rest):
+                for batch in read_rows(connection, self.query().changes(include_states=True), {}, arrival.wait):
                     changes = [event for text in batch if (event := self._event(text, number)) is not None]
                     if self.number == number:
                         turn.end()

@@ -1,7 +1,6 @@
-"""Whether anybody else uses a source: a source that answers nobody else can be read as fast as it goes.
+"""Detects whether other clients use the source, by comparing its query counters with this process's own.
 
-The servers of the source count the queries they answer (system table `stats`). What is more than this process sent is
-others'. One rule: a source that does not tell its counts is taken to be in use.
+A source whose `stats` table cannot be read is assumed to be in use.
 """
 
 from __future__ import annotations
@@ -15,13 +14,11 @@ from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import ConnectionParams, r
 
-IDLE_QUERIES_PER_S: Final = (
-    5.0  # queries that a source has without being in use, as those of somebody who looks at its state
-)
+IDLE_QUERIES_PER_S: Final = 5.0  # tolerated from monitoring
 
 
 class QueryCount:
-    """Queries that were sent, by several threads. ports: of this machine, from which they went."""
+    """A thread-safe count of sent queries, and the local ports of the connections that sent them."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -35,7 +32,7 @@ class QueryCount:
 
 @dataclass(frozen=True)
 class CountingTarget(ConnectionParams):
-    """Counts what is sent on its connections: whole queries, and requests for more of an answer."""
+    """Counts the queries, including CONTINUE, that are sent on its connections."""
 
     sent: QueryCount = field(default_factory=QueryCount)
 
@@ -54,7 +51,13 @@ class CountingTarget(ConnectionParams):
 
 
 class ForeignLoad:
-    """answered: by the source in all, to anybody; None if it does not tell. sent: by this process."""
+    """Samples the query counters.
+
+    Args:
+        answered: Returns the source's total query count, or None if it is unknown.
+        sent: Returns the number of queries that this process has sent.
+        seconds: A monotonic clock.
+    """
 
     def __init__(
         self, answered: Callable[[], int | None], sent: Callable[[], int], seconds: Callable[[], float]
@@ -62,25 +65,25 @@ class ForeignLoad:
         self._answered = answered
         self._sent = sent
         self._seconds = seconds
-        self._last: tuple[int, int, float] | None = None  # answered and sent so far, and when
+        self._last: tuple[int, int, float] | None = None  # the previous sample: answered, sent, time
 
     def is_present(self) -> bool:
-        """Whether others have sent queries since this was asked last."""
+        """Whether other clients have sent queries since the previous call."""
         last, self._last = self._last, None
         answered = self._answered()
         if answered is None:
             return True
         sent, now_s = self._sent(), self._seconds()
         self._last = answered, sent, now_s
-        if last is None or answered < last[0]:  # a server counts anew, or is away
+        if last is None or answered < last[0]:  # a server has restarted or is down
             return True
         return (answered - last[0]) - (sent - last[1]) > IDLE_QUERIES_PER_S * max(now_s - last[2], 1.0)
 
 
 def total_queries(connection: Any) -> int | None:
-    """How many queries the source's servers have answered; None if this user may not know.
+    """Returns the number of queries that the source's servers have served, or None without permission.
 
-    Each server is asked for by its key. Any other look at `stats` has RethinkDB work out the figures of all tables.
+    Each server's row is fetched by key, because a scan of `stats` makes RethinkDB compute the metrics of all tables.
     """
     system = r.db("rethinkdb")
 

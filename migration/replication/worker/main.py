@@ -91,7 +91,7 @@ class _ReplicationWorker:
             elif "question" in order:
                 self._questions.ask(order["question"])
             elif "prove" in order:
-                self._rounds.ask(order["prove"])
+                self._rounds.request(order["prove"])
             elif "refresh" in order:
                 self._refreshes.put(order["refresh"])
             elif "follow" in order:

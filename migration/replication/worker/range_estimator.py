@@ -1,10 +1,8 @@
-"""Where the next range of keys ends, without asking the source: to count rows costs it half as much as to read them.
+"""Estimates where the next key range ends, because counting rows costs the source half as much as reading them.
 
-Where keys are evenly spread, as generated UUIDs and numbers in a row are, ranges with equally many rows are equally
-long. A guess is made once two measured ranges in a row were of about the same length, and as long as the ranges hold
-about as many rows as were expected. Pure.
-
-One rule: any key may end a range, so a bad guess costs time and nothing else.
+With evenly distributed keys, such as generated UUIDs or sequential numbers, ranges of equal row count have equal
+length. Estimation starts after two consecutive measured ranges of similar length, and lasts while ranges contain about
+the expected number of rows. Any key can end a range, so a bad estimate only costs time.
 """
 
 from __future__ import annotations
@@ -15,23 +13,23 @@ from uuid import UUID
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _UUID_LIMIT: Final = 1 << 128
-_MAX_EXACT_NUMBER: Final = 1 << 53  # larger ones are not exact
-TOLERANCE_FACTOR: Final = 2  # so much more or less is about the same
+_MAX_EXACT_NUMBER: Final = 1 << 53
+TOLERANCE_FACTOR: Final = 2
 
 
 class RangeEstimator:
-    """Of one table. Keys are as the driver gives them."""
+    """The estimator of one table. Keys are driver values."""
 
     def __init__(self) -> None:
-        self._last: Any = None  # the key that ends the newest range
+        self._last: Any = None  # the end of the newest range
         self._length = 0
         self._is_steady = False
-        self._is_hopeless = False
+        self._is_disabled = False
 
     def guess(self, after: Any) -> Any:
-        """The key that ends the range after another one; None if that has to be measured."""
+        """Returns the end of the range after a key, or None if it must be measured."""
         begin = _position(after)
-        if not self._is_steady or self._is_hopeless or after != self._last or begin is None:
+        if not self._is_steady or self._is_disabled or after != self._last or begin is None:
             return None
         end = begin + self._length
         if isinstance(after, str):
@@ -45,25 +43,25 @@ class RangeEstimator:
         return self._last
 
     def measured(self, after: Any, last: Any) -> None:
-        """A range with the wanted number of rows goes from `after` to `last`."""
+        """Records that (after, last] has the requested number of rows."""
         begin, end = _position(after), _position(last)
         is_even = begin is not None and end is not None and type(after) is type(last)
         length = end - begin if is_even and end is not None and begin is not None else 0
         self._is_steady = length > 0 and self._length / TOLERANCE_FACTOR <= length <= self._length * TOLERANCE_FACTOR
         self._last, self._length = last, length
 
-    def read(self, rows: int, wanted: int) -> None:
-        """A range turned out to hold so many rows."""
-        if not wanted / TOLERANCE_FACTOR <= rows <= wanted * TOLERANCE_FACTOR:
+    def read(self, rows: int, expected: int) -> None:
+        """Records how many rows a range actually had."""
+        if not expected / TOLERANCE_FACTOR <= rows <= expected * TOLERANCE_FACTOR:
             self._is_steady = False
 
     def fail(self) -> None:
-        """A range could not be read: from now on all are measured."""
-        self._is_hopeless = True
+        """Disables estimation after a failed read."""
+        self._is_disabled = True
 
 
 def _position(key: Any) -> int | None:
-    """Where a key is among its like; None for keys that are not known to be evenly spread."""
+    """Maps a key to an integer, or to None if its type is not known to be evenly distributed."""
     if isinstance(key, int) and not isinstance(key, bool):
         return key
     return UUID(key).int if isinstance(key, str) and _UUID.fullmatch(key) else None

@@ -127,7 +127,7 @@ class RangeReader:
                 largest = max(largest, len(batch))
                 if answer.add(batch):
                     break
-                self._pace.rest(sum(map(len, batch)))
+                self._pace.after_batch(sum(map(len, batch)))
                 self._tell_pace()
         if little is not None and rows > 2 * RETHINKDB_CPU_SHARDS * little:
             self._parts = max(largest // options["max_batch_rows"], 1)

@@ -45,11 +45,11 @@ def test_users_are_those_of_the_source_at_the_cutover():
 
 def test_grants_do_not_reach_tables_that_the_source_lacks():
     users, _ = after_cutover({"": {"read": True, "connect": True}, "rethinkdb": {"read": True}})
-    rights = UserGrants(users["app"]["permissions"])
-    assert rights.has("read", "shop", "items") and rights.has("connect")
-    assert rights.has("read", SYSTEM_DB_UUID, system_table_uuid("stats"))
-    assert not rights.has("read", "shop", "own")
-    assert not rights.has("read", SYSTEM_DB_UUID, system_table_uuid("vaults"))
+    permissions = UserGrants(users["app"]["permissions"])
+    assert permissions.has("read", "shop", "items") and permissions.has("connect")
+    assert permissions.has("read", SYSTEM_DB_UUID, system_table_uuid("stats"))
+    assert not permissions.has("read", "shop", "own")
+    assert not permissions.has("read", SYSTEM_DB_UUID, system_table_uuid("vaults"))
 
 
 def test_global_grant_can_be_revoked_globally():

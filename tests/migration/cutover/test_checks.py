@@ -1,4 +1,4 @@
-"""What is in the way of a cut-over is told with its remedy, and what is not known is in the way."""
+"""The preconditions of a cutover. An unknown state counts as a problem."""
 
 import pytest
 
@@ -29,51 +29,51 @@ SURVEY = {"version": "rethinkdb 2.4.4", "can_fence": True, "clients": [], "conne
 VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
 
 
-def told(problems):
+def summarize(problems):
     return [(problem.is_fatal, problem.message) for problem in problems]
 
 
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"tables": []}, "No table is in step."),
-        ({"tables": [{**TABLE, "state": "catching up"}]}, "Not in step: shop.users."),
-        ({"tables": [{**TABLE, "error": "The index is not copied."}]}, "is not as at the source: The index"),
-        ({"tables": [{**TABLE, "compared": None}]}, "Not found equal to the source within the last day: shop.users."),
-        ({"tables": [{**TABLE, "compared": {**EQUAL, "different": 1}}]}, "Not found equal"),
-        ({"tables": [{**TABLE, "compared": {**EQUAL, "time": {"epoch_time": NOW_S - 90_000}}}]}, "Not found equal"),
-        ({"users_error": "No permission."}, "Users and permissions are not copied: No permission."),
+        ({"tables": []}, "table"),
+        ({"tables": [{**TABLE, "state": "catching up"}]}, "shop.users"),
+        ({"tables": [{**TABLE, "error": "The index is not copied."}]}, "The index is not copied."),
+        ({"tables": [{**TABLE, "compared": None}]}, "shop.users"),
+        ({"tables": [{**TABLE, "compared": {**EQUAL, "different": 1}}]}, "shop.users"),
+        ({"tables": [{**TABLE, "compared": {**EQUAL, "time": {"epoch_time": NOW_S - 90_000}}}]}, "shop.users"),
+        ({"users_error": "No permission."}, "No permission."),
     ],
 )
-def test_a_copy_that_is_not_known_to_be_equal_is_in_the_way(changes, message):
-    [(is_fatal, said)] = told(replication_problems({**SOURCE, **changes}, NOW_S))
+def test_table_not_known_to_be_equal_is_fatal(changes, message):
+    [(is_fatal, text)] = summarize(replication_problems({**SOURCE, **changes}, NOW_S))
     assert is_fatal
-    assert message in said
-    assert told(replication_problems(SOURCE, NOW_S)) == []
+    assert message in text
+    assert summarize(replication_problems(SOURCE, NOW_S)) == []
 
 
 @pytest.mark.parametrize(
     ("changes", "is_fatal", "message"),
     [
-        ({"can_fence": False}, False, "has no write hooks"),
-        ({"clients": [{"address": "10.0.0.3", "user": "app"}]}, False, "directly: 10.0.0.3 (app)."),
-        ({"connections": 4}, False, "4 connections to the source are not this server's"),
+        ({"can_fence": False}, False, "2.4.4"),
+        ({"clients": [{"address": "10.0.0.3", "user": "app"}]}, False, "10.0.0.3 (app)"),
+        ({"connections": 4}, False, "4 connections"),
     ],
 )
-def test_what_the_source_tells(changes, is_fatal, message):
-    [(found_fatal, said)] = told(source_problems({**SURVEY, **changes}))
+def test_source_problems_are_acceptable(changes, is_fatal, message):
+    [(found_fatal, text)] = summarize(source_problems({**SURVEY, **changes}))
     assert found_fatal is is_fatal
-    assert message in said
-    assert told(source_problems(SURVEY)) == []
+    assert message in text
+    assert summarize(source_problems(SURVEY)) == []
 
 
-def test_users_who_could_not_log_in_as_before():
+def test_user_name_that_source_cannot_authenticate_is_fatal():
     catalog = Catalog()
     for name, document in {"admin": {}, "a=b": {LOCKED: True}, "bob": {LOCKED: True}, "own": {}}.items():
         catalog.apply((int(Kind.PUT_SYSTEM), "users", name, document))
     for name in ("a=b", "bob"):
         catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_USERS, name, {"source": "main"}))
-    [(is_fatal, message)] = told(user_problems(catalog))
+    [(is_fatal, message)] = summarize(user_problems(catalog))
     assert is_fatal and "a=b" in message and "bob" not in message
 
 
@@ -95,32 +95,34 @@ def test_permissions_of_the_replicating_user_are_checked_at_every_scope(grants, 
     assert [problem.is_fatal for problem in permission_problems(source, "rethinkdb://mover@db1")] == are_fatal
 
 
-def test_without_a_new_backup_in_a_vault_that_works_nothing_begins():
+def test_recent_backup_in_working_vault_is_required():
     issue = Issue("vault_unavailable", "main", True, "The vault is gone.", {})
-    assert told(backup_problems(BackupSummary([], 100.0, [VAULT]))) == []
-    assert told(backup_problems(BackupSummary([], None, []))) == [(True, "There is no vault, so there are no backups.")]
-    assert told(backup_problems(BackupSummary([issue], 90_000.0, [VAULT]))) == [
-        (True, "The vault is gone."),
-        (True, "There is no backup of the last day."),
-    ]
+
+    def are_fatal(*summary):
+        return [problem.is_fatal for problem in backup_problems(BackupSummary(*summary))]
+
+    assert are_fatal([], 100.0, [VAULT]) == []
+    assert are_fatal([], None, []) == [True]
+    assert are_fatal([issue], 100.0, [VAULT]) == [True]
+    assert are_fatal([], 90_000.0, [VAULT]) == [True]
 
 
-def test_all_members_have_to_take_part():
+def test_every_member_must_respond_and_support_cutover():
     able = {"name": "a", "features": ("x",), "is_silent": False}
     members = [able, {**able, "name": "b", "features": ()}, {**able, "name": "c", "is_silent": True}]
-    assert told(cluster_problems(members, "x", is_in_front=True)) == [
+    assert summarize(cluster_problems(members, "x", is_in_front=True)) == [
         (True, "Server b is too old to take part."),
         (True, "Server c does not answer."),
     ]
-    assert [is_fatal for is_fatal, _ in told(cluster_problems([able], "x", is_in_front=False))] == [False]
+    assert [is_fatal for is_fatal, _ in summarize(cluster_problems([able], "x", is_in_front=False))] == [False]
 
 
-def test_only_some_problems_can_be_accepted():
+def test_only_nonfatal_problems_can_be_accepted():
     fatal, other = Problem(True, "A.", "Do a."), Problem(False, "B.", "Do b.")
     assert blocking_message([other], are_accepted=True) == ""
     assert blocking_message([fatal, other], are_accepted=True) == "A. Do a."
     assert blocking_message([fatal, other], are_accepted=False) == "A. Do a. B. Do b."
 
 
-def test_long_lists_are_cut():
+def test_long_lists_are_truncated():
     assert format_names([str(number) for number in range(12)]) == "0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more"

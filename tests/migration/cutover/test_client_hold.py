@@ -1,4 +1,4 @@
-"""The clients of all members wait as the log says, and the leader knows when none of them writes any more."""
+"""All members hold their clients as the log directs, and report to the leader when their writes have finished."""
 
 from types import SimpleNamespace
 
@@ -11,8 +11,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.server.cluster.members import FEATURES
 
 
-class Front:
-    """A port in front of a source. writes: how often it still says that somebody writes."""
+class FakeSwitch:
+    """A fake switch. `has_writes` is true for the first `writes` calls."""
 
     def __init__(self, writes=0):
         self.writes = writes
@@ -36,16 +36,16 @@ class Front:
 
 
 class Member:
-    """One server of a cluster of two, of which the first leads."""
+    """A member of a two-server cluster, in which member 1 leads."""
 
     def __init__(self, number, world):
         self.member_id = number
         self.leader_id = 1
         self.members = {one: SimpleNamespace(is_removed=False, name=f"s{one}", features=FEATURES) for one in (1, 2)}
         self.members[3] = SimpleNamespace(is_removed=True)
-        self.front = Front(writes=3 * number)
+        self.switch = FakeSwitch(writes=3 * number)
         self._world = world
-        self.held = ClientHold(lambda: world.catalog, self.front, self, world.clock.callLater, world.clock.seconds)
+        self.held = ClientHold(lambda: world.catalog, self.switch, self, world.clock.callLater, world.clock.seconds)
 
     def send(self, member, message):
         self._world.sent += 1
@@ -63,7 +63,7 @@ class World:
         self.sent, self.is_lossy = 0, is_lossy
         self.members = [Member(number, self) for number in (1, 2)]
 
-    def say(self, *effects):
+    def apply(self, *effects):
         for effect in effects:
             self.catalog.apply(effect)
         for member in self.members:
@@ -74,53 +74,53 @@ class World:
 
 
 @pytest.mark.parametrize("is_lossy", [False, True])
-def test_the_leader_waits_for_the_writes_of_all_members(is_lossy):
+def test_leader_waits_for_writes_of_all_members(is_lossy):
     world = World(is_lossy)
     document = {"state": HOLDING, "attempt": "a"}
     missing = world.members[0].held.missing
-    world.say(put_ownership(document))
+    world.apply(put_ownership(document))
     assert missing(hold_id(document)) == [1, 2]
     world.pass_time(0.02)
     assert 2 in missing(hold_id(document))
     world.pass_time(1)
     assert missing(hold_id(document)) == []
     assert missing(hold_id({"state": HOLDING, "attempt": "b"})) == [1, 2]
-    assert all(member.front.is_held for member in world.members)
-    world.say(put_ownership({"state": OWNED, "attempt": "a"}))
-    assert [(member.front.is_held, member.front.is_local) for member in world.members] == [(False, True)] * 2
+    assert all(member.switch.is_held for member in world.members)
+    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
+    assert [(member.switch.is_held, member.switch.is_local) for member in world.members] == [(False, True)] * 2
 
 
-def test_clients_go_on_at_the_source_if_all_is_taken_back():
+def test_aborted_cutover_releases_clients_to_source():
     world = World()
-    world.say(put_ownership({"state": HOLDING, "attempt": "a"}))
-    world.say(put_ownership({"state": UNFENCING, "attempt": "a"}))
-    assert all(member.front.is_held for member in world.members)
-    world.say(*clear_ownership(world.catalog, "a"))
-    assert [(member.front.is_held, member.front.is_local) for member in world.members] == [(False, False)] * 2
+    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
+    world.apply(put_ownership({"state": UNFENCING, "attempt": "a"}))
+    assert all(member.switch.is_held for member in world.members)
+    world.apply(*clear_ownership(world.catalog, "a"))
+    assert [(member.switch.is_held, member.switch.is_local) for member in world.members] == [(False, False)] * 2
 
 
-def test_no_client_waits_for_ever_where_nobody_decides():
+def test_hold_times_out_without_a_decision():
     world = World()
-    world.say(put_ownership({"state": HOLDING, "attempt": "a"}))
+    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
     world.pass_time(MAX_HOLD_S + 1)
-    assert not any(member.front.is_held for member in world.members)
+    assert not any(member.switch.is_held for member in world.members)
     sent = world.sent
     world.pass_time(1)
-    assert world.sent == sent, "who has given up counts for nothing"
-    world.say(put_ownership({"state": OWNED, "attempt": "a"}))
-    assert all(member.front.is_local for member in world.members)
+    assert world.sent == sent, "a member that has given up must not report its clients as held"
+    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
+    assert all(member.switch.is_local for member in world.members)
 
 
 @pytest.mark.parametrize("is_lossy", [False, True])
 def test_release_is_confirmed_once_a_stalled_connection_is_closed(is_lossy):
     world = World(is_lossy)
-    unreleased, front = world.members[0].held.unreleased, world.members[1].front
-    world.say(put_ownership({"state": HOLDING, "attempt": "a"}))
+    unreleased, switch = world.members[0].held.unreleased, world.members[1].switch
+    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
     world.pass_time(1)
     assert unreleased("a") == ["s1", "s2"]
-    front.stuck.append(SimpleNamespace(abort=front.stuck.clear))
-    world.say(put_ownership({"state": OWNED, "attempt": "a"}))
+    switch.stuck.append(SimpleNamespace(abort=switch.stuck.clear))
+    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
     world.pass_time(STALL_TIMEOUT_S / 2)
     assert unreleased("a") == ["s2"]
     world.pass_time(STALL_TIMEOUT_S)
-    assert (unreleased("a"), front.stuck) == ([], [])
+    assert (unreleased("a"), switch.stuck) == ([], [])

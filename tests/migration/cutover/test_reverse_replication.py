@@ -1,4 +1,4 @@
-"""The child that writes changes back hears when the log has its state, and ends when the log refuses that."""
+"""The leader's side of reverse replication: saving the worker's state, retries and passwords."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Leader:
         self.hear({"event": "written", "index": 4, "rows": 1, **fields})
 
 
-def test_the_child_hears_of_each_state_once_the_log_has_it_and_of_nothing_else():
+def test_state_is_acknowledged_once_saved():
     leader = Leader()
     [child] = leader.launcher
     leader.written(state={"indexes": {"1": "a"}})
@@ -72,7 +72,7 @@ def test_the_child_hears_of_each_state_once_the_log_has_it_and_of_nothing_else()
     assert (child.orders, child.ends) == ([{"kept": True}, {"audit": True}], [])
 
 
-def test_where_the_log_refuses_a_state_another_child_goes_on_from_what_it_has():
+def test_failed_save_restarts_worker_from_saved_state():
     leader = Leader()
     leader.written(state={})
     leader.puts[0][1].errback(RewindError("Not now."))
@@ -82,7 +82,7 @@ def test_where_the_log_refuses_a_state_another_child_goes_on_from_what_it_has():
 
 
 @pytest.mark.parametrize("outcome", [None, RewindError("Not now.")])
-def test_the_answer_for_an_earlier_child_is_not_for_the_next_one(outcome):
+def test_acknowledgement_is_not_sent_to_next_worker(outcome):
     leader = Leader()
     leader.written(state={})
     leader.write_back.stop()
@@ -91,7 +91,7 @@ def test_the_answer_for_an_earlier_child_is_not_for_the_next_one(outcome):
     assert (leader.launcher[1].orders, leader.launcher[1].ends) == ([], [])
 
 
-def test_nothing_is_written_or_fenced_once_the_source_owns_the_data():
+def test_nothing_is_sent_after_rollback():
     leader = Leader()
     leader.catalog.apply(put_ownership({"state": UNFENCING}))
     leader.log.archivable_index, leader.now_s = 9, 60.0
@@ -122,7 +122,7 @@ def test_silent_source_is_reported():
     assert not leader.write_back.error
 
 
-def test_password_is_sent_to_each_child_until_the_source_has_it_and_is_never_logged():
+def test_password_is_resent_until_applied_and_never_stored():
     leader, credential = Leader(), make_credential("secret", 1)
     salt = credential.to_document()["salt"]
     leader.write_back.note_password(credential, "secret")

@@ -1,4 +1,4 @@
-"""What the settings say of a source goes where they say something new."""
+"""Settings override only the fields of a source that they have changed since the last start."""
 
 import pytest
 
@@ -13,8 +13,8 @@ def configured(**fields):
     return document
 
 
-def test_a_start_with_changed_settings_changes_only_what_they_say_anew():
-    document = {**configured(only="shop"), "databases": ["some"], "max_bytes_per_second": 5}  # which a driver has set
+def test_changed_settings_override_only_changed_fields():
+    document = {**configured(only="shop"), "databases": ["some"], "max_bytes_per_second": 5}  # set by a driver
     changed = apply_settings(document, configured(only="shop, logs", url="rethinkdb://admin@db2"))
     assert changed == {
         **document,
@@ -26,14 +26,14 @@ def test_a_start_with_changed_settings_changes_only_what_they_say_anew():
 
 
 @pytest.mark.parametrize(("url", "is_same"), [(URL, True), ("rethinkdb://admin@others", False)])
-def test_a_source_that_a_driver_added_stays_as_it_is(url, is_same):
+def test_source_added_by_driver_is_kept(url, is_same):
     document = {"id": "main", "url": URL, "only": ["shop"]}
     changed = apply_settings(document, configured(url=url))
     assert (changed is not None) == is_same
     assert changed is None or changed["only"] == ["shop"]
 
 
-def test_a_setting_that_the_version_before_did_not_have_counts():
+def test_setting_unknown_to_previous_version_is_applied():
     document = configured()
     del document["configured"]["full_speed"]
     assert apply_settings(document, configured(full_speed=True))["full_speed"]

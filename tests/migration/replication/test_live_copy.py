@@ -1,4 +1,4 @@
-"""A live copy from end to end: a server as the source, and a small world that follows it and writes rows back."""
+"""Replication end to end, from an assembled server into a test server."""
 
 import pytest
 from rethinkdb import r
@@ -21,27 +21,25 @@ def source(tmp_path_factory):
         yield server
 
 
-class Follower(FakeServer):
-    """It follows `source`."""
-
+class Replica(FakeServer):
     def __init__(self, path, monkeypatch, source, **fields):
         super().__init__(path, monkeypatch)
         scan = self.machine.store.scan_chunk
         parts = (self.data, scan, self.fibers, self.service, self.system)
-        self.following = wire_replication((), *parts, lambda: ["me"], lambda: ())
-        self.machine.on_catalog = lambda effect: self.following.protect()
+        self.replication = wire_replication((), *parts, lambda: ["me"], lambda: ())
+        self.machine.on_catalog = lambda effect: self.replication.protect()
         row = {"id": "main", "url": f"rethinkdb://127.0.0.1:{source.port}", **fields}
         assert self.ask(SYSTEM.table("sources").insert(row))["inserted"] == 1
 
     def turn(self, wait_s=0.01):
         super().turn(wait_s)
         if self._turns % 10 == 0:
-            self.following.tick()
+            self.replication.tick()
 
     def source_row(self):
         return self.ask(SYSTEM.table("sources").get("main"))
 
-    def in_step(self, *names):
+    def wait_in_sync(self, *names):
         self.until(
             lambda: (row := self.source_row())["in_step"] and {table["table"] for table in row["tables"]} == set(names)
         )
@@ -52,20 +50,18 @@ class Follower(FakeServer):
 
 @pytest.fixture
 def follow(tmp_path, monkeypatch, source):
-    """Makes the follower; in the thread of the test."""
-    followers = []
+    replicas = []
 
     def begin(**fields):
-        followers.append(Follower(tmp_path, monkeypatch, source, **fields))
-        return followers[-1]
+        replicas.append(Replica(tmp_path, monkeypatch, source, **fields))
+        return replicas[-1]
 
     yield begin
-    for follower in followers:
-        follower.stop()
+    for replica in replicas:
+        replica.stop()
 
 
 def fill(source):
-    """A table with rows of every kind, a function of the database, and a table that is not followed."""
     source.ask(
         r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)),
         r.db_create("shop"),
@@ -77,16 +73,16 @@ def fill(source):
     )
 
 
-def rows_there(source):
+def source_rows(source):
     return source.ask(USERS.order_by(index="id").coerce_to("array"), **RAW)
 
 
 @in_thread
-def test_a_copy_follows_its_source(source, follow):
+def test_rows_and_changes_are_replicated(source, follow):
     fill(source)
     here = follow(only="shop.users")
-    here.in_step("shop.users")
-    assert here.all_rows(USERS) == rows_there(source) and len(rows_there(source)) == 2010
+    here.wait_in_sync("shop.users")
+    assert here.all_rows(USERS) == source_rows(source) and len(source_rows(source)) == 2010
     assert here.ask(SHOP.table_list()) == ["users"]
     assert here.ask(USERS.index_list()) == ["n"]
     source.ask(
@@ -95,38 +91,38 @@ def test_a_copy_follows_its_source(source, follow):
         USERS.insert({"id": "x"}),
         USERS.get(3).delete(),
     )
-    here.until(lambda: here.all_rows(USERS) == rows_there(source))
+    here.until(lambda: here.all_rows(USERS) == source_rows(source))
     with pytest.raises(ReqlError, match="follow"):
         here.ask(USERS.insert({"id": "mine"}))
 
 
 @pytest.mark.slow
 @in_thread
-def test_tables_come_are_renamed_and_go(source, follow, monkeypatch):
+def test_tables_are_created_renamed_and_dropped(source, follow, monkeypatch):
     fill(source)
     here = follow()
-    here.in_step("shop.users", "shop.logs")
+    here.wait_in_sync("shop.users", "shop.logs")
     source.ask(USERS.config().update({"name": "people"}), SHOP.table("people").insert({"id": "later"}))
     source.ask(SHOP.table_create("more"), SHOP.table("more").insert({"id": 1}))
-    here.in_step("shop.people", "shop.logs", "shop.more")
+    here.wait_in_sync("shop.people", "shop.logs", "shop.more")
     assert here.ask(SHOP.table("people").get("later")) == {"id": "later"}
     assert here.all_rows(SHOP.table("more")) == [{"id": 1}]
     source.ask(SHOP.table_drop("logs"))
     here.until(lambda: not here.source_row()["in_step"])
-    assert "logs" in here.ask(SHOP.table_list()), "it may only be missing in one answer"
+    assert "logs" in here.ask(SHOP.table_list()), "one listing without it does not prove that it was dropped"
     monkeypatch.setattr(absence, "ABSENCE_GRACE_S", 1.0)
-    here.in_step("shop.people", "shop.more")
+    here.wait_in_sync("shop.people", "shop.more")
     assert here.ask(SHOP.table_list()) == ["more", "people"]
 
 
 @in_thread
-def test_what_changed_while_nobody_followed_is_found_by_comparing(source, follow, tmp_path, monkeypatch):
+def test_changes_during_outage_are_found_by_digest(source, follow, tmp_path, monkeypatch):
     fill(source)
     here = follow(only="shop.users")
-    here.in_step("shop.users")
+    here.wait_in_sync("shop.users")
     [child] = here.launcher.of("follow")
     child.kill("The connection was lost.")
     source.ask(USERS.between(300, 1200).delete(), USERS.get(1500).update({"n": None}), USERS.insert({"id": "x"}))
-    here.in_step("shop.users")
-    here.until(lambda: here.all_rows(USERS) == rows_there(source))
+    here.wait_in_sync("shop.users")
+    here.until(lambda: here.all_rows(USERS) == source_rows(source))
     assert len(here.launcher.of("follow")) == 2

@@ -1,4 +1,4 @@
-"""What is told is written in order, with each version in an entry of its own, until following ends."""
+"""Replicated rows are written in order, with each version in its own log entry."""
 
 import pytest
 
@@ -36,10 +36,10 @@ class Fibers:
         self.rests += 1
 
     def maybe_yield(self):
-        """Nobody else is there."""
+        pass
 
 
-def test_two_versions_of_a_row_are_in_two_entries():
+def test_two_versions_of_a_row_use_two_entries():
     data = Data()
     writer = RowWriter(data, Fibers(), ORIGIN)
     writer.write(7, [(b"a", b"1"), (b"b", b"1"), (b"a", None), (b"a", b"2")])
@@ -52,7 +52,7 @@ def test_two_versions_of_a_row_are_in_two_entries():
     assert data.waited == 3
 
 
-def test_entries_are_short_and_a_full_log_is_waited_for():
+def test_entries_are_bounded_and_retried_on_overload():
     data, fibers = Data(), Fibers()
     data.refusals = 2
     RowWriter(data, fibers, ORIGIN).write(7, [(b"%d" % at, b"{}") for at in range(BATCH_ROWS + 1)])
@@ -60,7 +60,7 @@ def test_entries_are_short_and_a_full_log_is_waited_for():
     assert fibers.rests == 2
 
 
-def test_nothing_is_written_once_following_has_ended():
+def test_write_after_end_fails():
     data = Data()
     writer = RowWriter(data, Fibers(), ORIGIN)
     writer.ended = "It was stopped."
@@ -69,7 +69,7 @@ def test_nothing_is_written_once_following_has_ended():
     assert data.entries == []
 
 
-def test_keys_of_a_range_leave_out_its_beginning_and_hold_its_end():
+def test_key_range_excludes_start_and_includes_end():
     stored = [b"%05d" % at for at in range(2 * SCAN_ROWS + 10)]
 
     def scan(table_id, low, high, limit):
@@ -81,7 +81,7 @@ def test_keys_of_a_range_leave_out_its_beginning_and_hold_its_end():
     assert copy.keys(stored[3], stored[6]) == stored[4:7]
 
 
-def test_keys_that_are_not_applied_yet_are_there():
+def test_keys_include_pending_writes():
     writer = RowWriter(Data(), Fibers(), ORIGIN)
     copy = LocalCopy(7, Data(), lambda table_id, low, high, limit: ([b"b", b"d"], [b"", b""]), writer, Fibers())
     writer.write(7, [(b"a", b"1"), (b"c", b"1"), (b"d", None), (b"e", b"1")])
@@ -92,7 +92,7 @@ def test_keys_that_are_not_applied_yet_are_there():
     assert copy.keys(b"a", b"d") == [b"b", b"d"]
 
 
-def test_packed_rows_are_written_as_they_are_and_are_there_at_once():
+def test_packed_rows_are_written_unchanged_and_visible():
     data = Data()
     writer = RowWriter(data, Fibers(), ORIGIN)
     copy = LocalCopy(7, Data(), lambda table_id, low, high, limit: ([b"a"], [b""]), writer, Fibers())

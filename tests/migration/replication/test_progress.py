@@ -1,4 +1,4 @@
-"""Rates and the time that is left, alarms on all members, and figures for Prometheus."""
+"""Progress estimates, issues and Prometheus metrics of replication."""
 
 from types import SimpleNamespace
 
@@ -15,7 +15,7 @@ def table(rows, read, changes=0, since_ms=None):
     return ReplicatedTable("shop.a", 1, merge, rows=rows, changes=changes, since_ms=since_ms)
 
 
-def test_the_time_that_is_left_follows_from_the_rows_that_are_read():
+def test_remaining_time_follows_scan_rate():
     progress = ReplicationProgress()
     for second in range(5):
         progress.tick({"a": table(10_000, 1000 * second, changes=3 * second)})
@@ -26,7 +26,7 @@ def test_the_time_that_is_left_follows_from_the_rows_that_are_read():
     assert progress.remaining_s({"b": table(10_000, 0)}) is None
 
 
-def test_a_table_that_begins_anew_has_no_rate_of_before():
+def test_restarted_scan_resets_rate():
     progress = ReplicationProgress()
     for read in (0, 5000, 0, 1000):
         progress.tick({"a": table(10_000, read)})
@@ -34,14 +34,21 @@ def test_a_table_that_begins_anew_has_no_rate_of_before():
 
 
 def row(state="following", error=None, **tables):
-    told = [
+    reported = [
         {"table": f"shop.{name}", "state": "in step", "percent": 100, "changes": 7, "delay_ms": 250, "error": why}
         for name, why in tables.items()
     ]
-    return {"id": "main", "url": "rethinkdb://db1", "state": state, "error": error, "users_error": None, "tables": told}
+    return {
+        "id": "main",
+        "url": "rethinkdb://db1",
+        "state": state,
+        "error": error,
+        "users_error": None,
+        "tables": reported,
+    }
 
 
-def test_members_show_the_alarms_that_the_leader_tells():
+def test_members_show_issues_of_leader():
     published = {}
     cluster = SimpleNamespace(leader_id=1, member_id=1)
     status = SimpleNamespace(
@@ -50,20 +57,20 @@ def test_members_show_the_alarms_that_the_leader_tells():
     of_leader = share_replication_issues(lambda: [row(a="It is gone.", b=None)], cluster, status)
     expected = list(of_leader(None, "name"))
     assert [issue.kind for issue in expected] == ["source_table"]
-    told = published["following"]()
-    status.of = lambda member, subject: told
+    reported = published["following"]()
+    status.of = lambda member, subject: reported
     follower = SimpleNamespace(leader_id=1, member_id=2)
     of_follower = share_replication_issues(lambda: [row("unknown here")], follower, status)
     assert list(of_follower(None, "name")) == expected
 
 
-def test_thousands_of_faulty_tables_are_a_hundred_issues_and_one():
+def test_table_issues_are_capped():
     issues = list(replication_issues([row(**{f"t{at}": "It is gone." for at in range(MAX_ISSUES + 5)})]))
     assert len(issues) == MAX_ISSUES + 1
     assert "5 more tables" in issues[-1].description
 
 
-def test_figures_are_told_only_by_who_knows_them():
+def test_only_leader_exports_metrics():
     registry = CollectorRegistry()
     rows = [row(a=None)]
     registry.register(ReplicationCollector(SimpleNamespace(rows=lambda: rows)))

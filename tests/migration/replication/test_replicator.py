@@ -1,4 +1,4 @@
-"""A follower with a child that answers at once from a source's rows: what a comparison finds is told and mended."""
+"""The replicator with a fake worker that serves reads from a dict of rows."""
 
 import base64
 from itertools import count
@@ -31,8 +31,6 @@ def row_of(number, name):
 
 
 class Copy:
-    """The data here, of one table."""
-
     def __init__(self):
         self.catalog = Catalog()
         self.read_only = WriteRestrictions()
@@ -75,24 +73,24 @@ class Fibers:
         self.waiting.append((work, Deferred()))
         return self.waiting[-1][1]
 
-    def go_on(self):
+    def resume(self):
         self.is_busy = False
         for work, done in self.waiting:
             done.callback(work())
 
     def maybe_yield(self):
-        """Nobody else is there."""
+        pass
 
 
 class Source:
-    """The child process and the table that it reads, which does not change."""
+    """The worker and the table that it reads."""
 
     def __init__(self, rows):
         self.rows = rows
         self.done = Deferred()
         self.last_output_s = self.now_s = 0.0
         self.requests = []
-        self.asked = self.taken = 0
+        self.read_count = self.taken = 0
         self.now_ms = 1000
 
     def seconds(self):
@@ -106,23 +104,23 @@ class Source:
         self.taken += order.get("taken", 0)
         if "ask" in order:
             self.requests.append(order)
-            self.asked += 1
+            self.read_count += 1
 
     def kill(self, why):
-        """It says nothing more."""
+        pass
 
     def change(self, number, name, at_ms):
-        """The feed tells of a row that was changed."""
+        """Changes a row and delivers the change."""
         key, new = key_of(number), row_of(number, name)
         old, self.rows[key] = self.rows[key], new
         data = base64.b64encode(msgspec.msgpack.encode([(key, old, new)])).decode()
         at_s = self.now_s - (self.now_ms - at_ms) / 1000
         self.tell("changes", table=TABLE["id"], feed=1, at_s=at_s, size=10, data=data)
 
-    def answer(self, most=100):
-        """One question after the other, until there are no more."""
-        while self.requests and most:
-            most -= 1
+    def answer(self, limit=100):
+        """Serves the pending reads in order."""
+        while self.requests and limit:
+            limit -= 1
             order = self.requests.pop(0)
             about = {name: order[name] for name in ("table", "feed", "is_comparison")}
             if order["ask"] == "measure":
@@ -159,10 +157,9 @@ def source():
 
 
 @pytest.fixture
-def follower(copy, source, fibers):
-    """One whose table is in step."""
+def replicator(copy, source, fibers):
     document = copy.catalog.documents(SOURCES)["main"]
-    follower = Replicator(document, copy, copy.scan, fibers, source, [], lambda: source.now_ms)
+    replicator = Replicator(document, copy, copy.scan, fibers, source, [], lambda: source.now_ms)
     everything = {
         "all_databases": [SHOP["id"]],
         "doubtful_databases": [],
@@ -174,51 +171,51 @@ def follower(copy, source, fibers):
     source.tell("catalog", databases=[SHOP], tables=[TABLE], **everything)
     source.tell("opened", table=TABLE["id"], feed=1, rows=5)
     source.answer()
-    [table] = follower.tables.values()
+    [table] = replicator.tables.values()
     assert table.since_ms == 1000
     assert copy.rows == source.rows
-    return follower
+    return replicator
 
 
-def test_a_comparison_finds_what_differs_and_the_copy_becomes_right(copy, source, follower):
-    [table] = follower.tables.values()
+def test_comparison_finds_and_repairs_differences(copy, source, replicator):
+    [table] = replicator.tables.values()
     copy.rows[key_of(1)] = row_of(1, "other")
     del copy.rows[key_of(2)]
     copy.rows[key_of(9)] = row_of(9, "mine")
     source.now_ms = 50_000
     while table.compared is None:
-        follower.compare([TABLE["id"]])
+        replicator.compare([TABLE["id"]])
         source.answer()
         source.now_s += 1
         assert source.now_s < 60
     assert set(table.compared.different) == {key_of(1), key_of(2), key_of(9)}
     assert table.compared.rows == 6
     assert table.compared.is_whole
-    assert follower.failure is None
+    assert replicator.failure is None
     assert copy.rows == source.rows
     assert (table.last_in_sync_ms, table.since_ms) == (1000, source.now_ms)
 
 
 @pytest.mark.parametrize("answers", [0, 1])
-def test_a_comparison_that_is_called_off_asks_nothing_more(source, follower, answers):
-    [table] = follower.tables.values()
-    follower.compare([TABLE["id"]])
+def test_cancelled_comparison_stops_reading(source, replicator, answers):
+    [table] = replicator.tables.values()
+    replicator.compare([TABLE["id"]])
     source.answer(answers)
-    follower.compare([])
+    replicator.compare([])
     source.answer()
     assert (table.comparison is None and table.compared is None) or answers == 2
-    asked = source.asked
-    follower.compare([])
-    assert source.asked == asked
-    follower.compare([TABLE["id"]])
+    read_count = source.read_count
+    replicator.compare([])
+    assert source.read_count == read_count
+    replicator.compare([TABLE["id"]])
     source.answer()
     assert table.compared is not None
 
 
-def test_a_comparison_ends_when_the_feed_tells_the_last_row_that_was_in_doubt(copy, source, follower):
-    [table] = follower.tables.values()
-    old, source.rows[key_of(1)] = source.rows[key_of(1)], row_of(1, "new")  # which the feed tells a moment later
-    follower.compare([TABLE["id"]])
+def test_comparison_finishes_when_feed_resolves_last_mismatch(copy, source, replicator):
+    [table] = replicator.tables.values()
+    old, source.rows[key_of(1)] = source.rows[key_of(1)], row_of(1, "new")  # the feed delivers it later
+    replicator.compare([TABLE["id"]])
     source.answer()
     assert table.compared is None
     source.rows[key_of(1)] = old
@@ -227,21 +224,21 @@ def test_a_comparison_ends_when_the_feed_tells_the_last_row_that_was_in_doubt(co
     assert table.compared.different == {}
 
 
-def test_changes_that_have_waited_are_written_together(copy, source, follower, fibers):
+def test_queued_changes_are_batched(copy, source, replicator, fibers):
     entries = copy.entries
     fibers.is_busy = True
     for number in range(5):
         source.change(number, "new", 1000)
     source.change(0, "newer", 1000)
     assert copy.entries == entries
-    fibers.go_on()
+    fibers.resume()
     assert copy.entries == entries + 2  # each version is in an entry of its own
     assert copy.rows == source.rows
     assert source.taken == 60
 
 
-def test_a_copy_that_is_written_too_late_is_not_in_step(source, follower):
-    [table] = follower.tables.values()
+def test_lagging_table_is_out_of_sync(source, replicator):
+    [table] = replicator.tables.values()
     source.now_ms = 100_000
     source.change(1, "on time", 99_000)
     assert table.since_ms == 1000
@@ -260,20 +257,19 @@ def test_a_copy_that_is_written_too_late_is_not_in_step(source, follower):
     assert table.since_ms == source.now_ms
 
 
-def test_a_copy_does_not_come_into_step_once_following_has_ended(source, follower, monkeypatch):
-    [table] = follower.tables.values()
+def test_table_does_not_become_in_sync_after_stop(source, replicator, monkeypatch):
+    [table] = replicator.tables.values()
     source.tell("closed", table=TABLE["id"], feed=1, why="a failover")
     assert table.since_ms is None
-    monkeypatch.setattr(follower._writer, "drain", lambda: follower.stop("the server stops"))  # while it waits
+    monkeypatch.setattr(replicator._writer, "drain", lambda: replicator.stop("the server stops"))  # while it waits
     source.tell("opened", table=TABLE["id"], feed=2, rows=5)
     source.answer()
-    assert follower.failure == "the server stops"
+    assert replicator.failure == "the server stops"
     assert table.since_ms is None
 
 
-def test_a_clock_that_leaps_makes_no_change_late(source, follower):
-    """The child and the server compare their uptimes."""
-    [table] = follower.tables.values()
+def test_wall_clock_jump_does_not_cause_lag(source, replicator):
+    [table] = replicator.tables.values()
     for leap_ms in (-600_000, 86_400_000):
         source.now_ms += leap_ms
         source.change(1, f"after {leap_ms}", source.now_ms - 20)

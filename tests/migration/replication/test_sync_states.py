@@ -1,4 +1,4 @@
-"""The log says that a copy is in step only for as long as it is true."""
+"""The log never records a table as in sync for longer than it was."""
 
 import pytest
 from twisted.internet.defer import Deferred, DeferredLock, succeed
@@ -11,8 +11,6 @@ from rewinddb.server.jobs.documents import SystemDocuments
 
 
 class World:
-    """A log whose entries are applied at once, read as a restore reads it."""
-
     def __init__(self):
         self.catalog = Catalog()
         self.now_ms = 1_000_000
@@ -42,7 +40,7 @@ def world():
     return World()
 
 
-def test_what_is_lost_between_two_looks_is_told(world):
+def test_gap_between_two_ticks_is_recorded(world):
     table = ReplicatedTable("shop.a", 7)
     world.states.tick([table])
     assert world.known() == [ReplicationGap(0)]
@@ -58,7 +56,7 @@ def test_what_is_lost_between_two_looks_is_told(world):
     assert world.known() == [ReplicationGap(0, 1_000_000), ReplicationGap(1_002_000, 1_003_000)]
 
 
-def test_the_next_leader_knows_when_the_last_one_was_there(world):
+def test_next_leader_starts_gap_at_last_heartbeat(world):
     table = ReplicatedTable("shop.a", 7, since_ms=1_000_000)
     for _ in range(3):
         world.states.tick([table])
@@ -68,7 +66,7 @@ def test_the_next_leader_knows_when_the_last_one_was_there(world):
     assert world.known()[1:] == [ReplicationGap(1_000_000 + 2 * HEARTBEAT_INTERVAL_MS)]
 
 
-def test_after_the_time_was_set_back_the_log_goes_on_to_tell_that_a_server_is_there(world):
+def test_heartbeats_continue_after_clock_is_set_back(world):
     table = ReplicatedTable("shop.a", 7, since_ms=1_000_000)
     world.now_ms += 100 * HEARTBEAT_INTERVAL_MS
     world.states.tick([table])
@@ -78,7 +76,7 @@ def test_after_the_time_was_set_back_the_log_goes_on_to_tell_that_a_server_is_th
     assert world.known()[-1] == ReplicationGap(world.now_ms)
 
 
-def test_one_entry_is_written_at_a_time(world):
+def test_one_entry_is_in_flight_at_a_time(world):
     world.stuck = Deferred()
     world.states.tick([ReplicatedTable("shop.a", 7)])
     world.stuck, stuck = None, world.stuck
@@ -89,7 +87,7 @@ def test_one_entry_is_written_at_a_time(world):
     assert world.known() == [ReplicationGap(0, 5)]
 
 
-def test_nothing_stays_of_a_copy_that_follows_no_more(world):
+def test_states_are_cleared_when_replication_stops(world):
     world.states.tick([ReplicatedTable("shop.a", 7)])
     world.propose(clear_sync_states(world.catalog))
     assert not world.catalog.documents(COPY_STATES)

@@ -1,4 +1,4 @@
-"""The source's users have rights on copies only, and nobody can log in as one of them before a password is set."""
+"""Replicated users have permissions only on replicated tables, and no local password."""
 
 import pytest
 
@@ -23,56 +23,56 @@ def catalog():
     return made
 
 
-def learn(catalog, **users):
+def sync(catalog, **users):
     told = {"users": users, "databases": [{"id": "db there", "name": "shop"}]}
     for effect in user_effects(catalog, "main", told):
         catalog.apply(effect)
 
 
-def rights(catalog, user):
+def permissions_of(catalog, user):
     return UserGrants(catalog.documents("users")[user]["permissions"])
 
 
-def test_rights_on_everything_there_are_rights_on_the_copies(catalog):
-    learn(catalog, bob=[[[], {"read": True, "connect": True}], [["db there", "there"], {"write": True}]])
-    bob = rights(catalog, "bob")
+def test_global_grant_covers_only_replicated_tables(catalog):
+    sync(catalog, bob=[[[], {"read": True, "connect": True}], [["db there", "there"], {"write": True}]])
+    bob = permissions_of(catalog, "bob")
     assert bob.has("read", SHOP, OPEN) and bob.has("write", SHOP, OPEN)
     assert not bob.has("read") and not bob.has("connect")
 
 
-def test_a_database_with_own_tables_gives_no_rights_on_those(catalog):
+def test_database_grant_excludes_local_tables(catalog):
     catalog.apply((int(Kind.CREATE_TABLE), 2, OWN, SHOP, "own", "id", {}))
-    learn(catalog, bob=[[["db there"], {"read": True}]])
-    assert rights(catalog, "bob").has("read", SHOP, OPEN)
-    assert not rights(catalog, "bob").has("read", SHOP, OWN)
+    sync(catalog, bob=[[["db there"], {"read": True}]])
+    assert permissions_of(catalog, "bob").has("read", SHOP, OPEN)
+    assert not permissions_of(catalog, "bob").has("read", SHOP, OWN)
 
 
-def test_no_password_fits(catalog):
-    learn(catalog, bob=[])
+def test_no_password_is_accepted(catalog):
+    sync(catalog, bob=[])
     assert not Credential.from_document(catalog.documents("users")["bob"]).fits("")
 
 
-def test_own_users_stay_as_they_are_and_copied_ones_go_with_those_there(catalog):
+def test_local_users_are_kept_and_replicated_ones_are_deleted(catalog):
     own = {"has_password": False, "permissions": {}}
     catalog.apply((int(Kind.PUT_SYSTEM), "users", "ann", own))
-    learn(catalog, ann=[[[], {"read": True}]], bob=[], admin=[[[], {"read": True}]])
+    sync(catalog, ann=[[[], {"read": True}]], bob=[], admin=[[[], {"read": True}]])
     assert catalog.documents("users")["ann"] == own
     assert "admin" not in catalog.documents("users")
-    learn(catalog)
+    sync(catalog)
     assert list(catalog.documents("users")) == ["ann"]
 
 
-def test_what_was_told_before_changes_nothing_and_users_stay_when_following_ends(catalog):
-    learn(catalog, bob=[])
+def test_unchanged_users_have_no_effects_and_survive_stop(catalog):
+    sync(catalog, bob=[])
     assert user_effects(catalog, "main", {"users": {"bob": []}, "databases": []}) == []
     for effect in detach_users(catalog, "main"):
         catalog.apply(effect)
-    learn(catalog)
+    sync(catalog)
     assert "bob" in catalog.documents("users")
 
 
-def test_a_user_that_is_not_listed_at_the_moment_stays_as_it_is(catalog):
-    learn(catalog, bob=[[["db there"], {"read": True}]])
+def test_briefly_unlisted_user_is_kept(catalog):
+    sync(catalog, bob=[[["db there"], {"read": True}]])
     before = catalog.documents("users")["bob"]
-    learn(catalog, bob=None)
+    sync(catalog, bob=None)
     assert catalog.documents("users")["bob"] is before

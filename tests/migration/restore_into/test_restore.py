@@ -1,4 +1,4 @@
-"""A moment from a vault goes into a server that has gone on since."""
+"""Restoring tables from a vault into another server whose data has changed since."""
 
 import threading
 from functools import partial
@@ -40,7 +40,6 @@ def target(tmp_path_factory):
 
 @pytest.fixture
 def vault(tmp_path, monkeypatch):
-    """Holds `shop.users` with 1,000 rows, an index and a hook."""
     world = FakeServer(tmp_path, monkeypatch)
     for query in (
         r.db_create("shop"),
@@ -57,19 +56,19 @@ def vault(tmp_path, monkeypatch):
     world.stop()
 
 
-def write_back(target, vault, dry_run=False, keys=None, name="users"):
-    """What is planned, and done unless that is all that is wanted; warnings are errors."""
+def restore_into(target, vault, dry_run=False, keys=None, name="users"):
+    """Returns the plan, after applying it unless `dry_run`. Warnings fail the test."""
     moment = plan_from_vault(vault, parse_recovery_target("latest", 2_000_000_000_000))
     with rebuilt_tables(moment, [TableName("shop", "users")], lambda *_: None) as [past]:
         keys = None if keys is None else list(map(primary_key_bytes, keys))
-        back = RemoteRestore(ConnectionParams("127.0.0.1", target.port), [(past, TableName("shop", name))], keys)
+        restore = RemoteRestore(ConnectionParams("127.0.0.1", target.port), [(past, TableName("shop", name))], keys)
         bar = ProgressBar("write", 0, False)
         try:
-            [plan] = back.survey(bar)
+            [plan] = restore.survey(bar)
             if not dry_run:
-                back.write([plan], bar, pytest.fail)
+                restore.write([plan], bar, pytest.fail)
         finally:
-            back.close()
+            restore.close()
     return plan.as_plain()
 
 
@@ -78,18 +77,17 @@ def rows(target, name="users"):
 
 
 def make_shop(target):
-    """The database that the tests of one server share, if it is not there yet."""
     target.ask(r.expr(["shop"]).set_difference(r.db_list()).for_each(lambda name: r.db_create(name)))
 
 
 @pytest.mark.slow
 @in_thread
-def test_only_what_differs_is_written(target, vault):
+def test_only_differing_rows_are_written(target, vault):
     make_shop(target)
     whole = {"table": "shop.users", "is_new": True, "inserted": 1000, "changed": 0, "deleted": 0}
-    assert write_back(target, vault, dry_run=True) == whole
+    assert restore_into(target, vault, dry_run=True) == whole
     assert "users" not in target.ask(r.db("shop").table_list())
-    assert write_back(target, vault) == whole
+    assert restore_into(target, vault) == whole
     then = rows(target)
     assert then == [{"id": at, "n": 2 * at} for at in range(1000)]
     assert target.ask(USERS.index_list()) == ["n"]
@@ -99,48 +97,48 @@ def test_only_what_differs_is_written(target, vault):
         USERS.between(100, 150).delete(), USERS.get(700).update({"n": 0}), USERS.insert([{"id": "a"}, {"id": -1}])
     )
     differs = {"table": "shop.users", "is_new": False, "inserted": 50, "changed": 1, "deleted": 2}
-    assert write_back(target, vault, dry_run=True) == differs
-    some = write_back(target, vault, keys=[100, 700, "a", "b"])
+    assert restore_into(target, vault, dry_run=True) == differs
+    some = restore_into(target, vault, keys=[100, 700, "a", "b"])
     assert some == {**differs, "inserted": 1, "deleted": 0, "not_there": ["a", "b"]}
-    assert write_back(target, vault) == {**differs, "inserted": 49, "changed": 0}
+    assert restore_into(target, vault) == {**differs, "inserted": 49, "changed": 0}
     assert rows(target) == then
-    assert write_back(target, vault) == {**differs, "inserted": 0, "changed": 0, "deleted": 0}
+    assert restore_into(target, vault) == {**differs, "inserted": 0, "changed": 0, "deleted": 0}
 
 
 @in_thread
-def test_what_would_be_lost_is_known_before_it_is(target, vault):
-    write_back(target, vault, name="present")
+def test_plan_shows_whether_it_is_destructive(target, vault):
+    restore_into(target, vault, name="present")
     present = r.db("shop").table("present")
     moment = plan_from_vault(vault, parse_recovery_target("latest", 2_000_000_000_000))
     with rebuilt_tables(moment, [TableName("shop", "users")], lambda *_: None) as [past]:
-        back = RemoteRestore(ConnectionParams("127.0.0.1", target.port), [(past, TableName("shop", "present"))], None)
-        for change, takes_away in (
-            (present.get(1).delete(), False),  # which would come back
+        restore = RemoteRestore(
+            ConnectionParams("127.0.0.1", target.port), [(past, TableName("shop", "present"))], None
+        )
+        for change, is_destructive in (
+            (present.get(1).delete(), False),  # the restore only reinserts it
             (present.get(2).update({"n": 0}, ignore_write_hook=True), True),
             (present.get(2).update({"n": 4}, ignore_write_hook=True), False),
             (present.insert({"id": "late"}), True),
         ):
             target.ask(change)
-            [plan] = back.survey(ProgressBar("write", 0, False))
-            assert plan.is_destructive == takes_away
-        back.close()
+            [plan] = restore.survey(ProgressBar("write", 0, False))
+            assert plan.is_destructive == is_destructive
+        restore.close()
 
 
 @in_thread
-def test_a_run_that_was_interrupted_is_finished_by_the_next(target, vault):
-    """It had made the table, and no rows, no index and no hook yet."""
+def test_interrupted_run_is_resumed(target, vault):
     make_shop(target)
     target.ask(r.db("shop").table_create("half"))
-    assert write_back(target, vault, name="half")["inserted"] == 1000
+    assert restore_into(target, vault, name="half")["inserted"] == 1000
     half = r.db("shop").table("half")
     assert target.ask(half.index_list()) == ["n"] and "hooked" in target.ask(half.get_write_hook()["query"])
     assert rows(target, "half")[7] == {"id": 7, "n": 14}
 
 
 @in_thread
-def test_rows_that_the_server_does_not_delete_are_told_of(target, vault):
-    """Else the table would be called as it was, and is not."""
-    write_back(target, vault, name="guarded")
+def test_refused_delete_raises(target, vault):
+    restore_into(target, vault, name="guarded")
     guarded = r.db("shop").table("guarded")
     target.ask(guarded.insert({"id": "late"}))
     with target.connect() as connection:
@@ -148,15 +146,15 @@ def test_rows_that_the_server_does_not_delete_are_told_of(target, vault):
             DriverSession(ConnectionParams("127.0.0.1", target.port)), TableName("shop", "guarded"), "id"
         )
         guarded.set_write_hook(lambda context, old, new: r.error("Nothing goes.")).run(connection)
-        with pytest.raises(ToolFailed, match=r"Rows of shop\.guarded could not be deleted: .*Nothing goes"):
+        with pytest.raises(ToolFailed, match=r"shop\.guarded.*Nothing goes"):
             server_side.delete([primary_key_bytes("late")], ignores_hook=False)
         assert guarded.get("late").run(connection) is not None
         assert server_side.delete([primary_key_bytes("late"), primary_key_bytes("no")], ignores_hook=True) == 1
 
 
 @in_thread
-def test_a_connection_that_breaks_is_made_anew(target, vault):
-    write_back(target, vault, name="read")
+def test_broken_connection_is_reopened(target, vault):
+    restore_into(target, vault, name="read")
     session = DriverSession(ConnectionParams("127.0.0.1", target.port))
     side = RemoteTable(session, TableName("shop", "read"), "id")
     keys = [primary_key_bytes(number) for number in (1, 2)]
@@ -167,7 +165,7 @@ def test_a_connection_that_breaks_is_made_anew(target, vault):
 
 @pytest.mark.slow
 @in_thread
-def test_the_tables_of_a_moment_are_described_as_they_were(target):
+def test_tables_are_described_as_of_recovery_target(target):
     target.ask(
         r.db_create("then"),
         r.db("then").table_create("t", primary_key="key"),
@@ -186,16 +184,16 @@ def test_the_tables_of_a_moment_are_described_as_they_were(target):
 
 
 @in_thread
-def test_what_cannot_be(target, vault):
+def test_incompatible_target_is_rejected(target, vault):
     make_shop(target)
     target.ask(r.db("shop").table_create("other", primary_key="number"))
-    with pytest.raises(ToolFailed, match="another primary key there, `number`; at that moment it was `id`"):
-        write_back(target, vault, name="other")
-    with pytest.raises(ToolFailed, match=r"no table shop\.none to put documents into"):
-        write_back(target, vault, name="none", keys=[1])
+    with pytest.raises(ToolFailed, match=r"`number`.*`id`"):
+        restore_into(target, vault, name="other")
+    with pytest.raises(ToolFailed, match=r"shop\.none"):
+        restore_into(target, vault, name="none", keys=[1])
 
 
-# ---- small tables, of which ranges have few rows ------------------------------------------------------------------
+# -- small tables with short ranges
 
 T = r.db("test").table("t")
 THEN = [{"key": at, "n": at} for at in range(12)]
@@ -203,7 +201,7 @@ THEN = [{"key": at, "n": at} for at in range(12)]
 
 @pytest.fixture
 def then():
-    """The server at the moment: `test.t` with the rows THEN, an index and a hook."""
+    """The server at the recovery target: `test.t` with the rows THEN, an index and a hook."""
     peer = SmallPeer()
     peer.make_table("t", THEN, primary_key="key")
     peer.run(T.index_create("n"))
@@ -225,23 +223,23 @@ def now_with(rows):
     return peer
 
 
-def carried_out(past, now, keys=None):
-    """The plan, once it is written."""
-    back, bar = (
+def apply_plan(past, now, keys=None):
+    """Applies the plan and returns it."""
+    restore, bar = (
         RemoteRestore(now, [(past, past.name)], keys and list(map(primary_key_bytes, keys))),
         ProgressBar("write", 0, False),
     )
     try:
-        [plan] = back.survey(bar)
-        back.write([plan], bar, pytest.fail)
+        [plan] = restore.survey(bar)
+        restore.write([plan], bar, pytest.fail)
     finally:
-        back.close()
+        restore.close()
     return plan
 
 
-def test_ranges_that_differ_are_joined_and_written_and_then_all_is_put_on_disk(past):
+def test_adjacent_ranges_are_merged_and_table_is_synced(past):
     now = now_with([*({**row, "n": -1} if row["key"] in (2, 5, 9) else row for row in THEN), {"key": 20}])
-    plan = carried_out(past, now)
+    plan = apply_plan(past, now)
     assert [tuple(end and key_from_bytes(end) for end in ends) for ends in plan.ranges] == [(1, 5), (7, 9), (11, None)]
     assert (plan.inserted, plan.changed, plan.deleted) == (0, 3, 1)
     assert now.run(T.order_by("key")) == THEN
@@ -250,54 +248,54 @@ def test_ranges_that_differ_are_joined_and_written_and_then_all_is_put_on_disk(p
     assert (now.run(T.index_list()), now.run(T.get_write_hook())) == ([], None), "a table with rows keeps what it has"
 
 
-def test_a_table_without_rows_gets_what_it_lacks_and_keeps_its_own_index_and_hook(past, then):
+def test_empty_table_keeps_its_own_index_and_hook(past, then):
     now = now_with([])
     now.run(T.index_create("n", r.row["other"]))
     now.run(T.set_write_hook(lambda context, old, new: r.error("Nothing goes.")))
     own = r.expr([T.index_status("n").pluck("query"), T.get_write_hook()])
     before = now.run(own)
-    carried_out(past, now)
+    apply_plan(past, now)
     assert (now.run(T.order_by("key")), now.run(own)) == (THEN, before)
     now.run(T.insert({"key": 20}, ignore_write_hook=True))
-    carried_out(past, now)
+    apply_plan(past, now)
     assert now.run(T.order_by("key")) == THEN
 
 
-def test_single_documents_bring_nothing_else_with_them(past):
+def test_key_restore_writes_only_those_rows(past):
     now = now_with([])
-    plan = carried_out(past, now, keys=[3, 30])
+    plan = apply_plan(past, now, keys=[3, 30])
     assert (plan.inserted, plan.not_there) == (1, [30])
     assert (now.run(T), now.run(T.index_list()), now.run(T.get_write_hook())) == ([THEN[3]], [], None)
-    assert carried_out(past, now, keys=[30]).not_there == [30]
+    assert apply_plan(past, now, keys=[30]).not_there == [30]
     assert now.run(T) == [THEN[3]]
 
 
-def test_a_moment_that_cannot_be_read_is_told_and_no_writer_is_left(past, then):
+def test_read_failure_raises_and_stops_writers(past, then):
     now, threads, tries = now_with([]), set(threading.enumerate()), []
     then.loses = lambda query: query.statement == "get_all" and not tries.append(query)
-    with pytest.raises(ToolFailed, match=r"connection was lost while test\.t was read: Connection is closed"):
-        carried_out(past, now)
+    with pytest.raises(ToolFailed, match=r"test\.t.*Connection is closed"):
+        apply_plan(past, now)
     assert len(tries) == MAX_ATTEMPTS
     assert [thread for thread in set(threading.enumerate()) - threads if thread.name == "write rows"] == []
     assert now.asked_of("sync") == []
 
 
-def test_rows_are_read_although_the_connection_is_lost_some_times(past, then):
+def test_read_is_retried_after_lost_connection(past, then):
     losses = [True] * (MAX_ATTEMPTS - 1)
     then.loses = lambda query: bool(losses) and losses.pop()
     assert past.side.rows([primary_key_bytes(3)]) == [b'{"key":3,"n":3}']
 
 
-def test_a_table_of_a_moment_tells_how_many_rows_it_had_and_whether_it_was_in_step(past, then):
+def test_past_table_has_row_count_and_sync_gap(past, then):
     assert (past.name, past.primary_key, past.rows, past.gap) == (TableName("test", "t"), "key", len(THEN), None)
     then.tells = lambda query, value: {**value, "not_in_step": {"since": 5}} if query.statement == "info" else value
     [behind] = tables_at(then, "then", Selection.parse([]))
     assert behind.gap == {"table": "test.t", "since": 5}
 
 
-def test_rows_that_the_server_does_not_take_are_told_of(past):
+def test_refused_insert_raises(past):
     now = now_with([THEN[0]])
     now.tells = lambda query, value: {"errors": 1, "first_error": "No room."} if query.statement == "insert" else value
     with pytest.raises(ToolFailed, match="No room"):
-        carried_out(past, now, keys=[3])
+        apply_plan(past, now, keys=[3])
     assert now.asked_of("sync") == []

@@ -1,4 +1,4 @@
-"""What is told to be done makes one table the other one, however their keys lie."""
+"""Applying the diff makes one table equal to the other, for any distribution of keys."""
 
 import random
 
@@ -19,9 +19,9 @@ class Side:
         return [(key, self.table[key]) for key in keys if key in self.table]
 
 
-def a_table(dice, most):
-    numbers = dice.sample(range(60), dice.randint(0, most))
-    return {b"%02d" % number: b"%d" % dice.randrange(3) for number in numbers}
+def random_table(rng, most):
+    numbers = rng.sample(range(60), rng.randint(0, most))
+    return {b"%02d" % number: b"%d" % rng.randrange(3) for number in numbers}
 
 
 def apply(change, past, there):
@@ -34,10 +34,10 @@ def apply(change, past, there):
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_all_ranges_together_make_the_past(seed):
-    dice = random.Random(seed)
-    past, there = a_table(dice, dice.choice((5, 60))), a_table(dice, dice.choice((5, 60)))
-    found = list(diff_ranges(Side(past), Side(dict(there)), rows=dice.choice((1, 2, 7, 100))))
+def test_applying_all_ranges_makes_tables_equal(seed):
+    rng = random.Random(seed)
+    past, there = random_table(rng, rng.choice((5, 60))), random_table(rng, rng.choice((5, 60)))
+    found = list(diff_ranges(Side(past), Side(dict(there)), rows=rng.choice((1, 2, 7, 100))))
     assert found[0].after is None and found[-1].upto is None
     assert [change.upto for change in found[:-1]] == [change.after for change in found[1:]]
     for change in found:
@@ -45,7 +45,7 @@ def test_all_ranges_together_make_the_past(seed):
     assert there == past
 
 
-def test_a_part_of_the_keys_leaves_the_others_alone():
+def test_keys_outside_range_are_untouched():
     past = {b"a": b"1", b"c": b"1", b"e": b"1"}
     there = {b"a": b"2", b"b": b"2", b"d": b"2", b"e": b"2"}
     for change in diff_ranges(Side(past), Side(dict(there)), b"a", b"d", rows=1):
@@ -53,6 +53,6 @@ def test_a_part_of_the_keys_leaves_the_others_alone():
     assert there == {b"a": b"2", b"c": b"1", b"e": b"2"}
 
 
-def test_documents_that_were_not_there_are_left_as_they_are():
+def test_keys_absent_from_source_are_untouched():
     change = diff_keys(Side({b"a": b"1", b"b": b"1"}), Side({b"b": b"2", b"c": b"2"}), [b"a", b"b", b"c"])
     assert (change.inserted, change.changed, change.deleted) == ([b"a"], [b"b"], [])

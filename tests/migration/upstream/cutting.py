@@ -1,13 +1,12 @@
-"""Streams of bytes, cut as a network may cut them."""
+"""Splits byte streams as a network might."""
 
 import itertools
 
 from hypothesis import strategies as st
 
-PLACES = st.lists(st.integers(0, 900), max_size=20)
+OFFSETS = st.lists(st.integers(0, 900), max_size=20)
 
 
-def cut(data, places):
-    """`data` in pieces."""
-    places = sorted({0, len(data), *(place % (len(data) + 1) for place in places)})
-    return [data[low:high] for low, high in itertools.pairwise(places)]
+def cut(data, offsets):
+    offsets = sorted({0, len(data), *(offset % (len(data) + 1) for offset in offsets)})
+    return [data[low:high] for low, high in itertools.pairwise(offsets)]

@@ -1,4 +1,4 @@
-"""Which queries this server answers itself while a cluster is behind its port."""
+"""Which queries run locally while this server proxies an upstream cluster."""
 
 import pytest
 from rethinkdb import r
@@ -29,12 +29,12 @@ def body(query, options="{}"):
         (r.db("shop").table("t").filter({"at": 1}), "{}", False),
     ],
 )
-def test_own_tables_and_the_past_are_answered_here(query, options, is_local_query):
+def test_local_system_tables_and_time_travel_run_locally(query, options, is_local_query):
     assert (
         LocalQueryFilter({"vaults", "backups", "jobs", "_debug_scratch"}.__contains__)(body(query, options))
         is is_local_query
     )
 
 
-def test_what_cannot_be_parsed_is_the_clusters():
+def test_unparsable_query_is_forwarded():
     assert LocalQueryFilter(lambda name: True)(b'[1,"rethinkdb"') is False

@@ -1,25 +1,36 @@
-"""The choice of a server behind the port."""
+"""Selection of an upstream server."""
+
+import asyncio
+import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from rewinddb.migration.upstream.servers import FAILURE_PENALTY_S, UpstreamServers, parse_servers
 from rewinddb.model.errors import BadSetting
 
-A, B, C = ("a", 1), ("b", 2), ("c", 3)
 
-
-def test_connections_take_turns_and_who_failed_comes_last_for_a_while():
+def test_round_robin_with_failed_server_last():
     now = [100.0]
-    servers = UpstreamServers((A, B, C), seconds=lambda: now[0])
-    assert [servers.in_order()[0] for _ in range(4)] == [A, B, C, A]
-    servers._failed_s[B] = now[0]
-    assert servers.in_order() == [C, A, B]
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        down, up = closed.getsockname(), listener.getsockname()
+        servers = UpstreamServers((down, up), seconds=lambda: now[0])
+        assert [servers.in_order()[0] for _ in range(2)] == [down, up]
+
+        class Hangup(asyncio.Protocol):
+            def connection_made(self, transport):
+                transport.abort()
+
+        with ThreadPoolExecutor(1) as pool:  # with an event loop of its own
+            pool.submit(asyncio.run, servers.connect(Hangup)).result()
+
+    assert [servers.in_order() for _ in range(2)] == [[up, down]] * 2
     now[0] += FAILURE_PENALTY_S
-    servers._turn = 1
-    assert servers.in_order() == [B, C, A]
+    assert [servers.in_order()[0] for _ in range(2)] == [up, down]
 
 
-def test_addresses_as_people_write_them():
+def test_address_forms():
     assert parse_servers(" db1, db2:28016 ,[::1]:5,[::1] ") == (
         ("db1", 28015),
         ("db2", 28016),
@@ -30,11 +41,11 @@ def test_addresses_as_people_write_them():
 
 
 @pytest.mark.parametrize("text", ["db1:x", ":28015", "db1:0", "db1:70000"])
-def test_a_wrong_address_is_a_wrong_setting(text):
+def test_invalid_address_is_rejected(text):
     with pytest.raises(BadSetting, match=r"driver\.upstream\.servers"):
         parse_servers(text)
 
 
-def test_a_missing_certificate_is_a_wrong_setting():
+def test_missing_ca_file_is_rejected():
     with pytest.raises(BadSetting, match=r"driver\.upstream\.ca_file"):
-        UpstreamServers((A,), "/absent.pem")
+        UpstreamServers((("a", 1),), "/absent.pem")

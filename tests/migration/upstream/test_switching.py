@@ -1,4 +1,4 @@
-"""Clients of a port in front of a cluster, while the side that answers them changes: real sockets, two evaluators."""
+"""Clients of a proxy port while it switches sides, with real sockets and two evaluators."""
 
 import asyncio
 import json
@@ -26,13 +26,11 @@ CONTINUE, STOP, NOREPLY_WAIT = [2], [3], [4]
 OWN = [1, "own"]
 
 
-def of(coroutine):
-    """For tests on Twisted's reactor."""
+def as_deferred(coroutine):
     return Deferred.fromFuture(asyncio.ensure_future(coroutine))
 
 
-async def turn(seconds=0.001):
-    """Lets the event loop turn, until what is waited for may have happened."""
+async def pause(seconds=0.001):
     loop = asyncio.get_running_loop()
     passed = loop.create_future()
     loop.call_later(seconds, passed.set_result, None)
@@ -40,7 +38,7 @@ async def turn(seconds=0.001):
 
 
 class Client:
-    """A driver of paper."""
+    """A minimal driver."""
 
     def __init__(self, port):
         self.port = port
@@ -74,27 +72,27 @@ class Client:
 
 
 class World:
-    """there: the cluster. here: the server with the port in front of it."""
+    """`there` is the upstream cluster, `here` the server with the proxy port."""
 
     def __init__(self, there, here):
         self.there, self.here = there, here
         self.clients = here.clients
         servers = UpstreamServers((("127.0.0.1", there.port),))
-        self.front = UpstreamSwitch(
+        self.switch = UpstreamSwitch(
             servers, lambda body: b"own" in body, lambda: relayed_connections(here.clients), is_local=False
         )
 
     @property
     def answered(self):
-        """How many queries each side has had."""
+        """The number of queries that each side has run."""
         return len(self.there.evaluator.contexts), len(self.here.evaluator.contexts)
 
     async def held(self):
-        """Holds all queries and waits until none of before may write."""
-        self.front.hold()
+        """Holds all queries and waits for running writes."""
+        self.switch.hold()
         async with asyncio.timeout(20):
-            while self.front.has_writes:
-                await turn(0.001)
+            while self.switch.has_writes:
+                await pause(0.001)
 
 
 @pytest.fixture
@@ -106,7 +104,7 @@ def world(serving):
         from twisted.internet import reactor
 
         made = World((yield serving()), (yield serving()))
-        listener = DriverListener(lambda: RelayedConnection(made.clients, made.front), reactor, "127.0.0.1", 0)
+        listener = DriverListener(lambda: RelayedConnection(made.clients, made.switch), reactor, "127.0.0.1", 0)
         yield listener.start()
         listeners.append(listener)
         made.port = listener.port
@@ -118,7 +116,7 @@ def world(serving):
 
 
 @pytest_twisted.inlineCallbacks
-def test_queries_wait_and_go_on_at_the_other_side_and_back(world):
+def test_held_queries_continue_on_selected_side(world):
     w = yield world()
 
     async def run():
@@ -130,21 +128,21 @@ def test_queries_wait_and_go_on_at_the_other_side_and_back(world):
             client.ask(number, [1, number])
             client.ask(number + 1, [1, number + 1])
             assert await client.is_silent()
-            w.front.release(is_local=not w.front.is_local)
+            w.switch.release(is_local=not w.switch.is_local)
             assert [await client.answer() for _ in range(2)] == [
                 (token, {"t": 1, "r": [token]}) for token in (number, number + 1)
             ]
             assert w.answered == expected
         await w.held()
         client.ask(8, [1, 8])
-        w.front.release(is_local=w.front.is_local)
+        w.switch.release(is_local=w.switch.is_local)
         assert await client.answer() == (8, {"t": 1, "r": [8]})
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_writes_that_have_begun_are_waited_for_also_those_without_a_reply(world):
+def test_running_writes_are_awaited_including_noreply(world):
     w = yield world()
 
     async def run():
@@ -154,25 +152,25 @@ def test_writes_that_have_begun_are_waited_for_also_those_without_a_reply(world)
         client.ask(3, [1, [WAIT, ["x" * 2_000_000]], {"noreply": True}])
         waiting = w.there.evaluator.waiting
         while len(waiting) < 3:
-            await turn(0.001)
-        w.front.hold()
+            await pause(0.001)
+        w.switch.hold()
         for done in waiting:
             for _ in range(10):
-                assert w.front.has_writes
-                await turn(0.001)
+                assert w.switch.has_writes
+                await pause(0.001)
             done.callback(b"7")
         assert await client.answer() == (1, {"t": 1, "r": [7]})
-        while w.front.has_writes:
-            await turn(0.001)
-        w.front.release(is_local=True)
+        while w.switch.has_writes:
+            await pause(0.001)
+        w.switch.release(is_local=True)
         client.ask(4, NOREPLY_WAIT)
         assert await client.answer() == (4, {"t": 4, "r": []})
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_a_long_query_that_is_being_sent_ends_at_the_side_where_it_began(world):
+def test_partly_sent_query_finishes_on_old_side(world):
     w = yield world()
 
     async def run():
@@ -180,22 +178,22 @@ def test_a_long_query_that_is_being_sent_ends_at_the_side_where_it_began(world):
         body = json.dumps([1, "x" * 5_000_000]).encode()
         client.writer.write(struct.pack("<QI", 1, len(body)) + body[:3_000_000])
         while not w.there.clients.receiving_bytes:
-            await turn(0.001)
-        w.front.hold()
+            await pause(0.001)
+        w.switch.hold()
         client.writer.write(body[3_000_000:])
         client.ask(2, [1, 2])
         assert (await client.answer())[0] == 1
         assert await client.is_silent()
-        assert not w.front.has_writes
-        w.front.release(is_local=True)
+        assert not w.switch.has_writes
+        w.switch.release(is_local=True)
         assert await client.answer() == (2, {"t": 1, "r": [2]})
         assert w.answered == (1, 1)
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_cursors_go_on_where_they_began(world):
+def test_cursors_continue_on_their_side(world):
     w = yield world()
 
     async def run():
@@ -203,37 +201,37 @@ def test_cursors_go_on_where_they_began(world):
         client.ask(1, [1, [RANGE, [250]]])
         rows = (await client.answer())[1]["r"]
         await w.held()
-        w.front.release(is_local=True)
+        w.switch.release(is_local=True)
         client.ask(2, [1, [RANGE, [250]]])
         here = (await client.answer())[1]["r"]
         client.ask(1, CONTINUE)
         rows += (await client.answer())[1]["r"]
         await w.held()
-        w.front.release(is_local=False)
+        w.switch.release(is_local=False)
         for token, found in ((1, rows), (2, here), (2, here)):
             client.ask(token, CONTINUE)
             found += (await client.answer())[1]["r"]
         assert rows == here == list(range(250))
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest.mark.parametrize("begins_here", [False, True])
 @pytest_twisted.inlineCallbacks
-def test_changefeeds_end_with_an_error_of_the_driver(world, begins_here):
+def test_changefeeds_end_with_driver_error(world, begins_here):
     w = yield world()
 
     async def run():
         client = await Client(w.port).log_in()
         if begins_here:
             await w.held()
-            w.front.release(is_local=True)
+            w.switch.release(is_local=True)
         for token in (1, 2, 3):
             client.ask(token, [1, [CHANGES, []]])
             assert (await client.answer())[1]["t"] == 3
         client.ask(1, CONTINUE)
         await w.held()
-        w.front.release(is_local=not begins_here)
+        w.switch.release(is_local=not begins_here)
         ended = {"t": 16, "r": [FEED_ENDED], "b": []}
         assert await client.answer() == (1, ended)
         client.ask(2, CONTINUE)
@@ -243,13 +241,13 @@ def test_changefeeds_end_with_an_error_of_the_driver(world, begins_here):
         client.ask(4, [1, 4])
         assert await client.answer() == (4, {"t": 1, "r": [4]})
         while not all(cursor.closed for server in (w.there, w.here) for cursor in server.evaluator.cursors):
-            await turn(0.001)
+            await pause(0.001)
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_this_server_goes_on_without_the_cluster(world):
+def test_local_side_survives_loss_of_upstream(world):
     w = yield world()
 
     async def run():
@@ -259,7 +257,7 @@ def test_this_server_goes_on_without_the_cluster(world):
         client.ask(2, [1, [CHANGES, []]])
         await client.answer()
         await w.held()
-        w.front.release(is_local=True)
+        w.switch.release(is_local=True)
         [connection] = w.there.clients.connections.values()
         connection.abort()
         client.ask(3, [1, 3])
@@ -267,14 +265,14 @@ def test_this_server_goes_on_without_the_cluster(world):
         client.ask(1, CONTINUE)
         assert (await client.answer())[1]["r"][0] in (STREAM_LOST, "Token 1 not in stream cache.")
         await w.held()
-        w.front.release(is_local=False)
+        w.switch.release(is_local=False)
         assert await client.reader.read() == b""
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_who_logs_in_meanwhile_is_answered_by_the_side_that_comes_next(world):
+def test_login_during_hold_is_served_by_next_side(world):
     w = yield world()
 
     async def run():
@@ -282,21 +280,21 @@ def test_who_logs_in_meanwhile_is_answered_by_the_side_that_comes_next(world):
         client = await Client(w.port).log_in()
         client.ask(1, [1, 1])
         assert await client.is_silent()
-        w.front.release(is_local=True)
+        w.switch.release(is_local=True)
         assert await client.answer() == (1, {"t": 1, "r": [1]})
         await w.held()
         later = await Client(w.port).log_in()
         later.ask(1, [1, 1])
         assert await later.is_silent()
-        w.front.release(is_local=True)
+        w.switch.release(is_local=True)
         assert await later.answer() == (1, {"t": 1, "r": [1]})
         assert w.answered == (0, 2)
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
-def test_who_connects_meanwhile_and_logs_in_late_is_let_in(world):
+def test_late_login_during_hold_is_admitted(world):
     w = yield world()
 
     async def run():
@@ -304,19 +302,19 @@ def test_who_connects_meanwhile_and_logs_in_late_is_let_in(world):
         client = Client(w.port)
         await client.connect()
         while not any(connection.cluster_port for connection in relayed_connections(w.clients)):
-            await turn()
+            await pause()
         await client.log_in()
         client.ask(1, [1, 1])
         assert await client.is_silent()
-        w.front.release(is_local=False)
+        w.switch.release(is_local=False)
         assert await client.answer() == (1, {"t": 1, "r": [1]})
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest.mark.slow
 @pytest_twisted.inlineCallbacks
-def test_under_load_each_query_is_answered_once_and_in_whole_frames(world):
+def test_every_query_is_answered_once_under_load(world):
     w = yield world()
 
     async def load(size):
@@ -336,14 +334,14 @@ def test_under_load_each_query_is_answered_once_and_in_whole_frames(world):
         w.is_over = False
         running = [asyncio.ensure_future(load(size)) for size in (1, 3000, 60_000, 300_000)]
         for number in range(20):
-            await turn(0.01)
+            await pause(0.01)
             await w.held()
-            w.front.release(is_local=number % 2 == 0)
+            w.switch.release(is_local=number % 2 == 0)
         w.is_over = True
         assert sum([await one for one in running]) == sum(w.answered)
         assert min(w.answered) > 0
 
-    yield of(run())
+    yield as_deferred(run())
 
 
 @pytest_twisted.inlineCallbacks
@@ -358,14 +356,14 @@ def test_idle_feed_and_failing_connection_do_not_delay_other_clients(world, monk
         while not any(
             query.is_running for one in w.there.clients.connections.values() for query in one.session.queries.values()
         ):
-            await turn()
+            await pause()
         await w.held()
         monkeypatch.setattr(relayed_connections(w.clients)[0], "release", lambda: 1 / 0)
         other.ask(1, [1, 1])
-        w.front.release(is_local=True)
+        w.switch.release(is_local=True)
         assert await other.answer() == (1, {"t": 1, "r": [1]})
         assert (await consumer.answer())[1]["r"] == [FEED_ENDED]
         assert await broken.reader.read() == b""
-        assert w.front.stalled() == []
+        assert w.switch.stalled() == []
 
-    yield of(run())
+    yield as_deferred(run())

@@ -1,4 +1,4 @@
-"""All tables are locked or the caller hears why not, and only locks are taken back."""
+"""Either all tables are fenced or the caller gets an error, and only fences are removed."""
 
 import pytest
 from rethinkdb import r
@@ -12,7 +12,7 @@ CONFIGS = r.db("rethinkdb").table("table_config")
 
 
 def with_tables(number):
-    """A cluster with the tables t0, t1, ..., and their ids."""
+    """Returns a cluster with the tables t0, t1, ..., and their IDs."""
     peer = SmallPeer()
     for at in range(number):
         peer.make_table(f"t{at}", [])
@@ -24,17 +24,17 @@ def fenced(peer):
 
 
 def lose_replicas(peer, key):
-    """RethinkDB then tells of the table no more than this."""
+    """Makes `table_config` show the table as RethinkDB shows an unavailable one."""
 
-    def told(row):
+    def unavailable(row):
         return {"id": key, "db": row["db"], "name": row["name"], "error": "None of the replicas can be reached."}
 
     peer.tells = lambda query, value: (
-        [told(row) if row["id"] == key else row for row in value] if isinstance(value, list) else value
+        [unavailable(row) if row["id"] == key else row for row in value] if isinstance(value, list) else value
     )
 
 
-def test_each_of_many_tables_is_locked_once_and_no_other_one():
+def test_only_listed_tables_are_fenced_once():
     peer, (_, *ids) = with_tables(POOL_SIZE + 3)
     connections = SourcePool(peer)
     former = dict.fromkeys(ids)
@@ -43,12 +43,12 @@ def test_each_of_many_tables_is_locked_once_and_no_other_one():
     assert len(peer.asked_of("set_write_hook")) == len(ids)
     remove_fence(connections, dict.fromkeys(ids[1:]), restores_missing=False)
     assert fenced(peer) == ["t1"]
-    assert len(peer.connections) == POOL_SIZE, "none is opened when there is a hurry"
+    assert len(peer.connections) == POOL_SIZE, "no connection is opened while clients are held"
     connections.close()
     assert peer.open_connections == 0
 
 
-def test_nothing_is_locked_while_a_table_is_away():
+def test_nothing_is_fenced_while_a_table_is_unavailable():
     peer, ids = with_tables(2)
     lose_replicas(peer, ids[1])
     connections = SourcePool(peer)
@@ -57,7 +57,7 @@ def test_nothing_is_locked_while_a_table_is_away():
     assert fenced(peer) == []
 
 
-def test_a_table_that_is_away_keeps_its_lock_and_that_is_told():
+def test_unavailable_table_keeps_fence_and_raises():
     peer, ids = with_tables(3)
     connections, former = SourcePool(peer), dict.fromkeys(ids)
     fence(connections, former, "new:28015")
@@ -69,7 +69,7 @@ def test_a_table_that_is_away_keeps_its_lock_and_that_is_told():
 
 
 @pytest.mark.parametrize("restores_missing", [False, True])
-def test_hook_that_was_dropped_with_the_fence_is_restored_only_at_a_rollback(restores_missing):
+def test_dropped_hook_is_restored_only_at_rollback(restores_missing):
     peer, [key] = with_tables(1)
     peer.run(r.table("t0").set_write_hook(lambda context, old, new: new))
     connections = SourcePool(peer)

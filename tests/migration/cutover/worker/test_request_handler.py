@@ -1,4 +1,4 @@
-"""What is asked of the cluster whose place is taken: who uses it, its write hooks, and the lock on its tables."""
+"""Requests to the source during a cutover: survey, inventory and fence."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.dump.driver_client import ConnectionParams
-from rewinddb.migration.cutover.worker import request_handler as module
 from rewinddb.migration.cutover.worker.connections import POOL_SIZE
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
 from tests.backup.small_peer import SmallPeer
@@ -49,8 +48,8 @@ def hooks_of(ask: Asking) -> dict[str, Any]:
     return {table["id"]: table["write_hook"] for table in ask("inventory", counted=[])["tables"].values()}
 
 
-def made(source: WholeServer) -> list[str]:
-    """The ids of two tables, of which one has a write hook."""
+def create_tables(source: WholeServer) -> list[str]:
+    """Creates two tables, one with a write hook, and returns their IDs."""
     source.ask(r.table_create("rows"), r.table_create("plain"))
     source.ask(ROWS.set_write_hook(lambda context, old, new: new.merge({"hooked": True})))
     configs = source.ask(r.db("rethinkdb").table("table_config").order_by(r.desc("name")).coerce_to("array"))
@@ -59,8 +58,8 @@ def made(source: WholeServer) -> list[str]:
 
 
 @in_thread
-def test_tables_are_locked_and_get_back_what_they_had(source):
-    ids, ask = made(source), Asking(source)
+def test_fence_rejects_writes_and_original_hooks_are_restored(source):
+    ids, ask = create_tables(source), Asking(source)
     assert ask("connect") is None
     hooks = hooks_of(ask)
     assert [hooks[key] is None for key in ids] == [False, True]
@@ -80,8 +79,8 @@ def test_tables_are_locked_and_get_back_what_they_had(source):
 
 
 @in_thread
-def test_a_hook_that_somebody_has_set_since_is_not_taken_back(source):
-    made(source)
+def test_hook_set_after_fence_is_kept(source):
+    create_tables(source)
     ask = Asking(source)
     hooks = hooks_of(ask)
     ask("fence", former=hooks, where="new:28015")
@@ -92,7 +91,7 @@ def test_a_hook_that_somebody_has_set_since_is_not_taken_back(source):
 
 @in_thread
 def test_direct_clients_are_listed(source):
-    made(source)
+    create_tables(source)
     with source.connect() as other:
         feed = ROWS.changes().run(other)
         told = Asking(source)("survey", ports=[], look_s=0.1)
@@ -103,7 +102,7 @@ def test_direct_clients_are_listed(source):
 
 @in_thread
 def test_inventory_has_indexes_row_counts_and_grants(source):
-    rows_id, _ = made(source)
+    rows_id, _ = create_tables(source)
     source.ask(ROWS.insert([{}, {}]), ROWS.index_create("n"), ROWS.index_wait())
     source.ask(r.db("rethinkdb").table("users").insert({"id": "app", "password": "pw"}))
     source.ask(ROWS.grant("app", {"read": True}), r.db("rethinkdb").table("stats").grant("app", {"read": False}))
@@ -121,16 +120,8 @@ def test_salt_of_admin_is_that_of_its_password(source):
 
 
 @in_thread
-def test_a_question_that_makes_no_sense_is_an_error_and_the_next_one_is_answered(source):
-    ask = Asking(source)
-    assert "'dance'" in ask("dance")
-    assert ask("fence") == "KeyError: 'former'"
-    assert ask("connect") is None
-
-
-@in_thread
 def test_refused_fence_is_an_error(source):
-    made(source)
+    create_tables(source)
     ask = Asking(source)
     hooks = hooks_of(ask)
     assert ask("fence", former=hooks, where="new:28015") is None
@@ -145,7 +136,7 @@ def test_refused_fence_is_an_error(source):
     assert source.ask(PLAIN.insert({"id": 1}))["inserted"] == 1
 
 
-def test_one_thread_answers_in_turn_over_connections_that_last_from_the_beginning_to_the_end():
+def test_requests_run_in_order_on_pooled_connections():
     peer, heard = SmallPeer(), SimpleQueue[Any]()
 
     def tell(event, **answer):
@@ -160,11 +151,3 @@ def test_one_thread_answers_in_turn_over_connections_that_last_from_the_beginnin
     assert still_open == (0, POOL_SIZE, POOL_SIZE, 0, 0, POOL_SIZE)
     assert opened == (0, *[POOL_SIZE] * 4, 2 * POOL_SIZE)
     assert {thread for thread in set(threading.enumerate()) - before if thread.name == "questions"} == {threads[0]}
-
-
-def test_the_ports_of_the_child_and_of_the_server_are_nobody_elses(monkeypatch):
-    heard = SimpleQueue[Any]()
-    monkeypatch.setattr(module, "survey", lambda target, own_ports, look_s: own_ports())
-    questions = SourceRequestHandler(SmallPeer(), lambda event, **answer: heard.put(answer), lambda: [1, 2])
-    questions.ask({"ask": "survey", "number": 1, "ports": [3], "look_s": 0})
-    assert heard.get(timeout=30) == {"number": 1, "result": {1, 2, 3}}

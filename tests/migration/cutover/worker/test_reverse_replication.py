@@ -1,4 +1,4 @@
-"""What is written here reaches the other cluster, too, as often as it has to be written there."""
+"""The reverse replication worker applies the log to the source, and can repeat entries after a crash."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def steps(here: FakeServer) -> None:
 
 
 @in_thread
-def test_every_change_is_made_there_and_can_be_made_again(there, here):
+def test_every_kind_of_change_is_applied(there, here):
     steps(here)
     told = written(there, here, NOTHING)
     assert told[-1]["index"] == here.log.applied_index
@@ -152,7 +152,7 @@ def test_every_change_is_made_there_and_can_be_made_again(there, here):
 
 
 @in_thread
-def test_nothing_is_written_to_a_server_of_another_cluster(there, here):
+def test_different_cluster_is_not_written(there, here):
     here.ask(r.db_create("shop"))
     written(there, here, {**NOTHING, "servers": {"another server": True}}, ends_with=ToolFailed)
     assert "shop" not in there.ask(r.db_list())
@@ -162,7 +162,7 @@ def test_nothing_is_written_to_a_server_of_another_cluster(there, here):
 
 
 @in_thread
-def test_no_rows_go_into_a_table_there_with_another_primary_key(there, here):
+def test_table_with_other_primary_key_is_not_written(there, here):
     there.ask(r.db_create("shop"), SHOP.table_create("notes", primary_key="number"))
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
@@ -171,7 +171,7 @@ def test_no_rows_go_into_a_table_there_with_another_primary_key(there, here):
 
 
 @in_thread
-def test_a_table_that_was_restored_reaches_the_other_cluster_too(there, here):
+def test_restored_table_is_replicated(there, here):
     here.add_vault()
     for query in (
         r.db_create("shop"),
@@ -190,7 +190,7 @@ def test_a_table_that_was_restored_reaches_the_other_cluster_too(there, here):
 
 
 @in_thread
-def test_nothing_counts_as_written_that_could_not_be(there, here):
+def test_failed_entry_is_retried_by_next_worker(there, here):
     """The server starts another child, which goes on with the same entries."""
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
@@ -206,7 +206,7 @@ def test_nothing_counts_as_written_that_could_not_be(there, here):
 
 
 @in_thread
-def test_rows_that_the_other_cluster_refuses_do_not_count_as_written(there, here, monkeypatch):
+def test_rejected_rows_do_not_advance_position(there, here, monkeypatch):
     """Here by the lock on its tables, since the child takes it for a version without write hooks."""
     monkeypatch.setattr(module, "has_write_hooks", lambda version: False)
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
@@ -216,7 +216,7 @@ def test_rows_that_the_other_cluster_refuses_do_not_count_as_written(there, here
 
 
 @in_thread
-def test_entries_without_writes_are_passed_over(there, here):
+def test_empty_entries_are_skipped(there, here):
     """Each new leader makes one."""
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
@@ -252,7 +252,7 @@ def streamed(peer: SmallPeer, here: FakeServer, monkeypatch: pytest.MonkeyPatch,
 
 
 @pytest.mark.slow
-def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_that_ends_alike(here, monkeypatch):
+def test_crash_at_any_point_converges(here, monkeypatch):
     """The next one goes on from what the log has kept. The changes here use names a second time."""
     items, first = SHOP.table("items"), here.log.applied_index
     for query in (
@@ -292,7 +292,7 @@ def test_a_child_that_is_killed_before_any_query_or_order_is_followed_by_one_tha
     assert killed_at > 30
 
 
-def test_orders_that_come_while_a_state_is_being_kept_are_followed_afterwards(here, monkeypatch):
+def test_commands_received_during_save_run_afterwards(here, monkeypatch):
     early, peer = [{"question": {"ask": "connect", "number": 1}}], SmallPeer()
     in_turn = Stream.next_command
     monkeypatch.setattr(
@@ -306,7 +306,7 @@ def test_orders_that_come_while_a_state_is_being_kept_are_followed_afterwards(he
 @pytest.mark.parametrize(
     ("most_rows", "most_bytes", "queries"), [(3, 1000, 3), (100, 2 * len('{"id":0}'), 4), (9, 1, 7)]
 )
-def test_a_query_has_so_many_rows_and_bytes_and_one_row_at_least(here, monkeypatch, most_rows, most_bytes, queries):
+def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, most_rows, most_bytes, queries):
     for name, value in (("MOST_ROWS", most_rows), ("MOST_BYTES", most_bytes), ("CLIENTS", 2)):
         monkeypatch.setattr(module, name, value)
     peer, items = SmallPeer(), SHOP.table("items")
@@ -317,7 +317,7 @@ def test_a_query_has_so_many_rows_and_bytes_and_one_row_at_least(here, monkeypat
     assert [query.optargs["durability"].data for query in inserts] == ["hard"] * queries
 
 
-def test_rows_that_cannot_be_written_end_the_child_and_rows_of_unknown_tables_are_passed_over(here, monkeypatch):
+def test_write_failure_raises_and_local_tables_are_skipped(here, monkeypatch):
     peer = SmallPeer()
     here.ask(r.table_create("own"))
     [told] = streamed(peer, here, monkeypatch, [r.table("own").insert({"id": 1})])

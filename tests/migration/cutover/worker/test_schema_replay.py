@@ -1,4 +1,4 @@
-"""Each change of the catalog is made at the other cluster, also a second time, or raises an error."""
+"""Every catalog change is applied to the source idempotently, or raises an error."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ USERS = SYSTEM.table("users")
 
 
 class Pair:
-    """Two clusters. What a query changes here is replayed there."""
+    """Two clusters. Changes made `here` are replayed `there`."""
 
     def __init__(self, version=(2, 4, 4)):
         self.here, self.there, self.version = SmallWorld(), SmallPeer(), version
@@ -52,7 +52,7 @@ class Pair:
                 apply_user_change(replay, effect, self.passwords)
 
 
-def shown(world):
+def schema_of(world):
     """Databases, and tables with their settings and indexes."""
     configs = SYSTEM.table("table_config").without("id", "shards", "write_hook").order_by("db", "name")
     return world.run(r.db_list()), [
@@ -62,7 +62,7 @@ def shown(world):
 
 
 def state_of(pair):
-    """What is to be kept, as the two catalogs say it; `test` was there before."""
+    """The expected replay state according to both catalogs. The database `test` existed before."""
     here, there = pair.here.machine.catalog, pair.there.machine.catalog
     tables = {
         table.table_id: there.databases[name].tables[table.name].uuid
@@ -107,22 +107,22 @@ STEPS = (
 )
 
 
-def test_after_each_change_both_are_alike_also_where_it_is_made_twice():
+def test_every_change_is_applied_and_idempotent():
     pair = Pair()
     for step in STEPS:
         before = {name: dict(part) for name, part in pair.replay.state.items()}
         pair.replay.is_changed = False
         pair.change(step)
         assert pair.replay.is_changed, step
-        again = pair.replay_from(before)  # as after a crash before the state was kept
+        again = pair.replay_from(before)  # as after a crash before the state was saved
         pair.apply(again)
-        assert shown(pair.there) == shown(pair.here), step
+        assert schema_of(pair.there) == schema_of(pair.here), step
         assert again.state == pair.replay.state, step
         assert {name: again.state[name] for name in state_of(pair)} == state_of(pair), step
     assert not any(NOTHING.values()), "the document that was given stays as it is"
 
 
-def test_table_that_the_source_does_not_list_is_an_error_until_it_is_dropped_here():
+def test_unlisted_table_is_an_error_until_dropped_locally():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
     [number] = pair.here.machine.catalog.tables
@@ -138,7 +138,7 @@ def test_table_that_the_source_does_not_list_is_an_error_until_it_is_dropped_her
     assert (again.state["tables"], again.audit()) == ({}, "")
 
 
-def test_a_table_that_was_made_there_meanwhile_is_taken():
+def test_existing_empty_table_is_adopted():
     pair = Pair()
     pair.change(r.db_create("shop"))
     pair.there.run(SHOP.table_create("items"))
@@ -146,33 +146,33 @@ def test_a_table_that_was_made_there_meanwhile_is_taken():
     assert {name: pair.replay.state[name] for name in state_of(pair)} == state_of(pair)
 
 
-def test_an_index_takes_the_place_of_another_one():
+def test_index_rename_overwrites():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"), ITEMS.index_create("a"), ITEMS.index_create("b"))
     pair.change(ITEMS.index_rename("a", "b", overwrite=True))
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
     pair.there.run(ITEMS.index_create("c"))
     pair.change(ITEMS.index_rename("b", "c"))
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
     assert list(pair.replay.state["indexes"].values()) == ["c"]
 
 
 @pytest.mark.parametrize(("version", "has_fence"), [((2, 4, 0), True), ((2, 3, 7), False)])
-def test_a_new_table_refuses_writes_there_if_that_cluster_has_write_hooks(version, has_fence):
+def test_new_table_is_fenced_if_hooks_are_supported(version, has_fence):
     pair = Pair(version)
     pair.change(r.db_create("shop"), SHOP.table_create("items"), ITEMS.index_create("n", multi=True))
     assert is_fenced(pair.there.run(ITEMS.config())) == has_fence
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
 
 
-def test_database_that_the_source_lacks_is_created_with_its_first_table():
+def test_missing_database_is_created_with_first_table():
     pair = Pair()
     pair.there.run(r.db_drop("test"))
     pair.change(r.table_create("sessions"))
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
 
 
-def test_table_of_the_source_with_rows_is_not_taken_for_a_new_one():
+def test_existing_table_with_rows_is_not_adopted():
     pair = Pair()
     pair.there.make_table("items", [{"id": "foreign"}])
     with pytest.raises(ToolFailed):
@@ -180,7 +180,7 @@ def test_table_of_the_source_with_rows_is_not_taken_for_a_new_one():
     assert pair.replay.state["tables"] == {}
 
 
-def test_refused_change_raises_and_succeeds_once_the_cause_is_gone():
+def test_refused_change_succeeds_on_retry():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
     pair.there.run(SHOP.table_create("taken"))
@@ -188,10 +188,10 @@ def test_refused_change_raises_and_succeeds_once_the_cause_is_gone():
         pair.change(ITEMS.config().update({"name": "taken"}))
     pair.there.run(SHOP.table_drop("taken"))
     pair.apply(pair.replay_from(pair.replay.state))
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
 
 
-def test_lost_connection_is_not_a_reason_to_skip_a_change():
+def test_lost_connection_never_skips_a_change():
     pair = Pair()
     pair.local.next_id = 100  # as if the table had been dropped since
     pair.there.loses = lambda query: "table_create" in str(query)
@@ -208,7 +208,7 @@ def test_missing_fence_is_set_again_and_recorded():
     assert is_fenced(pair.there.run(ITEMS.config()))
 
 
-def test_new_table_gets_the_layout_of_its_predecessor_or_of_its_neighbours():
+def test_new_table_inherits_layout():
     pair = Pair()
     pair.change(r.db_create("shop"), *(SHOP.table_create(name, shards=2) for name in "ab"))
     pair.change(SHOP.table_create("items", shards=3))
@@ -228,9 +228,9 @@ def test_user_without_write_access_to_system_tables_renames_by_copying():
     for step in (r.db("store").config().update({"name": "shop"}), SHOP.table("old").config().update({"name": "items"})):
         before = deepcopy(pair.replay.state)
         pair.change(step)
-        pair.apply(again := pair.replay_from(before))  # as after a crash before the state was kept
+        pair.apply(again := pair.replay_from(before))  # as after a crash before the state was saved
         assert again.state == pair.replay.state
-    assert shown(pair.there) == shown(pair.here)
+    assert schema_of(pair.there) == schema_of(pair.here)
     assert pair.there.run(ITEMS["id"]) == [1] and is_fenced(pair.there.run(ITEMS.config()))
 
 

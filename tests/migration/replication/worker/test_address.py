@@ -1,4 +1,4 @@
-"""Addresses of sources: several servers of one cluster, and never a password."""
+"""Parsing of source URLs."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from rewinddb.model.origin import Origin
         ("rethinkdb://a@b@db1", SourceAddress("a@b", (("db1", 28015),))),
     ],
 )
-def test_what_an_address_means(text, address):
+def test_valid_url(text, address):
     assert parse_address(text) == address
 
 
@@ -27,18 +27,18 @@ def test_what_an_address_means(text, address):
         *("rethinkdb://db1:70000", "rethinkdb://db1,,db2", "rethinkdb://db1/shop", "rethinkdb://::1"),
     ],
 )
-def test_what_is_no_address(text):
+def test_invalid_url_is_rejected(text):
     with pytest.raises(BadSetting):
         parse_address(text)
 
 
-def test_a_password_is_refused_and_not_repeated():
+def test_password_is_rejected_and_not_echoed():
     with pytest.raises(BadSetting) as raised:
         parse_address("rethinkdb://admin:secret@db1")
     assert "secret" not in str(raised.value)
 
 
-def test_the_log_says_where_copied_rows_are_from():
+def test_origin_names_the_source():
     assert replication_origin("rethinkdb://admin@db1:1,db2") == Origin(
         "", "db1", "copied from rethinkdb://admin@db1:1,db2"
     )

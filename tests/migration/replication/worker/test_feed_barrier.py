@@ -1,4 +1,4 @@
-"""A feed proves that it has told all: on its own connection, and not while something still comes."""
+"""A feed passes a barrier only when no change is in flight."""
 
 import select
 import socket
@@ -12,7 +12,7 @@ from rewinddb.migration.replication.worker.feed_barrier import ROUND_TRIPS, Barr
 
 
 class Cursor:
-    """Of the feed. to_come: what it gets when questions are answered, in turn."""
+    """A feed's cursor. `to_come` has the change that arrives during each round trip, if any."""
 
     def __init__(self, *to_come):
         self.items = deque()
@@ -38,63 +38,62 @@ def connection(wires, monkeypatch):
     return object()
 
 
-def arrival(rounds, cursor):
-    asked, proved = [], []
+def make_barrier(rounds, cursor):
+    queried, passed = [], []
 
-    def ask(connection):
-        asked.append(connection)
-        if cursor.to_come and (told := cursor.to_come.popleft()):
-            cursor.items.append(told)
+    def query_shards(connection):
+        queried.append(connection)
+        if cursor.to_come and (change := cursor.to_come.popleft()):
+            cursor.items.append(change)
 
-    return FeedBarrier(rounds, ask, proved.append), asked, proved
+    return FeedBarrier(rounds, query_shards, passed.append), queried, passed
 
 
-def test_nothing_is_proved_while_something_comes(wires, connection):
+def test_barrier_is_not_passed_while_changes_arrive(wires, connection):
     rounds, cursor = BarrierRounds(), Cursor(None, "late", None, "later")
-    here, asked, proved = arrival(rounds, cursor)
-    rounds.ask(7)
-    for told in ("late", "later"):
-        here.rest(connection, cursor)
-        assert list(cursor.items) == [told]
-        assert proved == []
+    barrier, queried, passed = make_barrier(rounds, cursor)
+    rounds.request(7)
+    for change in ("late", "later"):
+        barrier.wait(connection, cursor)
+        assert list(cursor.items) == [change]
+        assert passed == []
         cursor.items.clear()
     wires[1].send(b"more")
-    here.rest(connection, cursor)
-    assert proved == [7]
-    assert len(asked) == 3 * ROUND_TRIPS
-    here.rest(connection, cursor)
-    assert proved == [7]  # once for each round
+    barrier.wait(connection, cursor)
+    assert passed == [7]
+    assert len(queried) == 3 * ROUND_TRIPS
+    barrier.wait(connection, cursor)
+    assert passed == [7]  # once per round
 
 
-def test_who_waits_for_changes_hears_of_a_round(wires, connection):
+def test_blocked_feed_wakes_for_barrier(wires, connection):
     rounds, cursor = BarrierRounds(), Cursor()
-    here, _, proved = arrival(rounds, cursor)
-    waiting = Thread(target=here.rest, args=(connection, cursor))
+    barrier, _, passed = make_barrier(rounds, cursor)
+    waiting = Thread(target=barrier.wait, args=(connection, cursor))
     waiting.start()
     for number in (1, 2):
-        rounds.ask(number)
-        while number not in proved:
+        rounds.request(number)
+        while number not in passed:
             waiting.join(0.001)
     wires[1].send(b"more")
     waiting.join()
-    assert proved == [1, 2]
+    assert passed == [1, 2]
 
 
-def test_a_feed_that_has_ended_is_not_waited_for(connection):
+def test_ended_feed_does_not_block(connection):
     cursor = Cursor()
     cursor.error = EOFError()
-    here, asked, proved = arrival(BarrierRounds(), cursor)
-    here.rest(connection, cursor)
-    assert asked == proved == []
+    barrier, queried, passed = make_barrier(BarrierRounds(), cursor)
+    barrier.wait(connection, cursor)
+    assert queried == passed == []
 
 
-def test_what_tls_has_received_already_is_not_waited_for(monkeypatch):
-    """The socket has nothing to read then. More is asked for before anything is waited for."""
+def test_buffered_tls_data_does_not_block(monkeypatch):
     wire, cursor = SimpleNamespace(pending=lambda: 5), Cursor()
     monkeypatch.setattr("rewinddb.migration.replication.worker.feed_barrier.get_socket", lambda connection: wire)
-    here, asked, _ = arrival(BarrierRounds(), cursor)
-    here.rest(object(), cursor)
-    assert (cursor.fetched, asked) == (1, [])
+    barrier, queried, _ = make_barrier(BarrierRounds(), cursor)
+    barrier.wait(object(), cursor)
+    assert (cursor.fetched, queried) == (1, [])
 
 
 def is_readable(file):
@@ -103,9 +102,9 @@ def is_readable(file):
     return bool(poll.poll(0))
 
 
-def test_each_round_ends_the_one_before_and_no_other():
-    rounds, asked = BarrierRounds(), []
+def test_new_round_supersedes_all_earlier_ones():
+    rounds, queried = BarrierRounds(), []
     for number in (1, 2, 3):
-        asked.append(rounds.asked.over)
-        rounds.ask(number)
-        assert [is_readable(file) for file in (*asked, rounds.asked.over)] == [True] * number + [False]
+        queried.append(rounds.current.superseded_fd)
+        rounds.request(number)
+        assert [is_readable(file) for file in (*queried, rounds.current.superseded_fd)] == [True] * number + [False]

@@ -1,4 +1,4 @@
-"""A feed from its beginning to its end: whose turn it is, what it tells, how long it rests, what it leaves open."""
+"""The life cycle of a source feed: opening, events, retry delays and cleanup."""
 
 import queue
 import socket
@@ -35,7 +35,6 @@ def source(tmp_path_factory):
 
 
 def new_table(source):
-    """Its row of `table_config`."""
     return source.ask(r.table_create(f"t{next(NUMBERS)}", primary_key="key")["config_changes"][0]["new_val"])
 
 
@@ -52,8 +51,8 @@ class Watched(ConnectionParams):
         return [connection for connection in self.connections if connection.is_open()]
 
 
-class Child:
-    """Has feeds, and hears what they tell. A pause is an event, too, and lasts until the test ends it."""
+class FakeWorker:
+    """Runs feeds and collects their events. A retry delay is an event too, and lasts until `resume`."""
 
     def __init__(self, monkeypatch):
         self.rounds, self.feeds, self.threads, self.pauses = BarrierRounds(), [], [], []
@@ -90,13 +89,12 @@ class Child:
         self.feeds.append(SourceFeed(target, table, EventOutbox(self), self.rounds))
         return self.feeds[-1]
 
-    def hears(self, wanted):
-        """The next event, which has to be of this kind."""
-        event, told = self.events.get(timeout=WAIT_S)
-        assert event == wanted, told
-        return told
+    def expect(self, kind):
+        event, found = self.events.get(timeout=WAIT_S)
+        assert event == kind, found
+        return found
 
-    def go_on(self):
+    def resume(self):
         self.pauses[-1].ends.release()
 
     def stop(self):
@@ -110,17 +108,17 @@ class Child:
 
 
 @pytest.fixture
-def child(monkeypatch):
-    child = Child(monkeypatch)
-    yield child
-    child.stop()
+def worker(monkeypatch):
+    worker = FakeWorker(monkeypatch)
+    yield worker
+    worker.stop()
 
 
 @in_thread
-def test_a_feed_tells_each_change_until_it_is_stopped_and_leaves_nothing(source, child):
+def test_feed_delivers_changes_and_closes_its_connection(source, worker):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
-    feed = child.follow(target, table)
-    about = {"table": table["id"], "feed": child.hears("opened")["feed"]}
+    feed = worker.follow(target, table)
+    about = {"table": table["id"], "feed": worker.expect("opened")["feed"]}
     [connection] = target.still_open
     if hasattr(socket, "TCP_KEEPIDLE"):
         assert get_socket(connection).getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) <= 30, (
@@ -133,60 +131,59 @@ def test_a_feed_tells_each_change_until_it_is_stopped_and_leaves_nothing(source,
         (rows.delete(), second, None),
     ):
         source.ask(write)
-        told = child.hears(CHANGES)
-        assert unpack_changes(told["data"]) == [(primary_key_bytes(1), old, new)]
-        assert about.items() <= told.items()
+        found = worker.expect(CHANGES)
+        assert unpack_changes(found["data"]) == [(primary_key_bytes(1), old, new)]
+        assert about.items() <= found.items()
     feed.stop()
-    assert about.items() <= child.hears("closed").items()
-    assert child.has_ended()
+    assert about.items() <= worker.expect("closed").items()
+    assert worker.has_ended()
     assert (feed.number, target.still_open) == (0, [])
 
 
 @in_thread
-def test_a_table_that_nobody_writes_to_proves_again_and_again_that_all_has_arrived(source, child):
-    """The last answers to the questions of a proof come after it, and are no change that could be waited for."""
+def test_idle_table_passes_repeated_barriers(source, worker):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
-    feed = child.follow(target, table)
-    about = {"table": table["id"], "feed": child.hears("opened")["feed"]}
+    feed = worker.follow(target, table)
+    about = {"table": table["id"], "feed": worker.expect("opened")["feed"]}
     cursors = target.still_open[0]._instance._cursor_cache
     for number in (1, 2):
-        child.rounds.ask(number)
-        assert child.hears("arrived") == {**about, "round": number}
+        worker.rounds.request(number)
+        assert worker.expect("arrived") == {**about, "round": number}
         assert any(len(cursors) == 1 or source.ask(r.expr(False)) for _ in range(1000)), "only the feed stays open"
     source.ask(feed.query().insert({"key": 1}))
-    child.hears(CHANGES)
+    worker.expect(CHANGES)
 
 
 @in_thread
-def test_a_feed_is_opened_anew_after_a_pause_which_is_long_where_there_is_no_hope(source, child, monkeypatch):
+def test_feed_reopens_after_delay_that_depends_on_error(source, worker, monkeypatch):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
     monkeypatch.setattr(outbox, "MAX_DOCUMENT_BYTES", 20)
-    feed, numbers = child.follow(target, table), []
+    feed, numbers = worker.follow(target, table), []
     for end, pause_s in (
         (lambda: feed.restart(7.0), 7.0),
         (lambda: source.ask(feed.query().insert({"key": "x" * 20})), PERSISTENT_ERROR_DELAY_S),
         (lambda: get_socket(target.still_open[0]).shutdown(socket.SHUT_RDWR), REOPEN_DELAY_S),
     ):
-        numbers.append(child.hears("opened")["feed"])
+        numbers.append(worker.expect("opened")["feed"])
         end()
-        assert child.hears("closed")["feed"] == numbers[-1]
-        assert (child.hears("pause"), feed.number, target.still_open) == (pause_s, 0, [])
+        assert worker.expect("closed")["feed"] == numbers[-1]
+        assert (worker.expect("pause"), feed.number, target.still_open) == (pause_s, 0, [])
         if len(numbers) < 3:
-            child.go_on()
+            worker.resume()
     assert numbers == sorted(set(numbers))
 
 
 @in_thread
-def test_a_table_that_may_not_be_read_is_seldom_tried(source, child):
+def test_unreadable_table_is_retried_slowly(source, worker):
     source.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}))
     target = Watched("127.0.0.1", source.port, "eve")
-    child.follow(target, new_table(source))
-    assert "`read` permission" in child.hears("closed")["why"]
-    assert (child.hears("pause"), target.still_open) == (PERSISTENT_ERROR_DELAY_S, [])
+    worker.follow(target, new_table(source))
+    assert "`read` permission" in worker.expect("closed")["why"]
+    assert (worker.expect("pause"), target.still_open) == (PERSISTENT_ERROR_DELAY_S, [])
 
 
 @in_thread
-def test_a_feed_that_is_stopped_before_it_has_its_connection_is_not_opened(source, child):
+def test_feed_stopped_while_connecting_is_not_opened(source, worker):
     target, connecting, stopped = Watched("127.0.0.1", source.port), threading.Event(), threading.Event()
 
     def connect_late():
@@ -194,36 +191,36 @@ def test_a_feed_that_is_stopped_before_it_has_its_connection_is_not_opened(sourc
         stopped.wait(WAIT_S)
         return target.connect()
 
-    feed = child.follow(SimpleNamespace(connect=connect_late), new_table(source))
+    feed = worker.follow(SimpleNamespace(connect=connect_late), new_table(source))
     assert connecting.wait(WAIT_S)
     feed.stop()
     stopped.set()
-    child.hears("closed")
-    assert child.has_ended()
+    worker.expect("closed")
+    assert worker.has_ended()
     assert (len(target.connections), target.still_open) == (1, [])
 
 
 @in_thread
-def test_a_feed_that_is_open_keeps_no_other_from_being_opened(source, child):
+def test_open_feed_frees_its_slot(source, worker):
     table, target = new_table(source), ConnectionParams("127.0.0.1", source.port)
     for _ in range(MAX_CONCURRENT_OPENS + 1):
-        child.follow(target, table)
-        child.hears("opened")
-    child.stop()
-    assert child.has_ended()
+        worker.follow(target, table)
+        worker.expect("opened")
+    worker.stop()
+    assert worker.has_ended()
 
 
 class Hanging:
-    """A source that keeps each connection waiting until the test has it refused."""
+    """A source on which connecting blocks until the test refuses it."""
 
     def __init__(self):
         self.came, self.refusals = threading.Semaphore(0), threading.Semaphore(0)
-        self.most = 0
+        self.peak = 0
         self._waiting = []
 
     def connect(self):
         self._waiting.append(None)
-        self.most = max(self.most, len(self._waiting))
+        self.peak = max(self.peak, len(self._waiting))
         self.came.release()
         self.refusals.acquire(timeout=2 * WAIT_S)
         self._waiting.pop()
@@ -233,30 +230,30 @@ class Hanging:
         return all(self.came.acquire(timeout=WAIT_S) for _ in range(number))
 
 
-def test_so_many_feeds_are_opened_at_once_and_one_that_fails_makes_room_for_the_next(child):
+def test_concurrent_opens_are_limited(worker):
     source, before = Hanging(), set(threading.enumerate())
     for _ in range(MAX_CONCURRENT_OPENS + 2):
-        child.follow(source, {"id": "t"})
+        worker.follow(source, {"id": "t"})
     assert source.is_reached_by(MAX_CONCURRENT_OPENS)
     for _ in range(2):
         source.refusals.release()
-        assert child.hears("closed")["why"] == "It does not answer."
-        assert child.hears("pause") == REOPEN_DELAY_S
+        assert worker.expect("closed")["why"] == "It does not answer."
+        assert worker.expect("pause") == REOPEN_DELAY_S
         assert source.is_reached_by(1)
-    assert source.most == MAX_CONCURRENT_OPENS
+    assert source.peak == MAX_CONCURRENT_OPENS
     timers = [thread for thread in set(threading.enumerate()) - before if isinstance(thread, threading.Timer)]
-    child.stop()
+    worker.stop()
     source.refusals.release(MAX_CONCURRENT_OPENS)
-    assert child.has_ended()
+    assert worker.has_ended()
     assert all(timer.daemon and timer.finished.wait(WAIT_S) for timer in timers)
 
 
-def test_tables_that_hang_keep_others_waiting_for_a_while_only(child, monkeypatch):
+def test_hanging_open_frees_its_slot_after_timeout(worker, monkeypatch):
     monkeypatch.setattr(feeds, "OPEN_SLOT_TIMEOUT_S", 0.0)
     source = Hanging()
     for _ in range(MAX_CONCURRENT_OPENS + 1):
-        child.follow(source, {"id": "t"})
+        worker.follow(source, {"id": "t"})
     assert source.is_reached_by(MAX_CONCURRENT_OPENS + 1)
-    child.stop()
+    worker.stop()
     source.refusals.release(MAX_CONCURRENT_OPENS + 1)
-    assert child.has_ended()
+    assert worker.has_ended()

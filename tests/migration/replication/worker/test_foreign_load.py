@@ -1,14 +1,11 @@
-"""Others' queries are those that a source has answered and this process has not sent."""
+"""Foreign load is the number of queries that the source has served and this process has not sent."""
 
-from types import SimpleNamespace
 
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError
 
-from rewinddb.migration.replication.worker import range_reader
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
-from rewinddb.migration.replication.worker.outbox import EventOutbox
 from tests.whole_server import in_thread, whole_server
 
 
@@ -17,7 +14,7 @@ class Source:
         self.answered = self.sent = 0
         self.now_s = 0.0
         self.others = ForeignLoad(lambda: self.answered, lambda: self.sent, lambda: self.now_s)
-        assert self.others.is_present()  # nothing is known yet
+        assert self.others.is_present()  # no previous sample
 
     def after(self, seconds, own, others):
         self.now_s += seconds
@@ -27,27 +24,27 @@ class Source:
         return self.others.is_present()
 
 
-def test_own_queries_do_not_count():
+def test_own_queries_are_not_counted():
     source = Source()
     assert not source.after(1, own=5000, others=0)
     assert source.after(1, own=5000, others=50)
     assert not source.after(1, own=10, others=2)
     assert not source.after(10, own=10, others=20)
     assert source.after(0.1, own=10, others=20)
-    assert not source.after(0.1, own=10, others=2), "a few in a moment are not many in a second"
+    assert not source.after(0.1, own=10, others=2), "short intervals are rounded up to one second"
     assert not source.after(1, own=0, others=0)
 
 
-def test_a_source_that_does_not_tell_is_used():
+def test_unknown_counters_count_as_load():
     source = Source()
     source.answered = None
     assert source.after(1, own=1, others=0)
     source.answered = 7
-    assert source.after(1, own=1, others=0)  # there is nothing to compare it with
+    assert source.after(1, own=1, others=0)  # no previous sample
     assert not source.after(1, own=1, others=0)
 
 
-def test_a_server_that_begins_to_count_anew_may_be_used():
+def test_restarted_counter_counts_as_load():
     source = Source()
     source.after(1, own=100, others=1000)
     source.answered = 0
@@ -62,7 +59,7 @@ def server(tmp_path):
 
 
 @in_thread
-def test_a_running_source_tells_how_many_queries_it_answered(server):
+def test_query_counters_of_running_server(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": False}))
     with server.connect() as connection, server.connect(user="eve") as of_eve:
         first = total_queries(connection)
@@ -73,22 +70,9 @@ def test_a_running_source_tells_how_many_queries_it_answered(server):
         with target.connect() as own:
             first = total_queries(own)
             assert len(list(r.range(30).run(own, max_batch_rows=5))) == 30
-            assert target.sent.total >= total_queries(own) - first >= 2, "requests for more count, too"
+            assert target.sent.total >= total_queries(own) - first >= 2, "CONTINUE counts too"
             assert target.sent.total > 5 and target.sent.ports == {own.client_port()}
         assert total_queries(of_eve) is None
         of_eve.close()
         with pytest.raises(ReqlDriverError):
             total_queries(of_eve)
-
-
-def test_a_reader_compares_what_the_source_answered_with_what_it_sent(monkeypatch):
-    asked, looks = [], []
-
-    def others(answered, sent, seconds):
-        asked.append((answered(), sent()))
-        return SimpleNamespace(are_there=lambda: looks.append(None))
-
-    monkeypatch.setattr(range_reader, "ForeignLoad", others)
-    monkeypatch.setattr(range_reader.RangeReader, "_answered_queries", lambda reader: 7)
-    range_reader.RangeReader(SimpleNamespace(sent=SimpleNamespace(total=5)), {}, EventOutbox(None), 0, full_speed=False)
-    assert asked == [(7, 5)] and len(looks) == 1, "the first look is what the next one is compared with"

@@ -114,7 +114,7 @@ class Pipe:
 def test_a_table_is_followed_as_long_as_the_server_wants_it(source, monkeypatch):
     monkeypatch.setattr(main, "CATALOG_POLL_S", 0.01)
     table, taken = r.table("followed"), []
-    monkeypatch.setattr(main.EventOutbox, "taken", lambda outbox, size: taken.append(size))
+    monkeypatch.setattr(main.EventOutbox, "acknowledge", lambda outbox, size: taken.append(size))
     source.ask(r.table_create("followed"), table.insert([{"id": 1}, {"id": 2}]))
 
     def orders(pipe):

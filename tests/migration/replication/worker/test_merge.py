@@ -1,4 +1,4 @@
-"""The merge rule against a source that changes all the while, told late, and with feeds that break."""
+"""The merge of scan and feed, against a simulated source with concurrent writes, delays and broken feeds."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from rewinddb.migration.replication.worker.merge import (
 KEYS = [b"k%02d" % number for number in range(30)]
 HISTORIES = 1000
 TOGETHER = 50  # histories in one test
-AHEAD = 3  # questions
-PARTS = 4  # of the feed; each tells its keys in order, and the parts are told in any order
+AHEAD = 3  # reads in flight
+PARTS = 4  # feed shards: each is ordered, but they interleave arbitrarily
 
 
 class Copy:
@@ -36,7 +36,7 @@ class Copy:
 
     def write(self, writes) -> None:
         for key, row in writes:
-            assert self.rows.get(key) != row, "nothing is written that is there"
+            assert self.rows.get(key) != row, "redundant write"
             self.written[key].append(row)
             if row is None:
                 del self.rows[key]
@@ -53,47 +53,47 @@ def digest(row: bytes) -> bytes:
 
 
 class Reading:
-    """A feed with initial values on some keys: each row is seen at a moment of its own, then its changes are told.
+    """A feed with initial values. Each row is read at its own time, after which its changes are delivered too.
 
-    What it says comes late and in parts, and it is over with the last initial value: later changes are never told.
+    The output is delayed and chunked, and ends with the last initial value.
     """
 
-    def __init__(self, source: Source, wanted, as_digest: bool) -> None:
+    def __init__(self, source: Source, covers, as_digest: bool) -> None:
         self._source = source
-        self.wanted = wanted
+        self.covers = covers
         self.as_digest = as_digest
-        self._unseen = [key for key in KEYS if wanted(key)]
+        self._unseen = [key for key in KEYS if covers(key)]
         self._unsent: list[tuple[bytes, bytes | None]] = []
-        self._needed = 0  # of them: up to the last initial value
+        self._needed = 0  # the number of unsent items up to the last initial value
 
-    def step(self, dice: random.Random) -> bool:
-        """Sees one more row; whether all are seen."""
+    def step(self, rng: random.Random) -> bool:
+        """Reads one more row. Returns whether all have been read."""
         if self._unseen:
-            key = self._unseen.pop(dice.randrange(len(self._unseen)))
+            key = self._unseen.pop(rng.randrange(len(self._unseen)))
             if key in self._source.rows:
-                self._say(key)
+                self._emit(key)
                 self._needed = len(self._unsent)
         return not self._unseen
 
-    def part(self, most: int | None) -> list[tuple[bytes, bytes | None]]:
-        """The next few things it says; None: all up to its end."""
-        number = self._needed if most is None else most
-        told, self._unsent = self._unsent[:number], self._unsent[number:]
+    def part(self, limit: int | None) -> list[tuple[bytes, bytes | None]]:
+        """Returns the next items, or with None all up to the last initial value."""
+        number = self._needed if limit is None else limit
+        items, self._unsent = self._unsent[:number], self._unsent[number:]
         self._needed = max(self._needed - number, 0)
-        return told
+        return items
 
     def changed(self, key: bytes) -> None:
-        if self.wanted(key) and key not in self._unseen:
-            self._say(key)
+        if self.covers(key) and key not in self._unseen:
+            self._emit(key)
 
-    def _say(self, key: bytes) -> None:
+    def _emit(self, key: bytes) -> None:
         row = self._source.rows.get(key)
         self._unsent.append((key, None if row is None else digest(row) if self.as_digest else row))
 
 
 class Source:
-    def __init__(self, dice: random.Random) -> None:
-        self.dice = dice
+    def __init__(self, rng: random.Random) -> None:
+        self.rng = rng
         self.rows: dict[bytes, bytes] = {}
         self.versions: dict[bytes, list[bytes | None]] = {key: [None] for key in KEYS}
         self.feed: list[list[tuple[bytes, bytes | None, bytes | None]]] = [[] for _ in range(PARTS)]
@@ -101,10 +101,10 @@ class Source:
         self._number = 0
 
     def write(self) -> None:
-        key = self.dice.choice(KEYS)
+        key = self.rng.choice(KEYS)
         old = self.rows.get(key)
         self._number += 1
-        new = None if old is not None and self.dice.random() < 0.3 else b"%d" % self._number
+        new = None if old is not None and self.rng.random() < 0.3 else b"%d" % self._number
         if new is None:
             del self.rows[key]
         else:
@@ -115,98 +115,93 @@ class Source:
             self.reading.changed(key)
 
 
-class Following:
-    """What server and child do around a merge, one step at a time."""
+class Simulation:
+    """Simulates the server and the worker around a merge, one step at a time."""
 
     def __init__(self, seed: int) -> None:
-        self.dice = random.Random(seed)
-        self.source = Source(self.dice)
+        self.rng = random.Random(seed)
+        self.source = Source(self.rng)
         self.copy = Copy()
         self.fetched = self.on_new_rows = 0
         self.open()
 
     def open(self) -> None:
-        """A new feed: what the old one had not told yet is lost."""
+        """Opens a new feed. Undelivered changes of the old one are lost."""
         self.source.feed = [[] for _ in range(PARTS)]
         self.source.reading = None
         self.measures: list[FindRangeEnd] = []
-        self.questions: list[ReadRange | FetchRows] = []
-        self.merge = TableMerge(self.copy, digest, range_rows=self.dice.choice((2, 5, 100)))
+        self.requests: list[ReadRange | FetchRows] = []
+        self.merge = TableMerge(self.copy, digest, range_rows=self.rng.choice((2, 5, 100)))
 
-    def hear(self) -> None:
-        """Some changes of one part of the feed."""
-        part = self.dice.choice(self.source.feed)
-        number = self.dice.randint(1, 5)
+    def deliver(self) -> None:
+        part = self.rng.choice(self.source.feed)
+        number = self.rng.randint(1, 5)
         changes, part[:number] = part[:number], []
-        self.copy.write(self.merge.changed(changes))
+        self.copy.write(self.merge.on_changes(changes))
 
     def read(self) -> None:
-        """One step of asking and answering."""
-        if self.merge.reads_in_flight < AHEAD and self.dice.random() < 0.7:
-            self.ask(self.merge.next_request())
+        if self.merge.reads_in_flight < AHEAD and self.rng.random() < 0.7:
+            self.enqueue(self.merge.next_request())
             return
         reading = self.source.reading
         if reading is None:
             self.answer_next()
             return
-        is_over = reading.step(self.dice)
-        self.tell(reading.part(self.dice.randrange(4)))
-        if is_over and self.dice.random() < 0.3:
-            self.tell(reading.part(None))
+        is_over = reading.step(self.rng)
+        self.respond(reading.part(self.rng.randrange(4)))
+        if is_over and self.rng.random() < 0.3:
+            self.respond(reading.part(None))
             self.source.reading = None
-            self.copy.write(self.merge.answered())
+            self.copy.write(self.merge.on_read_complete())
 
-    def tell(self, part: list[tuple[bytes, bytes | None]]) -> None:
-        """A part of an answer: rows that are new to the copy are written without a look at it."""
+    def respond(self, part: list[tuple[bytes, bytes | None]]) -> None:
         latest = dict(part)
         rows = [(key, row) for key, row in latest.items() if row is not None]
-        self.copy.write(self.merge.told([(key, None) for key, row in latest.items() if row is None]))
+        self.copy.write(self.merge.on_rows([(key, None) for key, row in latest.items() if row is None]))
         reading = self.source.reading
         assert reading is not None
         if not reading.as_digest and self.merge.on_new_rows([key for key, _ in rows]):
             self.on_new_rows += len(rows)
             self.copy.write(rows)
         else:
-            self.copy.write(self.merge.told(rows))
+            self.copy.write(self.merge.on_rows(rows))
 
-    def ask(self, question: ReadRequest | None) -> None:
-        if isinstance(question, FindRangeEnd):
-            self.measures.append(question)
-        elif question is not None:
-            self.questions.append(question)
+    def enqueue(self, request: ReadRequest | None) -> None:
+        if isinstance(request, FindRangeEnd):
+            self.measures.append(request)
+        elif request is not None:
+            self.requests.append(request)
 
     def answer_next(self) -> None:
-        """The source begins to answer; measuring comes first."""
         if self.measures:
             measure = self.measures.pop(0)
             keys = sorted(key for key in self.source.rows if in_range(key, measure.after, None))[: measure.rows]
             for each in self.merge.on_range_end(len(keys), keys[-1] if keys else None):
-                self.ask(each)
+                self.enqueue(each)
             return
-        if not self.questions:
+        if not self.requests:
             return
-        question = self.questions.pop(0)
-        if isinstance(question, ReadRange):
-            after, upto = question.after, question.upto
-            as_digest = not question.is_whole
+        request = self.requests.pop(0)
+        if isinstance(request, ReadRange):
+            after, upto = request.after, request.upto
+            as_digest = not request.is_whole
             self.source.reading = Reading(self.source, lambda key: in_range(key, after, upto), as_digest)
         else:
-            keys = question.keys
+            keys = request.keys
             self.fetched += len(keys)
             self.source.reading = Reading(self.source, lambda key: key in keys, False)
 
     def check(self) -> None:
-        """Whoever is told that the copy is in step finds what the source had when the feed was at that place."""
         if self.merge.is_in_sync and not any(self.source.feed):
             assert self.copy.rows == self.source.rows
 
     def settle(self) -> None:
-        """The source is quiet, and everything is heard."""
+        """Runs without writes until the table is in sync."""
         for _ in range(10_000):
             if self.merge.is_in_sync and not any(self.source.feed):
                 return
-            self.dice.choice((self.hear, self.read))()
-        raise AssertionError("the copy does not come into step")
+            self.rng.choice((self.deliver, self.read))()
+        raise AssertionError("the table never gets in sync")
 
 
 def is_subsequence(some: list[bytes | None], versions: list[bytes | None]) -> bool:
@@ -216,97 +211,96 @@ def is_subsequence(some: list[bytes | None], versions: list[bytes | None]) -> bo
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, HISTORIES, TOGETHER))
-def test_any_history_ends_with_an_equal_copy_and_versions_in_order(first: int) -> None:
+def test_random_history_converges_with_versions_in_order(first: int) -> None:
     for seed in range(first, first + TOGETHER):
-        follow_a_history(seed)
+        run_history(seed)
 
 
-def follow_a_history(seed: int) -> None:
-    following = Following(seed)
-    dice, source = following.dice, following.source
-    breaks = dice.choice((0, 0.01, 0.05))
-    for _ in range(dice.randint(50, 600)):
-        what = dice.choices((source.write, following.hear, following.read, following.open), (1, 1, 1, breaks))[0]
+def run_history(seed: int) -> None:
+    simulation = Simulation(seed)
+    rng, source = simulation.rng, simulation.source
+    breaks = rng.choice((0, 0.01, 0.05))
+    for _ in range(rng.randint(50, 600)):
+        what = rng.choices((source.write, simulation.deliver, simulation.read, simulation.open), (1, 1, 1, breaks))[0]
         what()
-        following.check()
-    following.settle()
-    assert following.copy.rows == source.rows, seed
-    for key, written in following.copy.written.items():
+        simulation.check()
+    simulation.settle()
+    assert simulation.copy.rows == source.rows, seed
+    for key, written in simulation.copy.written.items():
         assert is_subsequence(written, source.versions[key]), (seed, key, written, source.versions[key])
 
 
-def test_after_a_lost_feed_only_what_differs_is_fetched_and_written() -> None:
-    following = Following(1)
+def test_resync_fetches_only_differing_rows() -> None:
+    simulation = Simulation(1)
     for _ in range(200):
-        following.source.write()
-    following.settle()
-    assert following.on_new_rows > 0
-    written = sum(map(len, following.copy.written.values()))
+        simulation.source.write()
+    simulation.settle()
+    assert simulation.on_new_rows > 0
+    written = sum(map(len, simulation.copy.written.values()))
     changed = KEYS[3]
-    following.source.rows[changed] = b"changed while nobody listened"
-    following.open()
-    following.fetched = 0
-    following.settle()
-    assert following.copy.rows == following.source.rows
-    assert following.fetched == 1
-    assert sum(map(len, following.copy.written.values())) == written + 1
+    simulation.source.rows[changed] = b"changed while nobody listened"
+    simulation.open()
+    simulation.fetched = 0
+    simulation.settle()
+    assert simulation.copy.rows == simulation.source.rows
+    assert simulation.fetched == 1
+    assert sum(map(len, simulation.copy.written.values())) == written + 1
 
 
-def test_only_rows_that_the_copy_cannot_have_are_written_without_a_look_at_it() -> None:
+def test_fast_path_accepts_only_unknown_keys() -> None:
     copy = Copy()
     copy.rows[b"k09"] = b"old"
     merge = TableMerge(copy, digest)
     merge.next_request()
     assert merge.on_range_end(3, None) == [ReadRange(None, None, is_whole=True)]
-    copy.write(merge.changed([(b"k01", None, b"heard")]))
+    copy.write(merge.on_changes([(b"k01", None, b"heard")]))
     assert not merge.on_new_rows([b"k00", b"k01"])
     assert not merge.on_new_rows([b"k00", b"k09"])
     assert merge.on_new_rows([b"k00", b"k02"])
     assert not merge.on_new_rows([b"k02"])
     copy.rows |= {b"k00": b"1", b"k02": b"1"}
-    copy.write(merge.answered())
+    copy.write(merge.on_read_complete())
     assert merge.is_in_sync
     assert sorted(copy.rows) == [b"k00", b"k01", b"k02"]
 
 
-def test_a_change_that_does_not_begin_with_what_is_here_is_looked_at_again() -> None:
+def test_change_with_unexpected_old_value_is_refetched() -> None:
     copy = Copy()
     merge = TableMerge(copy, digest)
     assert merge.next_request() == FindRangeEnd(None, RANGE_ROWS)
     assert merge.on_range_end(0, None) == [ReadRange(None, None, is_whole=True)]
-    copy.write(merge.answered())
+    copy.write(merge.on_read_complete())
     assert merge.is_in_sync
-    assert merge.changed([(b"k01", b"a version that was never told", b"the next")]) == []
+    assert merge.on_changes([(b"k01", b"a version that was never told", b"the next")]) == []
     assert not merge.is_in_sync
     assert merge.next_request() == FetchRows((b"k01",))
-    copy.write(merge.told([(b"k01", b"the next")]))
-    copy.write(merge.answered())
+    copy.write(merge.on_rows([(b"k01", b"the next")]))
+    copy.write(merge.on_read_complete())
     assert merge.is_in_sync
     assert copy.rows == {b"k01": b"the next"}
 
 
-def test_a_row_that_was_missing_is_believed_to_be_new_after_a_while() -> None:
+def test_row_deleted_by_scan_is_trusted_after_expiry() -> None:
     copy = Copy()
     copy.rows = {KEYS[0]: b"old", KEYS[1]: b"old"}
     merge = TableMerge(copy, digest)
     assert merge.next_request() == FindRangeEnd(None, RANGE_ROWS)
     merge.on_range_end(0, None)
-    copy.write(merge.answered())
+    copy.write(merge.on_read_complete())
     assert merge.is_in_sync
-    assert not merge.changed([(KEYS[0], None, b"new")]), "it may have been told before it was deleted"
+    assert not merge.on_changes([(KEYS[0], None, b"new")]), "the change may predate the deletion"
     assert not merge.is_in_sync
     assert merge.next_request() == FetchRows((KEYS[0],))
-    copy.write(merge.told([(KEYS[0], b"new")]))
-    copy.write(merge.answered())
+    copy.write(merge.on_rows([(KEYS[0], b"new")]))
+    copy.write(merge.on_read_complete())
     merge.expire_missing()
     merge.expire_missing()
-    copy.write(merge.changed([(KEYS[1], None, b"new")]))
+    copy.write(merge.on_changes([(KEYS[1], None, b"new")]))
     assert merge.is_in_sync
     assert copy.rows == {KEYS[0]: b"new", KEYS[1]: b"new"}
 
 
 def reading(rows: dict[bytes, bytes], there: int, last: bytes | None = None) -> tuple[Copy, TableMerge]:
-    """A copy with these rows whose first range is asked for, in which the source has so many."""
     copy = Copy()
     copy.rows = dict(rows)
     merge = TableMerge(copy, digest, range_rows=there if last else RANGE_ROWS)
@@ -316,17 +310,17 @@ def reading(rows: dict[bytes, bytes], there: int, last: bytes | None = None) -> 
 
 
 @pytest.mark.parametrize(("there", "is_whole"), [(0, False), (3, False), (4, True)])
-def test_a_range_is_read_whole_where_the_copy_has_half_of_it_at_most(there: int, is_whole: bool) -> None:
+def test_range_is_read_whole_if_half_is_missing(there: int, is_whole: bool) -> None:
     copy = Copy()
     copy.rows = dict.fromkeys(KEYS[:2], b"old")
     merge = TableMerge(copy, digest)
     merge.next_request()
     assert merge.on_range_end(there, KEYS[9]) == [ReadRange(None, None, is_whole)]
-    told = b"new" if is_whole else digest(b"new")
-    assert merge.told([(KEYS[0], told)]) == ([(KEYS[0], b"new")] if is_whole else [])
+    items = b"new" if is_whole else digest(b"new")
+    assert merge.on_rows([(KEYS[0], items)]) == ([(KEYS[0], b"new")] if is_whole else [])
 
 
-def test_one_range_is_measured_ahead_and_all_rows_that_were_read_are_counted() -> None:
+def test_next_range_is_pipelined_and_rows_are_counted() -> None:
     merge = TableMerge(Copy(), digest, range_rows=2)
     assert (merge.next_request(), merge.next_request(), merge.reads_in_flight) == (FindRangeEnd(None, 2), None, 1)
     assert merge.on_range_end(2, KEYS[1]) == [FindRangeEnd(KEYS[1], 2), ReadRange(None, KEYS[1], True)]
@@ -337,61 +331,60 @@ def test_one_range_is_measured_ahead_and_all_rows_that_were_read_are_counted() -
     counted = []
     for keys in (KEYS[:2], KEYS[2:4], KEYS[4:5]):
         assert merge.on_new_rows(keys[:1])
-        merge.told([(key, b"row") for key in keys[1:]])
-        merge.answered()
+        merge.on_rows([(key, b"row") for key in keys[1:]])
+        merge.on_read_complete()
         counted.append((merge.rows_checked, merge.has_read_all, merge.is_in_sync))
     assert counted == [(2, False, False), (4, False, False), (5, True, True)]
     assert (merge.next_request(), merge.reads_in_flight) == (None, 0)
 
 
-def test_a_row_that_is_deleted_while_its_range_is_read_is_deleted_here() -> None:
+def test_row_deleted_during_range_read_is_deleted() -> None:
     _, merge = reading({KEYS[0]: b"old"}, there=1)
-    merge.told([(KEYS[0], digest(b"old"))])
-    merge.told([(KEYS[0], None)])
-    assert merge.answered() == [(KEYS[0], None)]
+    merge.on_rows([(KEYS[0], digest(b"old"))])
+    merge.on_rows([(KEYS[0], None)])
+    assert merge.on_read_complete() == [(KEYS[0], None)]
     assert merge.rows_checked == 0
 
 
-@pytest.mark.parametrize(("key", "is_believed"), [(KEYS[0], False), (KEYS[1], False), (KEYS[2], True)])
-def test_the_feed_is_believed_whatever_it_begins_with_where_nothing_was_read_yet(key: bytes, is_believed: bool) -> None:
-    """The range that was read has its last key, too."""
+@pytest.mark.parametrize(("key", "is_trusted"), [(KEYS[0], False), (KEYS[1], False), (KEYS[2], True)])
+def test_feed_is_trusted_for_unchecked_keys(key: bytes, is_trusted: bool) -> None:
     copy, merge = reading({}, there=2, last=KEYS[1])
-    copy.write(merge.told([(KEYS[0], b"read"), (KEYS[1], b"read")]))
-    merge.answered()
-    assert merge.changed([(key, b"before", b"heard")]) == ([(key, b"heard")] if is_believed else [])
-    assert merge.next_request() == (None if is_believed else FetchRows((key,)))
+    copy.write(merge.on_rows([(KEYS[0], b"read"), (KEYS[1], b"read")]))
+    merge.on_read_complete()
+    assert merge.on_changes([(key, b"before", b"heard")]) == ([(key, b"heard")] if is_trusted else [])
+    assert merge.next_request() == (None if is_trusted else FetchRows((key,)))
 
 
-def test_a_row_that_the_feed_has_brought_since_is_not_fetched() -> None:
+def test_row_delivered_by_feed_is_not_fetched() -> None:
     _, merge = reading(dict.fromkeys(KEYS[:2], b"old"), there=2)
-    merge.told([(KEYS[0], digest(b"newer")), (KEYS[1], digest(b"old"))])
-    merge.answered()
-    merge.doubt([KEYS[1]])
+    merge.on_rows([(KEYS[0], digest(b"newer")), (KEYS[1], digest(b"old"))])
+    merge.on_read_complete()
+    merge.recheck([KEYS[1]])
     assert merge.has_read_all and not merge.is_in_sync
-    writes = merge.changed([(KEYS[0], b"newer", b"newest"), (KEYS[1], b"old", b"newest")])
+    writes = merge.on_changes([(KEYS[0], b"newer", b"newest"), (KEYS[1], b"old", b"newest")])
     assert writes == [(key, b"newest") for key in KEYS[:2]]
     assert merge.is_in_sync and merge.next_request() is None
 
 
-def test_rows_in_doubt_are_fetched_some_at_a_time_and_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uncertain_rows_are_fetched_once_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "FETCH_ROWS", 2)
     _, merge = reading({}, there=0)
-    merge.answered()
-    merge.doubt(reversed(KEYS[:3]))
+    merge.on_read_complete()
+    merge.recheck(reversed(KEYS[:3]))
     assert [merge.next_request() for _ in range(3)] == [FetchRows(tuple(KEYS[:2])), FetchRows((KEYS[2],)), None]
-    merge.told([(KEYS[0], b"row")])
-    assert (merge.answered(), merge.is_in_sync) == ([], False)
-    assert (merge.answered(), merge.is_in_sync, merge.rows_checked) == ([], True, 0)
+    merge.on_rows([(KEYS[0], b"row")])
+    assert (merge.on_read_complete(), merge.is_in_sync) == ([], False)
+    assert (merge.on_read_complete(), merge.is_in_sync, merge.rows_checked) == ([], True, 0)
 
 
-@pytest.mark.parametrize("forgotten", [0, 1])
-def test_a_row_that_was_missing_is_in_doubt_for_a_whole_while_or_until_it_is_read(forgotten: int) -> None:
+@pytest.mark.parametrize("expiries", [0, 1])
+def test_row_deleted_by_scan_is_uncertain_until_read(expiries: int) -> None:
     copy, merge = reading({KEYS[0]: b"old"}, there=0)
-    copy.write(merge.answered())
-    for _ in range(forgotten):
+    copy.write(merge.on_read_complete())
+    for _ in range(expiries):
         merge.expire_missing()
-    assert merge.changed([(KEYS[0], None, b"new")]) == []
+    assert merge.on_changes([(KEYS[0], None, b"new")]) == []
     assert merge.next_request() == FetchRows((KEYS[0],))
-    copy.write(merge.told([(KEYS[0], b"new")]))
-    merge.answered()
-    assert merge.changed([(KEYS[0], b"new", b"newer")]) == [(KEYS[0], b"newer")]
+    copy.write(merge.on_rows([(KEYS[0], b"new")]))
+    merge.on_read_complete()
+    assert merge.on_changes([(KEYS[0], b"new", b"newer")]) == [(KEYS[0], b"newer")]

@@ -1,4 +1,4 @@
-"""What waits for the server: changes are told at once, however fast rows are read."""
+"""Flow control from the worker to the server. Changes take priority over scanned rows."""
 
 import threading
 from queue import Queue
@@ -23,8 +23,6 @@ MIB = 1 << 20
 
 
 class Pipe:
-    """To a server that takes what it is told when the test says so."""
-
     def __init__(self):
         self.sizes = []
         self.events = []
@@ -40,7 +38,7 @@ def pipe():
     return Pipe()
 
 
-def test_rows_wait_for_no_longer_than_the_server_needs_for_them(pipe):
+def test_read_ahead_is_bounded_by_server_throughput(pipe):
     outbox = EventOutbox(pipe, lambda: pipe.now_s)
     number = longest_s = 0
     for _ in range(100):  # the server takes 2 MiB in a second
@@ -54,7 +52,7 @@ def test_rows_wait_for_no_longer_than_the_server_needs_for_them(pipe):
     assert RATE_WINDOW_S < longest_s < READ_AHEAD_S + 0.5
 
 
-def test_a_fast_server_is_given_more_ahead(pipe):
+def test_fast_server_gets_more_read_ahead(pipe):
     outbox = EventOutbox(pipe, lambda: pipe.now_s)
     for _ in range(200):
         while outbox.has_capacity("told"):
@@ -67,7 +65,6 @@ def test_a_fast_server_is_given_more_ahead(pipe):
 
 
 def room_for_rows(outbox):
-    """How many bytes of rows may wait, in tens."""
     size = 0
     while outbox.has_capacity("told"):
         outbox.send("told", [(b"", bytes(10))])
@@ -93,7 +90,7 @@ def small_limits(monkeypatch):
         ([(1.0, 900)], 1000),
     ],
 )
-def test_room_for_rows_follows_how_fast_the_server_was_last(pipe, small_limits, taken, room):
+def test_read_ahead_follows_latest_throughput(pipe, small_limits, taken, room):
     pipe.now_s = 50.0
     outbox = EventOutbox(pipe, lambda: pipe.now_s)
     for seconds, size in taken:
@@ -104,8 +101,6 @@ def test_room_for_rows_follows_how_fast_the_server_was_last(pipe, small_limits, 
 
 
 class Waits(Queue):
-    """lock: whoever holds it keeps those that wait from going on."""
-
     def __init__(self):
         super().__init__()
         self.lock = threading.RLock()
@@ -113,7 +108,7 @@ class Waits(Queue):
 
 @pytest.fixture
 def waits(monkeypatch):
-    """Gets something whenever a thread begins to wait for the server."""
+    """A queue that receives an item whenever a thread starts waiting for the server."""
     begun = Waits()
 
     class Room(threading.Condition):
@@ -129,14 +124,14 @@ def waits(monkeypatch):
 
 
 def waiting(waits, call, *arguments):
-    """A thread that waits in a call."""
+    """Starts a thread and returns it once it is blocked."""
     thread = threading.Thread(target=call, args=arguments, daemon=True)
     thread.start()
     waits.get(timeout=10)
     return thread
 
 
-def test_who_has_no_room_waits_for_the_server_and_changes_go_before_rows(pipe, small_limits, waits):
+def test_sender_blocks_when_full_and_changes_go_first(pipe, small_limits, waits):
     outbox, change = EventOutbox(pipe, lambda: 0.0), [(b"k", None, b"new")]
     outbox.send(CHANGES, [(b"", None, bytes(1002))])
     sending = waiting(waits, outbox.send, CHANGES, change)
@@ -156,7 +151,7 @@ def test_who_has_no_room_waits_for_the_server_and_changes_go_before_rows(pipe, s
     assert [event for event, _ in pipe.events] == [CHANGES, CHANGES, "told", CHANGES, "rows"]
 
 
-def test_the_server_is_waited_for_until_it_has_taken_all_but_not_for_ever(pipe, waits, monkeypatch):
+def test_drain_waits_for_acknowledgements_with_timeout(pipe, waits, monkeypatch):
     outbox = EventOutbox(pipe, lambda: 0.0)
     monkeypatch.setattr(packing, "DRAIN_TIMEOUT_S", 60.0)
     outbox.send("told", [(b"k", b"1")])
@@ -175,7 +170,7 @@ def test_the_server_is_waited_for_until_it_has_taken_all_but_not_for_ever(pipe, 
     ("sizes", "parts"),
     [([], []), ([2] * 7, [3, 3, 1]), ([5, 5, 5], [2, 1]), ([6, 5, 5], [1, 2]), ([20, 2, 20, 20], [1, 1, 1, 1])],
 )
-def test_changes_are_told_in_order_in_parts_of_so_many_rows_and_bytes(pipe, monkeypatch, sizes, parts):
+def test_changes_are_chunked_in_order(pipe, monkeypatch, sizes, parts):
     monkeypatch.setattr(packing, "CHUNK_ROWS", 3)
     monkeypatch.setattr(packing, "CHUNK_BYTES", 10)
     changes = [(b"%d" % at, None, bytes(size - 1)) for at, size in enumerate(sizes)]
@@ -186,16 +181,16 @@ def test_changes_are_told_in_order_in_parts_of_so_many_rows_and_bytes(pipe, monk
     assert pipe.events == [(CHANGES, {"table": "t"})] * len(parts)
 
 
-def test_rows_are_told_by_their_keys_in_blocks_of_so_many_bytes(pipe, monkeypatch):
+def test_rows_are_sent_in_sorted_blocks(pipe, monkeypatch):
     monkeypatch.setattr(packing, "BLOCK_BYTES", 6)
     EventOutbox(pipe).send_rows({b"c": b"33", b"a": b"11", b"b": b"22"})
     told = [unpack_block(fields["data"])[1:] for _, fields in pipe.events]
     assert (told, pipe.sizes) == ([([b"a", b"b"], [b"11", b"22"]), ([b"c"], [b"33"])], [6, 3])
 
 
-def test_a_row_is_stored_in_this_servers_form_unless_it_is_too_large(monkeypatch):
+def test_row_is_canonicalized_and_size_limited(monkeypatch):
     text = b'{"n": 1.0, "key": "a"}'
     monkeypatch.setattr(packing, "MAX_DOCUMENT_BYTES", len(text))
     assert stored_row(text, "key") == (primary_key_bytes("a"), b'{"key":"a","n":1}')
-    with pytest.raises(DocumentTooLarge, match='The document with the key "a" has 23 bytes; a copy can have 22'):
+    with pytest.raises(DocumentTooLarge, match=r'"a".* 23 .* 22'):
         stored_row(text + b" ", "key")

@@ -1,4 +1,4 @@
-"""A source that others use is read in small parts with rests between them, and an unused one as fast as it goes."""
+"""A source that is in use is read in small, spaced batches, and an idle one at full speed."""
 
 import pytest
 
@@ -20,18 +20,18 @@ WORK_S = 0.005
 
 
 class Source:
-    """Answers in `quiet_s`, and in `busy_s` in the moment after it was asked for rows."""
+    """Responds in `quiet_s`, or in `busy_s` right after a batch."""
 
     def __init__(self, quiet_s=0.001, busy_s=0.001, is_used=True):
         self.now_s = self.asked_s = 0.0
         self.quiet_s, self.busy_s = quiet_s, busy_s
         self.is_used = is_used
-        self.answers = self.looks = 0
-        self.look_s = 0.0  # that it takes to tell of others
-        self.is_behind = False  # the copy, on the same machine, with what it was given
+        self.probes = self.load_checks = 0
+        self.load_check_s = 0.0  # the duration of a load check
+        self.is_behind = False  # a server on the same machine is still processing rows
 
-    def answer(self):
-        self.answers += 1
+    def probe(self):
+        self.probes += 1
         is_busy = self.is_behind or (self.asked_s and self.now_s - self.asked_s < WORK_S)
         self.now_s += self.busy_s if is_busy else self.quiet_s
 
@@ -42,26 +42,26 @@ class Source:
     def settle(self):
         self.is_behind = False
 
-    def others(self):
-        self.looks += 1
-        self.now_s += self.look_s
+    def has_foreign_load(self):
+        self.load_checks += 1
+        self.now_s += self.load_check_s
         return self.is_used
 
     def pace(self, max_bytes_per_s=0, full_speed=False):
-        others = None if full_speed else self.others
-        return ReadPacer(self.answer, self.settle, others, max_bytes_per_s, lambda: self.now_s, self.sleep)
+        has_foreign_load = None if full_speed else self.has_foreign_load
+        return ReadPacer(self.probe, self.settle, has_foreign_load, max_bytes_per_s, lambda: self.now_s, self.sleep)
 
-    def read(self, pace, parts, size=0):
-        """How long it takes."""
+    def read(self, pace, batches, size=0):
+        """Returns the duration of reading this many batches."""
         began_s = self.now_s
-        for _ in range(parts):
+        for _ in range(batches):
             self.now_s += WORK_S
             self.asked_s = self.now_s
-            pace.rest(size)
+            pace.after_batch(size)
         return self.now_s - began_s
 
 
-def test_an_unused_source_is_read_without_a_rest():
+def test_idle_source_is_read_at_full_speed():
     source = Source(busy_s=1.0, is_used=False)
     pace = source.pace()
     pace.begin()
@@ -70,7 +70,7 @@ def test_an_unused_source_is_read_without_a_rest():
     assert not pace.is_throttled
 
 
-def test_a_used_source_that_answers_late_rests_most_of_the_time():
+def test_slow_busy_source_is_throttled():
     source = Source(busy_s=0.01)
     pace = source.pace()
     pace.begin()
@@ -79,8 +79,7 @@ def test_a_used_source_that_answers_late_rests_most_of_the_time():
     assert pace.is_throttled
 
 
-def test_what_a_copy_on_the_same_machine_still_does_is_no_reason_to_rest_less():
-    """Else the source seemed to answer late by itself, and its other clients would wait for the copy."""
+def test_baseline_excludes_load_of_colocated_server():
     source = Source(busy_s=0.01)
     source.is_behind = True
     pace = source.pace()
@@ -88,28 +87,28 @@ def test_what_a_copy_on_the_same_machine_still_does_is_no_reason_to_rest_less():
     assert source.read(pace, 1000) > 8000 * WORK_S
 
 
-def test_a_used_source_that_answers_in_time_is_soon_read_as_often_as_is_harmless():
+def test_responsive_busy_source_reaches_max_batch_rate():
     source = Source()
     pace = source.pace()
     pace.begin()
     source.read(pace, 500)
-    answers = source.answers
+    probes = source.probes
     assert source.read(pace, 100) == pytest.approx(100 / MAX_BATCHES_PER_S, rel=0.2)
-    assert source.answers > answers  # somebody still looks
+    assert source.probes > probes  # probing continues
     assert pace.is_throttled
 
 
-def test_a_source_that_need_not_be_spared_is_read_without_a_rest():
+def test_full_speed_disables_throttling():
     source = Source(busy_s=1.0)
     pace = source.pace(full_speed=True)
     pace.begin()
     assert source.read(pace, 500) == pytest.approx(500 * WORK_S)
     assert pace.max_batch_rows is None
-    assert source.answers == 0
+    assert source.probes == 0
     assert not pace.is_throttled
 
 
-def test_others_are_noticed_while_it_is_read():
+def test_load_changes_are_noticed_during_scan():
     source = Source(busy_s=0.01, is_used=False)
     pace = source.pace()
     pace.begin()
@@ -126,26 +125,26 @@ def test_others_are_noticed_while_it_is_read():
     assert not pace.is_throttled
 
 
-def test_a_source_that_is_slow_to_tell_of_others_is_seldom_asked():
+def test_slow_load_check_runs_rarely():
     source = Source(is_used=False)
-    source.look_s = 5.0
+    source.load_check_s = 5.0
     pace = source.pace()
     pace.begin()
     assert source.read(pace, 50_000) < 1.1 * 50_000 * WORK_S
 
 
-def test_the_copy_goes_on_at_the_slowest_source():
+def test_scan_progresses_on_slowest_source():
     source = Source(busy_s=5.0)
     pace = source.pace()
     pace.begin()
     source.read(pace, 100)
-    answers, began_s = source.answers, source.now_s
+    probes, began_s = source.probes, source.now_s
     source.read(pace, 10)
-    assert source.now_s - began_s - 5.0 * (source.answers - answers) <= 10 * MAX_SLEEP_S + 0.001
+    assert source.now_s - began_s - 5.0 * (source.probes - probes) <= 10 * MAX_SLEEP_S + 0.001
 
 
 @pytest.mark.parametrize("is_used", [True, False])
-def test_a_stated_rate_is_kept(is_used):
+def test_rate_limit_is_kept(is_used):
     source = Source(is_used=is_used)
     pace = source.pace(max_bytes_per_s=1000)
     pace.begin()
@@ -153,11 +152,11 @@ def test_a_stated_rate_is_kept(is_used):
 
 
 @pytest.mark.parametrize(("rate", "at_once"), [(0, None), (1, 1), (500 * RATE_LIMITED_BATCHES_PER_S, 500)])
-def test_an_answer_brings_its_share_of_a_stated_rate(rate, at_once):
+def test_batch_size_follows_rate_limit(rate, at_once):
     assert Source().pace(rate).max_batch_bytes == at_once
 
 
-def test_neither_a_pause_nor_the_work_for_a_part_changes_a_stated_rate():
+def test_idle_time_does_not_affect_rate_limit():
     source = Source(is_used=False)
     pace = source.pace(max_bytes_per_s=1000)
     for _ in range(2):
@@ -167,43 +166,42 @@ def test_neither_a_pause_nor_the_work_for_a_part_changes_a_stated_rate():
 
 
 @pytest.mark.parametrize("passed_s", [0.0, 0.1, 5.0])
-def test_others_are_looked_for_once_they_had_time_to_show_and_then_now_and_then(passed_s):
+def test_load_is_checked_after_sampling_period_then_periodically(passed_s):
     source = Source(is_used=False)
     source.now_s = 100.0
     pace = source.pace()
     source.now_s += passed_s
     for _ in range(3):
         pace.begin()
-    assert (source.looks, source.now_s) == (1, pytest.approx(100 + max(FIRST_LOAD_CHECK_S, passed_s)))
+    assert (source.load_checks, source.now_s) == (1, pytest.approx(100 + max(FIRST_LOAD_CHECK_S, passed_s)))
     source.read(pace, int(3.5 * LOAD_CHECK_INTERVAL_S / WORK_S))
-    assert (source.looks, source.answers) == (4, 0)
+    assert (source.load_checks, source.probes) == (4, 0)
 
 
-def test_a_used_source_is_asked_how_it_is_seldom_and_with_rests():
-    """Enough before the copy begins; later once for some answers while it reads."""
+def test_probe_rates():
     source = Source(quiet_s=0.0, busy_s=0.0)
     pace = source.pace()
     pace.begin()
-    assert source.answers == MIN_SAMPLES
+    assert source.probes == MIN_SAMPLES
     assert source.now_s == pytest.approx(FIRST_LOAD_CHECK_S + MIN_SAMPLES * BASELINE_PROBE_INTERVAL_S)
-    source.answers = 0
+    source.probes = 0
     took_s = source.read(pace, 200)
-    busy, source.answers = source.answers, 0
+    busy, source.probes = source.probes, 0
     assert 0.7 * took_s / PROBE_INTERVAL_S < busy <= took_s / PROBE_INTERVAL_S + 1
     pace.begin()
-    assert source.answers == int(busy * BASELINE_PROBE_RATIO)
-    source.answers, source.is_behind = 0, True
+    assert source.probes == int(busy * BASELINE_PROBE_RATIO)
+    source.probes, source.is_behind = 0, True
     pace.begin()
-    assert (source.answers, source.is_behind) == (0, True), "nothing is waited for"
+    assert (source.probes, source.is_behind) == (0, True), "nothing is waited for"
 
 
-def test_a_source_that_others_have_left_is_not_asked_how_it_is():
+def test_probing_stops_when_load_ends():
     source = Source()
     pace = source.pace()
     pace.begin()
     source.is_used = False
     source.read(pace, 300)
-    source.answers = 0
+    source.probes = 0
     pace.begin()
     assert source.read(pace, 100) == pytest.approx(100 * WORK_S)
-    assert source.answers == 0
+    assert source.probes == 0

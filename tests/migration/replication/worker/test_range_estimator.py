@@ -1,4 +1,4 @@
-"""Ranges of evenly spread keys are guessed, and all others measured."""
+"""Ranges of evenly distributed keys are estimated; all others are measured."""
 
 import random
 from uuid import UUID
@@ -7,73 +7,72 @@ import pytest
 
 from rewinddb.migration.replication.worker.range_estimator import RangeEstimator
 
-WANTED = 100
+RANGE_ROWS = 100
 
 
 def ranges(keys):
-    """How many rows each range holds, and how many ranges were measured."""
-    keys, stride, after = sorted(keys), RangeEstimator(), None
+    """Returns the row count of each range, and how many ranges were measured."""
+    keys, estimator, after = sorted(keys), RangeEstimator(), None
     sizes, measured = [], 0
     while True:
         rest = [key for key in keys if after is None or key > after]
-        last = stride.guess(after)
+        last = estimator.guess(after)
         if last is None:
             measured += 1
-            if len(rest) < WANTED:
+            if len(rest) < RANGE_ROWS:
                 return [*sizes, len(rest)], measured
-            last = rest[WANTED - 1]
-            stride.measured(after, last)
+            last = rest[RANGE_ROWS - 1]
+            estimator.measured(after, last)
         sizes.append(sum(key <= last for key in rest))
-        stride.read(sizes[-1], WANTED)
+        estimator.read(sizes[-1], RANGE_ROWS)
         after = last
 
 
 def uuids(number):
-    dice = random.Random(1)
-    return [str(UUID(int=dice.getrandbits(128))) for _ in range(number)]
+    rng = random.Random(1)
+    return [str(UUID(int=rng.getrandbits(128))) for _ in range(number)]
 
 
 @pytest.mark.parametrize("keys", [range(5000), range(-70, 50_000, 10), uuids(5000)])
-def test_few_of_evenly_spread_keys_are_measured(keys):
+def test_uniform_keys_are_rarely_measured(keys):
     sizes, measured = ranges(keys)
     assert sum(sizes) == len(keys)
-    assert max(sizes) <= 2 * WANTED
+    assert max(sizes) <= 2 * RANGE_ROWS
     assert measured <= 6
 
 
 @pytest.mark.parametrize(
     "keys", [[f"name {at}" for at in range(2000)], [at**3 for at in range(2000)], [0.5 + at for at in range(2000)]]
 )
-def test_no_key_is_left_out_of_others(keys):
+def test_other_keys_are_fully_covered(keys):
     sizes, _ = ranges(keys)
     assert sum(sizes) == len(keys)
 
 
-def test_keys_of_several_kinds_are_measured():
-    """As in a table with numbers and texts; numbers come first."""
-    stride = RangeEstimator()
+def test_mixed_key_types_are_measured():
+    estimator = RangeEstimator()
     for after, last in ((None, 100), (100, 200), (200, "name 7"), ("name 7", 1.5), (1.5, 300), (300, None)):
-        stride.measured(after, last)
-        assert stride.guess(last) is None
+        estimator.measured(after, last)
+        assert estimator.guess(last) is None
 
 
-def test_a_gap_is_measured_and_not_walked_through():
+def test_gap_is_skipped_by_measuring():
     sizes, _ = ranges([*range(1000), *range(10**15, 10**15 + 1000)])
     assert sum(sizes) == 2000
     assert len(sizes) < 40
 
 
-def test_after_a_failure_everything_is_measured():
-    stride = RangeEstimator()
-    stride.measured(0, 100)
-    stride.measured(100, 200)
-    assert stride.guess(200) == 300
-    stride.fail()
-    assert stride.guess(300) is None
+def test_failure_disables_estimation():
+    estimator = RangeEstimator()
+    estimator.measured(0, 100)
+    estimator.measured(100, 200)
+    assert estimator.guess(200) == 300
+    estimator.fail()
+    assert estimator.guess(300) is None
 
 
-def uuid(place):
-    return str(UUID(int=place))
+def uuid(position):
+    return str(UUID(int=position))
 
 
 @pytest.mark.parametrize(
@@ -96,21 +95,20 @@ def uuid(place):
         ((uuid(0xA0).upper(), uuid(0xB0).upper(), uuid(0xC0).upper()), []),
     ],
 )
-def test_what_is_guessed_after_two_ranges(ends, guesses):
-    """No guess is of another kind than the keys are, and none is beyond what such keys can be."""
-    stride, (first, second, last), found = RangeEstimator(), ends, []
-    stride.measured(first, second)
-    stride.measured(second, last)
-    while len(found) < 2 and (last := stride.guess(last)) is not None:
+def test_estimates_after_two_ranges(ends, guesses):
+    estimator, (first, second, last), found = RangeEstimator(), ends, []
+    estimator.measured(first, second)
+    estimator.measured(second, last)
+    while len(found) < 2 and (last := estimator.guess(last)) is not None:
         found.append(last)
     assert found == guesses
 
 
 @pytest.mark.parametrize(("rows", "guess"), [(49, None), (50, 300), (200, 300), (201, None)])
-def test_guesses_go_on_while_ranges_hold_about_as_many_rows_as_are_wanted(rows, guess):
-    stride = RangeEstimator()
-    stride.measured(0, 100)
-    stride.measured(100, 200)
-    stride.read(rows, WANTED)
-    assert stride.guess(150) is None, "as when all begins anew"
-    assert stride.guess(200) == guess
+def test_estimation_lasts_while_row_counts_match(rows, guess):
+    estimator = RangeEstimator()
+    estimator.measured(0, 100)
+    estimator.measured(100, 200)
+    estimator.read(rows, RANGE_ROWS)
+    assert estimator.guess(150) is None, "as after a restart of the scan"
+    assert estimator.guess(200) == guess

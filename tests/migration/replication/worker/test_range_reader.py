@@ -1,4 +1,4 @@
-"""In which order the server's questions are answered, which are not, and what a failure and a gap change."""
+"""The order of read requests, range estimation, pacing and failures."""
 
 import queue
 import threading
@@ -22,8 +22,8 @@ FEED = 7
 WAIT_S = 20
 
 
-class Asking:
-    """A reader of a table with these keys, and the server that it answers. A rest takes no time."""
+class Harness:
+    """A range reader on a table with these keys, and its server. Sleeping takes no time."""
 
     def __init__(self, monkeypatch, keys=range(30), is_used=None, max_bytes_per_s=0):
         self.peer, self.events, self.restarts, self.kept = SmallPeer(), queue.SimpleQueue(), queue.SimpleQueue(), []
@@ -33,7 +33,7 @@ class Asking:
         self.listens.set()
         monkeypatch.setattr(range_reader, "enable_keepalive", self.kept.append)
         monkeypatch.setattr(range_reader, "read_rows", self._initial_values)
-        monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self._rest))
+        monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self._sleep))
         if is_used is not None:
             monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda others: is_used[0])
         table = {"primary_key": "key"}
@@ -46,13 +46,13 @@ class Asking:
             raise self.failure
         yield [b'{"new_val":{"key":%d}}' % row["key"] for row in feed._args[0].run(connection)]
         yield [b'{"state":"ready"}']
-        raise AssertionError("a feed has no end: whoever reads on waits for ever")
+        raise AssertionError("a real feed would block here")
 
-    def _rest(self, seconds):
+    def _sleep(self, seconds):
         self.now_s += seconds
 
     def send_event(self, event, size, data=None, **fields):
-        self.outbox.taken(size)
+        self.outbox.acknowledge(size)
         if data is None:
             self.events.put({"event": event, **fields})
             self.listens.wait(WAIT_S)
@@ -60,46 +60,49 @@ class Asking:
     def ask(self, name, **fields):
         self.reader.ask({"ask": name, "table": "t", "feed": FEED, "is_comparison": False, **fields})
 
-    def heard(self):
+    def next_event(self):
         return self.events.get(timeout=WAIT_S)
 
     def answer(self, name, **fields):
         self.ask(name, **fields)
-        return self.heard()
+        return self.next_event()
 
     def end_after(self, after):
-        """Where five rows end, and whether the source was asked for that."""
+        """Returns where the next five rows end, and whether the source was queried for that."""
         self.peer.asked.clear()
         last = self.answer("measure", after=after, rows=5)["last"]
         return key_from_bytes(bytes.fromhex(last)), bool(self.peer.asked)
 
 
-def test_answers_come_in_turn_but_measures_first_and_none_about_a_feed_that_has_ended(monkeypatch):
-    asking = Asking(monkeypatch)
-    asking.listens.clear()
-    assert asking.answer("rows", keys=[1]) == {"event": "answered", "table": "t", "feed": FEED, "is_comparison": False}
-    asking.ask("range", after=None, upto=3, is_comparison=True)
-    asking.ask("rows", keys=[1], feed=FEED - 1)
-    asking.ask("rows", keys=[1], table="dropped")
-    asking.ask("rows", keys=[2])
-    asking.ask("measure", after=None, rows=5, is_comparison=True)
-    asking.ask("measure", after=None, rows=5)
-    asking.listens.set()
-    heard = [asking.heard() for _ in range(4)]
-    assert [(told["event"], told["is_comparison"], told["feed"]) for told in heard] == [
+def test_range_ends_have_priority_and_stale_reads_are_dropped(monkeypatch):
+    harness = Harness(monkeypatch)
+    harness.listens.clear()
+    assert harness.answer("rows", keys=[1]) == {"event": "answered", "table": "t", "feed": FEED, "is_comparison": False}
+    harness.ask("range", after=None, upto=3, is_comparison=True)
+    harness.ask("rows", keys=[1], feed=FEED - 1)
+    harness.ask("rows", keys=[1], table="dropped")
+    harness.ask("rows", keys=[2])
+    harness.ask("measure", after=None, rows=5, is_comparison=True)
+    harness.ask("measure", after=None, rows=5)
+    harness.listens.set()
+    next_event = [harness.next_event() for _ in range(4)]
+    assert [(told["event"], told["is_comparison"], told["feed"]) for told in next_event] == [
         (event, is_comparison, FEED) for event in ("measured", "answered") for is_comparison in (True, False)
     ]
-    assert asking.kept == asking.peer.connections and len(asking.kept) == 1
+    assert harness.kept == harness.peer.connections and len(harness.kept) == 1
 
 
 @pytest.mark.parametrize(("gap", "ends"), [(0, (24, False)), (100, (119, True))])
-def test_ends_are_guessed_until_a_range_holds_too_few_rows(monkeypatch, gap, ends):
-    asking = Asking(monkeypatch, [*range(15), *range(15 + gap, 30 + gap)])
-    assert [asking.end_after(after) for after in (None, 4, 9, 14)] == [(4, True), (9, True), (14, True), (19, False)]
-    for name, fields in (("rows", {"keys": [1]}), ("range", {"after": 200, "upto": None})):  # these say nothing of it
-        assert asking.answer(name, **fields)["event"] == "answered"
-    asking.answer("range", after=14, upto=19)
-    assert asking.end_after(19) == ends
+def test_range_ends_are_estimated_until_a_range_is_short(monkeypatch, gap, ends):
+    harness = Harness(monkeypatch, [*range(15), *range(15 + gap, 30 + gap)])
+    assert [harness.end_after(after) for after in (None, 4, 9, 14)] == [(4, True), (9, True), (14, True), (19, False)]
+    for name, fields in (
+        ("rows", {"keys": [1]}),
+        ("range", {"after": 200, "upto": None}),
+    ):  # these do not affect the estimate
+        assert harness.answer(name, **fields)["event"] == "answered"
+    harness.answer("range", after=14, upto=19)
+    assert harness.end_after(19) == ends
 
 
 @pytest.mark.parametrize(
@@ -114,27 +117,27 @@ def test_ends_are_guessed_until_a_range_holds_too_few_rows(monkeypatch, gap, end
         ),
     ],
 )
-def test_after_a_failure_the_feed_and_the_connection_are_new_and_nothing_is_guessed(monkeypatch, failure, why, pause_s):
-    asking = Asking(monkeypatch)
+def test_failure_restarts_feed_and_disables_estimation(monkeypatch, failure, why, pause_s):
+    harness = Harness(monkeypatch)
     for after in (None, 4, 9):
-        asking.end_after(after)
-    asking.failure = failure
-    told = asking.answer("rows", keys=[1])
+        harness.end_after(after)
+    harness.failure = failure
+    told = harness.answer("rows", keys=[1])
     assert {**told, "why": " ".join(told["why"].split())} == {"event": "unread", "table": "t", "feed": FEED, "why": why}
-    assert (asking.restarts.get(timeout=WAIT_S), asking.peer.open_connections) == (pause_s, 0)
-    assert asking.end_after(14) == (19, True)
+    assert (harness.restarts.get(timeout=WAIT_S), harness.peer.open_connections) == (pause_s, 0)
+    assert harness.end_after(14) == (19, True)
 
 
-def test_a_source_that_cannot_be_reached_is_told_and_asked_again(monkeypatch):
-    asking = Asking(monkeypatch)
+def test_unreachable_source_is_reported_and_retried(monkeypatch):
+    harness = Harness(monkeypatch)
 
     def refuse_once():
-        del asking.peer.connect
+        del harness.peer.connect
         raise RewindError("It does not answer.")
 
-    asking.peer.connect = refuse_once
-    assert asking.answer("rows", keys=[1])["why"] == "It does not answer."
-    assert asking.answer("rows", keys=[1])["event"] == "answered"
+    harness.peer.connect = refuse_once
+    assert harness.answer("rows", keys=[1])["why"] == "It does not answer."
+    assert harness.answer("rows", keys=[1])["event"] == "answered"
 
 
 @pytest.mark.parametrize(
@@ -146,37 +149,36 @@ def test_a_source_that_cannot_be_reached_is_told_and_asked_again(monkeypatch):
         ({"ask": "range", "after": None, "upto": None}, 0),
     ],
 )
-def test_how_a_used_source_is_is_asked_of_the_server_that_has_the_rows(monkeypatch, question, key):
-    asking = Asking(monkeypatch, is_used=[True])
-    assert asking.answer(question["ask"], **question) == {"event": "pace", "is_held_back": True}
-    assert asking.heard()["event"] == "answered"
-    probes = asking.peer.asked_of("get")
+def test_probe_targets_the_shard_being_read(monkeypatch, question, key):
+    harness = Harness(monkeypatch, is_used=[True])
+    assert harness.answer(question["ask"], **question) == {"event": "pace", "is_held_back": True}
+    assert harness.next_event()["event"] == "answered"
+    probes = harness.peer.asked_of("get")
     assert len(probes) > MIN_SAMPLES and str(probes[-1]) == str(r.table("t").get(key))
-    assert asking.kept == asking.peer.connections and len(asking.kept) == 2
+    assert harness.kept == harness.peer.connections and len(harness.kept) == 2
 
 
-def test_the_server_hears_when_others_have_left_and_a_lost_connection_for_probes_is_made_anew(monkeypatch):
+def test_throttle_changes_are_reported_and_probe_reconnects(monkeypatch):
     is_used = [True]
-    asking = Asking(monkeypatch, is_used=is_used)
-    assert [asking.answer("rows", keys=[1])["event"], asking.heard()["event"]] == ["pace", "answered"]
-    asking.peer.connections[-1].close()
-    assert asking.answer("rows", keys=[1])["event"] == "answered"
-    assert asking.peer.open_connections == 2
-    is_used[0], asking.now_s = False, asking.now_s + 60
-    assert asking.answer("rows", keys=[1]) == {"event": "pace", "is_held_back": False}
-    assert asking.heard()["event"] == "answered"
+    harness = Harness(monkeypatch, is_used=is_used)
+    assert [harness.answer("rows", keys=[1])["event"], harness.next_event()["event"]] == ["pace", "answered"]
+    harness.peer.connections[-1].close()
+    assert harness.answer("rows", keys=[1])["event"] == "answered"
+    assert harness.peer.open_connections == 2
+    is_used[0], harness.now_s = False, harness.now_s + 60
+    assert harness.answer("rows", keys=[1]) == {"event": "pace", "is_held_back": False}
+    assert harness.next_event()["event"] == "answered"
 
 
-def test_reading_takes_as_long_as_a_stated_rate_says(monkeypatch):
-    asking = Asking(monkeypatch, keys=range(10), max_bytes_per_s=len('{"new_val":{"key":0}}'))
-    asking.answer("range", after=None, upto=None)
-    assert asking.now_s == pytest.approx(10)
+def test_rate_limit_is_kept(monkeypatch):
+    harness = Harness(monkeypatch, keys=range(10), max_bytes_per_s=len('{"new_val":{"key":0}}'))
+    harness.answer("range", after=None, upto=None)
+    assert harness.now_s == pytest.approx(10)
 
 
 @pytest.mark.parametrize(("parts", "answers", "asked_next"), [(8, 17, 8), (4, 33, 16), (4, 32, 8)])
-def test_an_answer_made_of_several_parts_still_brings_few_rows(monkeypatch, parts, answers, asked_next):
-    """How many parts there are is learnt from the largest answer of a range that is long enough."""
-    asking, asked = Asking(monkeypatch, is_used=[True]), []
+def test_batch_limit_accounts_for_cpu_shards(monkeypatch, parts, answers, asked_next):
+    harness, asked = Harness(monkeypatch, is_used=[True]), []
 
     def read_rows(connection, feed, options):
         asked.append(options["max_batch_rows"])
@@ -187,6 +189,6 @@ def test_an_answer_made_of_several_parts_still_brings_few_rows(monkeypatch, part
         yield [b'{"state":"ready"}']
 
     monkeypatch.setattr(range_reader, "read_rows", read_rows)
-    assert asking.answer("range", after=None, upto=None)["event"] == "pace"
-    assert asking.heard()["event"] == asking.answer("range", after=None, upto=None)["event"] == "answered"
+    assert harness.answer("range", after=None, upto=None)["event"] == "pace"
+    assert harness.next_event()["event"] == harness.answer("range", after=None, upto=None)["event"] == "answered"
     assert asked == [THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, asked_next]

@@ -1,4 +1,4 @@
-"""What the child tells of a range: of each key the newest version, and a deletion after the rows before it."""
+"""A read response delivers the newest version of each key, and a deletion after earlier versions."""
 
 import json
 
@@ -19,8 +19,6 @@ READY = b'{"state":"ready"}'
 
 
 class Pipe:
-    """The server's end: the rows that it knows of."""
-
     def __init__(self):
         self.rows = {}
         self.events = []
@@ -34,7 +32,7 @@ class Pipe:
             told = zip(keys, rows, strict=True)
         else:
             told = unpack_read_items(data)
-        self.outbox.taken(size)
+        self.outbox.acknowledge(size)
         for key, value in told:
             self.rows[key_from_bytes(key)] = value if value is None else value.decode()
 
@@ -52,7 +50,7 @@ def answer(pipe, kind):
     return ReadResponse(pipe.outbox, {"table": "t"}, "id", kind)
 
 
-def test_a_range_is_told_in_one_block_with_the_newest_rows(pipe):
+def test_range_is_sent_as_one_block_of_newest_rows(pipe):
     told = answer(pipe, RANGE)
     assert not told.add([b'{"state":"initializing"}', event({"id": 3}), event({"id": 1})])
     assert not told.add([event({"id": 2}), event({"id": 1, "n": 1}, {"id": 1})])
@@ -62,7 +60,7 @@ def test_a_range_is_told_in_one_block_with_the_newest_rows(pipe):
     assert pipe.rows == {1: '{"id":1,"n":1}', 2: '{"id":2}', 3: '{"id":3}'}
 
 
-def test_a_row_that_was_deleted_and_made_anew_is_told_as_it_is_last(pipe):
+def test_recreated_row_ends_in_its_last_state(pipe):
     told = answer(pipe, RANGE)
     text = "x" * BLOCK_BYTES
     told.add([event({"id": 1, "text": text}), event({"id": 2})])
@@ -73,7 +71,7 @@ def test_a_row_that_was_deleted_and_made_anew_is_told_as_it_is_last(pipe):
     assert pipe.rows == {1: None, 2: '{"id":2,"n":1}', 3: None}
 
 
-def test_digests_are_told_in_parts(pipe):
+def test_digests_are_sent_in_chunks(pipe):
     told = answer(pipe, DIGESTS)
     told.add([event([at, "digest"]) for at in range(CHUNK_ROWS)])
     assert len(pipe.rows) == CHUNK_ROWS
@@ -82,19 +80,19 @@ def test_digests_are_told_in_parts(pipe):
     assert set(pipe.events) == {"told"}
 
 
-def test_dropped_changes_are_an_error(pipe):
+def test_dropped_changes_raise(pipe):
     with pytest.raises(RewindError, match="dropped"):
         answer(pipe, RANGE).add([event({"id": 1}), b'{"error":"Changefeed cache over array size limit"}'])
     assert pipe.events == []
 
 
 @pytest.mark.parametrize("kind", [RANGE, "rows"])
-def test_a_row_that_is_deleted_while_it_waits_here_is_told_as_gone(pipe, kind):
+def test_row_deleted_while_buffered_is_sent_as_deleted(pipe, kind):
     answer(pipe, kind).add([event({"id": 1}), event({"id": 2}), event(None, {"id": 1}), READY])
     assert pipe.rows == {1: None, 2: '{"id":2}'}
 
 
-def test_what_was_told_is_not_told_again_and_the_next_rows_wait_for_their_block(pipe, monkeypatch):
+def test_rows_are_sent_once_and_buffered_until_block_is_full(pipe, monkeypatch):
     monkeypatch.setattr("rewinddb.migration.replication.worker.read_response.BLOCK_BYTES", 3 * len('{"id":1}'))
     told, found = answer(pipe, RANGE), []
     for batch in ([event({"id": 1}), event(None, {"id": 0})], *([event({"id": at})] for at in (2, 3, 4)), [READY]):

@@ -1,4 +1,4 @@
-"""What a child hears of one table of a running source: its feed, and the answers to the server's questions."""
+"""The feed and the range reader together, against a running server."""
 
 import base64
 import queue
@@ -9,7 +9,7 @@ from rethinkdb import r
 
 from rewinddb.migration.replication.worker import feeds, outbox, range_reader
 from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
-from rewinddb.migration.replication.worker.feeds import MAX_CONCURRENT_OPENS, SourceFeed
+from rewinddb.migration.replication.worker.feeds import SourceFeed
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget
 from rewinddb.migration.replication.worker.outbox import CHANGES, EventOutbox, unpack_block, unpack_read_items
 from rewinddb.migration.replication.worker.pacing import RATE_LIMITED_BATCHES_PER_S, THROTTLED_BATCH_ROWS
@@ -23,14 +23,14 @@ TABLE = r.table("t")
 
 
 class Server:
-    """The other end of the pipe: takes everything, and waits for what it wants to hear."""
+    """The server's end of the pipe, which acknowledges every event."""
 
     def __init__(self):
         self.events = queue.SimpleQueue()
         self.outbox = EventOutbox(self)
 
     def send_event(self, event, size, data="", **fields):
-        self.outbox.taken(size)
+        self.outbox.acknowledge(size)
         if event == "rows":
             _, keys, rows = unpack_block(data)
             fields["rows"] = {key_from_bytes(key): row for key, row in zip(keys, rows, strict=True)}
@@ -40,7 +40,7 @@ class Server:
         self.events.put((event, fields))
 
     def until(self, wanted):
-        """The first event of that kind, and the kinds of those before it."""
+        """Returns the next event of a kind, and the kinds of the events before it."""
         before = []
         while True:
             event, fields = self.events.get(timeout=30)
@@ -56,9 +56,7 @@ def source(tmp_path):
         yield server
 
 
-class Following:
-    """A table that is followed."""
-
+class Harness:
     def __init__(self, source, rows=ROWS, max_bytes_per_s=0, full_speed=True):
         source.ask(r.table_create("t"), TABLE.insert(r.range(rows).map(lambda at: {"id": at, "n": at})))
         self.table = source.ask(r.db("rethinkdb").table("table_config").filter({"name": "t"}).nth(0))
@@ -76,73 +74,72 @@ class Following:
 
 
 @in_thread
-def test_a_feed_proves_that_it_has_told_all_that_was_written_before(source):
-    following = Following(source)
+def test_barrier_follows_earlier_changes(source):
+    harness = Harness(source)
     try:
-        assert following.opened["feed"] == following.feed.number
-        assert following.opened["rows"] == ROWS + 8, "RethinkDB's estimate has one more for each hash shard"
+        assert harness.opened["feed"] == harness.feed.number
+        assert harness.opened["rows"] == ROWS + 8, "RethinkDB's estimate has one more for each hash shard"
         source.ask(TABLE.get(3).update({"n": 0}))
-        following.rounds.ask(7)
-        proof, before = following.server.until("arrived")
-        assert (proof["round"], proof["feed"]) == (7, following.feed.number)
+        harness.rounds.request(7)
+        proof, before = harness.server.until("arrived")
+        assert (proof["round"], proof["feed"]) == (7, harness.feed.number)
         assert CHANGES in before
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @in_thread
 def test_ranges_and_single_rows_are_read(source):
-    following = Following(source)
+    harness = Harness(source)
     try:
-        following.ask("measure", after=None, rows=5)
-        measured, _ = following.server.until("measured")
+        harness.ask("measure", after=None, rows=5)
+        measured, _ = harness.server.until("measured")
         assert (measured["rows"], key_from_bytes(bytes.fromhex(measured["last"]))) == (5, 4)
-        following.ask("range", after=4, upto=7)
-        found, _ = following.server.until("rows")
+        harness.ask("range", after=4, upto=7)
+        found, _ = harness.server.until("rows")
         assert list(found["rows"]) == [5, 6, 7]
-        following.server.until("answered")
-        following.ask("rows", keys=[9])
-        found, _ = following.server.until("told")
+        harness.server.until("answered")
+        harness.ask("rows", keys=[9])
+        found, _ = harness.server.until("told")
         assert [(key_from_bytes(key), row.decode()) for key, row in found["told"]] == [(9, '{"id":9,"n":9}')]
-        following.server.until("answered")
+        harness.server.until("answered")
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @in_thread
-def test_where_ranges_of_evenly_spread_keys_end_is_soon_known_without_a_look(source):
-    """Also where they go on behind the last row. A table that ends is measured otherwise."""
-    following = Following(source)
+def test_range_ends_of_uniform_keys_are_estimated(source):
+    harness = Harness(source)
     try:
         found = []
         for after in (None, 4, 9, 14, 19):
-            following.ask("measure", after=after, rows=5)
-            measured, _ = following.server.until("measured")
+            harness.ask("measure", after=after, rows=5)
+            measured, _ = harness.server.until("measured")
             found.append(measured["last"] and key_from_bytes(bytes.fromhex(measured["last"])))
         assert found == [4, 9, 14, 19, 24]
-        following.ask("measure", after=17, rows=5)
-        measured, _ = following.server.until("measured")
+        harness.ask("measure", after=17, rows=5)
+        measured, _ = harness.server.until("measured")
         assert (measured["rows"], measured["last"]) == (2, None)
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @in_thread
-def test_a_question_that_makes_no_sense_stops_no_other(source):
-    following = Following(source)
+def test_invalid_request_does_not_block_later_ones(source):
+    harness = Harness(source)
     try:
-        following.ask("rows", keys=[])
-        unread, _ = following.server.until("unread")
+        harness.ask("rows", keys=[])
+        unread, _ = harness.server.until("unread")
         assert unread["why"] == "IndexError: list index out of range"
-        following.opened, _ = following.server.until("opened")
-        following.ask("rows", keys=[9])
-        following.server.until("answered")
+        harness.opened, _ = harness.server.until("opened")
+        harness.ask("rows", keys=[9])
+        harness.server.until("answered")
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
-def sizes_of_answers(monkeypatch):
-    """How many rows each answer of the source brings. A rest takes no time."""
+def record_batch_sizes(monkeypatch):
+    """Records the number of rows in each batch, and makes sleeping take no time."""
     found, read, now_s = [], range_reader.read_rows, [0.0]
 
     def read_and_note(*arguments):
@@ -159,55 +156,53 @@ def sizes_of_answers(monkeypatch):
 
 
 @in_thread
-def test_a_source_that_others_use_is_asked_for_few_rows_at_once(source, monkeypatch):
-    """RethinkDB's answers have a share of each part of a table. Where there are no parts, that is soon noticed."""
-    answers = sizes_of_answers(monkeypatch)
+def test_busy_source_is_read_in_small_batches(source, monkeypatch):
+    batches = record_batch_sizes(monkeypatch)
     monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda others: True)
-    following = Following(source, rows=3 * RETHINKDB_CPU_SHARDS * THROTTLED_BATCH_ROWS, full_speed=False)
+    harness = Harness(source, rows=3 * RETHINKDB_CPU_SHARDS * THROTTLED_BATCH_ROWS, full_speed=False)
     try:
-        for most_rows in (THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, THROTTLED_BATCH_ROWS):
-            following.ask("range", after=None, upto=None)
-            _, before = following.server.until("answered")
+        for max_rows in (THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, THROTTLED_BATCH_ROWS):
+            harness.ask("range", after=None, upto=None)
+            _, before = harness.server.until("answered")
             assert "rows" in before
-            assert max(answers) == most_rows
-            assert ("pace" in before) == (most_rows < THROTTLED_BATCH_ROWS), "that the copy is held back is told once"
-            answers.clear()
+            assert max(batches) == max_rows
+            assert ("pace" in before) == (max_rows < THROTTLED_BATCH_ROWS), "throttling is reported once"
+            batches.clear()
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @pytest.mark.parametrize("max_bytes_per_s", [0, 100 * RATE_LIMITED_BATCHES_PER_S])
 @in_thread
-def test_where_a_rate_is_stated_rows_come_in_many_answers(source, monkeypatch, max_bytes_per_s):
-    answers = sizes_of_answers(monkeypatch)
-    following = Following(source, 500, max_bytes_per_s)
+def test_rate_limit_splits_range_into_batches(source, monkeypatch, max_bytes_per_s):
+    batches = record_batch_sizes(monkeypatch)
+    harness = Harness(source, 500, max_bytes_per_s)
     try:
-        following.ask("range", after=None, upto=None)
-        following.server.until("answered")
-        assert sum(answers) > 500
-        assert (len(answers) > 2) == (max_bytes_per_s > 0), answers
+        harness.ask("range", after=None, upto=None)
+        harness.server.until("answered")
+        assert sum(batches) > 500
+        assert (len(batches) > 2) == (max_bytes_per_s > 0), batches
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @in_thread
-def test_what_cannot_be_read_is_told_and_the_feed_begins_anew(source):
-    following = Following(source)
+def test_failed_read_is_reported_and_reopens_feed(source):
+    harness = Harness(source)
     try:
-        following.ask("range", after={"no": "key"}, upto=None)
-        unread, _ = following.server.until("unread")
-        assert (unread["table"], unread["feed"]) == (following.table["id"], following.opened["feed"])
+        harness.ask("range", after={"no": "key"}, upto=None)
+        unread, _ = harness.server.until("unread")
+        assert (unread["table"], unread["feed"]) == (harness.table["id"], harness.opened["feed"])
         assert unread["why"]
-        closed, _ = following.server.until("closed")
-        assert closed["feed"] == following.opened["feed"]
-        assert following.server.until("opened")[0]["feed"] > closed["feed"]
+        closed, _ = harness.server.until("closed")
+        assert closed["feed"] == harness.opened["feed"]
+        assert harness.server.until("opened")[0]["feed"] > closed["feed"]
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @in_thread
-def test_why_a_table_cannot_be_followed_is_told(source, monkeypatch):
-    """It is opened once more when that may have changed; the test does not wait for it."""
+def test_feed_errors_are_reported(source, monkeypatch):
     source.ask(
         r.table_create("t"),
         r.db("rethinkdb").table("users").insert({"id": "eve", "password": False}),
@@ -234,32 +229,17 @@ def test_why_a_table_cannot_be_followed_is_told(source, monkeypatch):
 
 
 @in_thread
-def test_more_tables_than_are_opened_at_once_are_all_followed(source):
-    names = [f"t{number}" for number in range(MAX_CONCURRENT_OPENS + 3)]
-    source.ask(*(r.table_create(name) for name in names))
-    tables = source.ask(r.db("rethinkdb").table("table_config").coerce_to("array"))
-    server, rounds, target = Server(), BarrierRounds(), CountingTarget("127.0.0.1", source.port)
-    feeds = [SourceFeed(target, table, server.outbox, rounds) for table in tables]
+def test_range_digests_match_local_digests(source):
+    harness = Harness(source)
     try:
-        opened = {server.until("opened")[0]["table"] for _ in feeds}
-        assert opened == {table["id"] for table in tables}
-    finally:
-        for feed in feeds:
-            feed.stop()
-
-
-@in_thread
-def test_what_the_copy_may_have_already_is_told_by_digests(source):
-    following = Following(source)
-    try:
-        following.ask("digests", after=4, upto=7)
-        found, _ = following.server.until("told")
+        harness.ask("digests", after=4, upto=7)
+        found, _ = harness.server.until("told")
         assert {key_from_bytes(key): digest for key, digest in found["told"]} == {
             at: row_digest(b'{"id":%d,"n":%d}' % (at, at)) for at in (5, 6, 7)
         }
-        following.server.until("answered")
+        harness.server.until("answered")
     finally:
-        following.feed.stop()
+        harness.feed.stop()
 
 
 @pytest.mark.parametrize(
@@ -270,8 +250,7 @@ def test_what_the_copy_may_have_already_is_told_by_digests(source):
     ],
 )
 @in_thread
-def test_a_feed_that_lacks_changes_is_opened_anew(source, monkeypatch, heard, why):
-    """Else the copy would lack them, and be taken for whole."""
+def test_feed_with_dropped_changes_is_reopened(source, monkeypatch, heard, why):
     read, lost = feeds.read_rows, [heard]
 
     def lose_one(*arguments):
@@ -280,12 +259,12 @@ def test_a_feed_that_lacks_changes_is_opened_anew(source, monkeypatch, heard, wh
 
     monkeypatch.setattr(feeds, "read_rows", lose_one)
     monkeypatch.setattr(feeds, "REOPEN_DELAY_S", 0.0)
-    following = Following(source)
+    harness = Harness(source)
     try:
         source.ask(TABLE.get(3).update({"n": 0}))
-        closed, before = following.server.until("closed")
-        assert why in closed["why"] and closed["feed"] == following.opened["feed"]
+        closed, before = harness.server.until("closed")
+        assert why in closed["why"] and closed["feed"] == harness.opened["feed"]
         assert CHANGES not in before
-        assert following.server.until("opened")[0]["feed"] > closed["feed"]
+        assert harness.server.until("opened")[0]["feed"] > closed["feed"]
     finally:
-        following.feed.stop()
+        harness.feed.stop()

@@ -1,4 +1,4 @@
-"""Sources with random answer times: others must not notice a copy, and the copy must use what a source can bear."""
+"""With random latencies, the throttle protects other clients and still uses the source's spare capacity."""
 
 import random
 from statistics import fmean
@@ -20,82 +20,82 @@ from rewinddb.migration.replication.worker.throttle import (
 
 
 class Source:
-    """Answers in about `usual_s`; one that comes while it reads for the copy waits for `slice_s` at most."""
+    """Responds in about `usual_s`, plus up to `slice_s` while it serves the scan."""
 
     def __init__(self, seed, usual_s=0.001, slice_s=0.004):
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.usual_s, self.slice_s = usual_s, slice_s
 
-    def answer(self, share=0.0):
-        took_s = self.usual_s * self.dice.lognormvariate(0, 0.3)
-        return took_s + (self.dice.random() * self.slice_s if self.dice.random() < share else 0)
+    def probe(self, share=0.0):
+        took_s = self.usual_s * self.rng.lognormvariate(0, 0.3)
+        return took_s + (self.rng.random() * self.slice_s if self.rng.random() < share else 0)
 
 
-def copy(source, throttle, answers):
-    """What the answers took, and the shares that the copy had."""
-    for _ in range(throttle.missing):
-        throttle.quiet(source.answer())
+def scan(source, throttle, probes):
+    """Returns the probe latencies and the shares during a scan."""
+    for _ in range(throttle.missing_samples):
+        throttle.add_baseline_sample(source.probe())
     took, shares = [], []
-    for at in range(answers):
-        took.append(source.answer(throttle.share))
+    for at in range(probes):
+        took.append(source.probe(throttle.share))
         shares.append(throttle.share)
-        throttle.busy(took[-1])
+        throttle.add_sample(took[-1])
         if at % 4 == 0:
-            throttle.quiet(source.answer())
+            throttle.add_baseline_sample(source.probe())
     return took, shares
 
 
-def slow(answers):
-    return sorted(answers)[int(BASELINE_QUANTILE * len(answers))]
+def tail(probes):
+    return sorted(probes)[int(BASELINE_QUANTILE * len(probes))]
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_slow_answers_get_little_slower(seed):
+def test_tail_latency_rises_little(seed):
     source = Source(seed)
-    took, shares = copy(source, LatencyThrottle(), 10_000)
-    quiet = slow([source.answer() for _ in range(10_000)])
-    assert slow(took[2000:]) <= 1.15 * MAX_SLOWDOWN * quiet
+    took, shares = scan(source, LatencyThrottle(), 10_000)
+    quiet = tail([source.probe() for _ in range(10_000)])
+    assert tail(took[2000:]) <= 1.15 * MAX_SLOWDOWN * quiet
     assert fmean(shares) > MIN_SHARE
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_source_that_can_bear_it_is_read_most_of_the_time(seed):
-    _, shares = copy(Source(seed, slice_s=0.0005), LatencyThrottle(), 5000)
+def test_unaffected_source_is_read_at_high_share(seed):
+    _, shares = scan(Source(seed, slice_s=0.0005), LatencyThrottle(), 5000)
     assert fmean(shares[1000:]) > 0.5
 
 
-def test_a_busier_source_is_read_less_at_once_and_more_once_it_is_known_to_be_slower():
+def test_share_drops_at_once_and_recovers_with_new_baseline():
     source, throttle = Source(1, slice_s=0), LatencyThrottle()
-    copy(source, throttle, 1000)
+    scan(source, throttle, 1000)
     before = throttle.share
     source.usual_s *= 5
     for _ in range(10):
-        throttle.busy(source.answer())
+        throttle.add_sample(source.probe())
     assert throttle.share < before / 4
-    _, shares = copy(source, throttle, 3000)
+    _, shares = scan(source, throttle, 3000)
     assert shares[-1] > before / 4
 
 
-def test_the_copy_goes_on_at_the_slowest_source():
-    _, shares = copy(Source(1, slice_s=60), LatencyThrottle(), 2000)
+def test_share_has_a_minimum():
+    _, shares = scan(Source(1, slice_s=60), LatencyThrottle(), 2000)
     assert min(shares) == MIN_SHARE
 
 
-def test_a_copy_begins_slowly_and_speeds_up_within_a_hundred_answers():
+def test_slow_start_reaches_full_rate():
     throttle = LatencyThrottle()
-    _, shares = copy(Source(1, slice_s=0), throttle, 100)
+    _, shares = scan(Source(1, slice_s=0), throttle, 100)
     assert shares[0] == INITIAL_SHARE
     assert shares[-1] > 0.9
 
 
 @pytest.mark.parametrize(("slow_s", "late_s"), [(0.1, 0.1 * MAX_SLOWDOWN), (0.0001, 0.0001 + NEGLIGIBLE_DELAY_S)])
-def test_an_answer_is_late_if_it_is_much_slower_than_a_slow_one_and_anybody_would_notice(slow_s, late_s):
+def test_late_threshold_and_adjustments(slow_s, late_s):
     throttle = LatencyThrottle()
-    assert throttle.missing == MIN_SAMPLES
+    assert throttle.missing_samples == MIN_SAMPLES
     for took_s in (60.0, slow_s, *[0.0] * 198):
-        throttle.quiet(took_s)
-    assert (throttle.missing, throttle.late_s) == (0, pytest.approx(late_s))
+        throttle.add_baseline_sample(took_s)
+    assert (throttle.missing_samples, throttle.late_s) == (0, pytest.approx(late_s))
     for took_s, factor in ((0.99 * late_s, SLOW_START_INCREASE), (1.01 * late_s, DECREASE), (0.0, INCREASE)):
         before = throttle.share
-        throttle.busy(took_s)
+        throttle.add_sample(took_s)
         assert throttle.share == pytest.approx(before * factor)
