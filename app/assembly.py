@@ -4,7 +4,7 @@
                                                    ▲             │        │
                                                    └── system ───┴─ store ◄─ machine ─► engine
 
-Components receive plain values and interfaces rather than the settings tree.
+The core components are built first and collected in a `ServerContext`, from which the features are then created.
 """
 
 from __future__ import annotations
@@ -20,34 +20,32 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 
-from rewinddb.app.applied_changes import AppliedChanges
-from rewinddb.app.from_settings import build_driver_listener, build_http_client, build_server_info
+from rewinddb.app.from_settings import build_http_client, build_server_info
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.checkpoint_wiring import wire_checkpoints
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.images.image_wiring import wire_images
-from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.backup.service.time_travel.cache import recovery_targets_table
 from rewinddb.backup.service.time_travel.time_travel_wiring import wire_time_travel
 from rewinddb.backup.service.wiring import create_backup_service
 from rewinddb.branches.branch_wiring import wire_branches
 from rewinddb.branches.issues import branch_issues
-from rewinddb.branches.service import BranchService
 from rewinddb.conf.settings import Http, Settings
+from rewinddb.consensus.core import SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.listeners import NodeListeners
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.ports import StateMachine, Transport
 from rewinddb.migration.cutover.wiring import CutoverComponents
 from rewinddb.migration.replication.issues import share_replication_issues
-from rewinddb.migration.replication.service import ReplicationService
+from rewinddb.migration.replication.ownership import OWNERSHIP
+from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.wiring import wire_replication
-from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.issue import Issue
-from rewinddb.proxy.clients import NO_PEER_PROCESSES
+from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
 from rewinddb.proxy.query_guard import MemoryUsage as QueryMemory
@@ -60,10 +58,11 @@ from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import ClusterService, open_log, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
-from rewinddb.server.data.replica_wiring import make_replica
+from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table
 from rewinddb.server.data.world import ServerWorld
 from rewinddb.server.external.javascript import JavascriptEngines
@@ -71,15 +70,14 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
-from rewinddb.server.host.tls import certificate_issues
+from rewinddb.server.host.tls import certificate_issues, load_certificate
 from rewinddb.server.host.work_threads import WorkThreads
 from rewinddb.server.monitoring.audit_log import AuditLog
-from rewinddb.server.monitoring.connections import ConnectionSource
 from rewinddb.server.monitoring.issues import IssueRegistry
-from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
+from rewinddb.server.monitoring.jobs_table import JobsTable
 from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import RecentLog
-from rewinddb.server.monitoring.service import disk_issues, wire_monitoring
+from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
 from rewinddb.server.readers.driver_service import DriverService, defaults_of
 from rewinddb.server.readers.memory_plan import MemoryPlan
@@ -89,10 +87,10 @@ from rewinddb.server.readers.reader_queries import ReaderQueries
 from rewinddb.server.readers.setup_factory import ReaderSetupFactory
 from rewinddb.server.readers.shared_scans import SharedScans, forwarder_factory
 from rewinddb.server.readers.supervisor import ReaderSupervisor
-from rewinddb.server.system_tables import Row, ServerInfo, SystemTables
-from rewinddb.server.system_tables.server_info import ClusterServer
+from rewinddb.server.system_tables import SystemTables
 from rewinddb.server.system_tables.users import derive_in_thread
 from rewinddb.storage.machine import MachineListeners
+from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.rocks import RocksEngine
 
 if TYPE_CHECKING:
@@ -103,34 +101,43 @@ log = logging.getLogger("rewinddb.server")
 CACHE_SHRINK_INTERVAL_S: Final = 0.05  # interval between the steps of shrinking a cache
 
 
-class Assembly(AppliedChanges):
+class Assembly:
     """A complete server with its stored state opened. `lifecycle` starts and stops it."""
 
     def __init__(
         self,
         settings: Settings,
-        folder: DataDirectory,
+        directory: DataDirectory,
+        *,
         reactor: Any,
         loop: asyncio.AbstractEventLoop,
         on_fatal: Callable[[Exception], None],
         inherited: Inherited = NOTHING_INHERITED,
     ) -> None:
         self.settings = settings
-        self._inherited = inherited
-        self.folder = folder
+        self.directory = directory
         self.reactor = reactor
+        self._loop = loop
+        self._on_fatal = on_fatal
+        self._inherited = inherited
         self.is_started = self.is_stopping = False
         self.memory_plan = MemoryPlan(settings)
         self.timers = LoopTimers(loop)
-        self._open_data(loop)
-        self._join_log(loop, on_fatal)
-        self._make_services(loop)
-        self._answer_queries()
-        self._answer_drivers(loop)
+        self.fibers = FiberPool(self.timers)
+        self._open_storage()
+        self._create_replica()
+        self._create_query_engine()
+        self.context = self._create_context()
+        self._create_features(self.context)
+        self.periodic_tasks = self._create_periodic_tasks()
+        self.listener = self._create_driver_listener()
+        self.web = self._create_http_listener(settings.http) if settings.http.enabled else None
 
-    def _open_data(self, loop: asyncio.AbstractEventLoop) -> None:
+    # -- core components
+
+    def _open_storage(self) -> None:
         """Opens the storage engine and the WAL, and creates their change listeners."""
-        settings, folder, memory = self.settings, self.folder, self.memory_plan
+        settings, directory, memory, loop = self.settings, self.directory, self.memory_plan, self._loop
         watched = WatchedTables()
         self.feeds = FeedHub(
             watched.add,
@@ -142,92 +149,30 @@ class Assembly(AppliedChanges):
         )
         self.publisher = StatePublisher(self, watched, self.feeds) if memory.readers else None
         self.memory: QueryMemory = memory.process if self.publisher is None else memory.shared(self.publisher.page)
-        self.audit = self._begin_audit(loop)
-        self.rocks = rocks_settings(folder, memory.own_cache_bytes, settings.storage.compression)
-        self.machine = open_storage(folder, self.rocks, self._listeners(), watched.tables)
-        kept = CheckpointDirectory(folder)
-        self.store = open_log(folder, self.machine, settings.log.segment_bytes, loop, kept)
-        self.time = LogTime(folder.path / "clock.json", self.store)
-        self.checkpoints = wire_checkpoints(settings.checkpoints, folder, kept, self.machine, self.store, self.time)
+        self.audit = self._open_audit_log()
+        self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
+        self.machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
+        kept = CheckpointDirectory(directory)
+        self.store = open_log(directory, self.machine, settings.log.segment_bytes, loop, kept)
+        self.log_time = LogTime(directory.path / "clock.json", self.store)
+        self.checkpoints = wire_checkpoints(
+            settings.checkpoints, directory, kept, self.machine, self.store, self.log_time
+        )
         self.recovered_from = self.machine.applied_index
         self.recovered_to = self.store.last_index()
 
-    def _join_log(self, loop: asyncio.AbstractEventLoop, on_fatal: Callable[[Exception], None]) -> None:
-        """Creates the Raft node and the replica that queries use."""
-        parts = self.folder, self.machine, self.store, self.reactor, self.timers, self._state_replaced, self.time.now_ms
-        self.wiring = ClusterService(self.settings, self.rocks, *parts, on_fatal)
-        self.node = self._make_node(loop, on_fatal)
-        self.fibers = FiberPool(self.timers)
-        self.replica = make_replica(
-            self.node,
-            self.machine,
-            self.store,
-            self.fibers,
-            self.time.now_ms,
-            self.feeds,
-            None if self.publisher is None else self.publisher.soft_written,
-        )
-        self.building = IndexBuildScheduler(self.machine, self.reactor, on_fatal)
-
-    def _make_services(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Creates the system tables and the other services that queries use."""
-        settings, folder, reactor = self.settings, self.folder, self.reactor
-        self.views = Views(self.machine.store.view, time.monotonic, self.time.now_s)
-        self.system = SystemTables(
-            build_server_info(settings, folder, self.memory_plan.cache_bytes), derive_in_thread, self._see_servers
-        )
-        self.system.add(views_table(self.views))
-        self.backups = self._make_backups(loop)
-        self.system.add(*backup_tables(self.backups, settings.backup.enabled))
-        self.branches = self._make_branches(loop)
-        self.replication = self._make_following()
-        self.moments = wire_time_travel(self.backups.restores, self.fibers, folder, self.time.now_ms)
-        self.system.add(recovery_targets_table(self.moments))
-        self.traffic = TrafficTotals(time.monotonic)
-        self.scripts = JavascriptEngines(reactor.callFromThread) if settings.reql.js_enabled else None
-        self.fetcher = build_http_client(settings, reactor)
-        self.threads = WorkThreads(reactor.callFromThread)
-
-    def _answer_queries(self) -> None:
-        """Creates the evaluator and the services that communicate across the cluster."""
-        self._scans = self._share_scans()
-        self.evaluator = self.wiring.connect(
-            self.node,
-            ReqlEvaluator(self._make_world()) if self._scans is None else self._scans.evaluator,
-            self.replica,
-            self.fibers,
-            lambda: self.system.site,
-            self.propose,
-            lambda: self.clients.queries_total,
-        )
-        self.images = wire_images(self.backups, self.wiring.cluster, self.reactor)
-        self.shared_status = SharedStatus(self.wiring.cluster, time.monotonic)
-        self._connect_time()
-        self.backups.connect(self.wiring.cluster, self.shared_status)
-        self.system.add(*self.wiring.tables())
-
-    def _answer_drivers(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Creates the client listeners and monitoring."""
-        self.drivers = self._make_driver_service()
-        self.clients = self.drivers.clients
-        self.recent_log = RecentLog(started_s=self.system.site.started)
-        self.recent_log.attach()
-        self.readers = self._make_readers(loop)
-        self.jobs, self.issues = self._wire_monitoring()
-        self.cutover = self._make_cut_over()
-        self.periodic_tasks = self._make_periodic_tasks()
-        self.listener = self._make_listener()
-        self.web = self._make_web(self.settings.http) if self.settings.http.enabled else None
-
-    # -- listeners for applied changes
-
-    def _begin_audit(self, loop: asyncio.AbstractEventLoop) -> AuditLog | None:
-        path, cluster_id = self.settings.logging.audit_file, self.folder.identity.cluster_id
-        if not path:
+    def _open_audit_log(self) -> AuditLog | None:
+        if not self.settings.logging.audit_file:
             return None
-        return AuditLog(path, lambda: self.machine.catalog, cluster_id, lambda: self.system.site.name, loop.call_soon)
+        return AuditLog(
+            self.settings.logging.audit_file,
+            catalog=lambda: self.machine.catalog,
+            cluster_id=self.directory.identity.cluster_id,
+            server=lambda: self.system_tables.site.name,
+            soon=self._loop.call_soon,
+        )
 
-    def _listeners(self) -> MachineListeners:
+    def _machine_listeners(self) -> MachineListeners:
         """Routes applied changes to changefeeds, including those in reader processes, and to the audit log."""
         before = None if self.audit is None else self.audit.before_change
         publisher = self.publisher
@@ -235,50 +180,206 @@ class Assembly(AppliedChanges):
             return MachineListeners(self.feeds.on_changes, self._catalog_changed, before)
         return MachineListeners(publisher.held.on_changes, self._catalog_changed, before, publisher.index_ready)
 
-    def _connect_time(self) -> None:
-        tell = (lambda offset: None) if self.publisher is None else self.publisher.publish_time
-        moved = self.backups.schedules.moved
-        commit = self.backups.records.commit
-        self.time.connect(self.node, self.machine.catalog.documents, commit, self.shared_status, tell, moved)
+    def _create_replica(self) -> None:
+        """Creates the Raft node and the replica that queries use."""
+        settings, machine = self.settings, self.machine
+        self.cluster_service = ClusterService(
+            settings=settings,
+            rocks=self.rocks,
+            directory=self.directory,
+            machine=machine,
+            store=self.store,
+            reactor=self.reactor,
+            timers=self.timers,
+            on_switch=self._state_replaced,
+            now_ms=self.log_time.now_ms,
+            on_fatal=self._on_fatal,
+        )
+        self.space = DiskSpaceMonitor(
+            self.directory,
+            self.store,
+            machine,
+            self.checkpoints,
+            self._on_fatal,
+            self._inherited.disk,
+            self._inherited.disk_name,
+        )
+        self.log_retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
+        lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
+        self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index]
+        self.node: Node = self._create_node()
+        self.replica: Replica = Replica(
+            self.node,
+            machine.store,
+            PendingWrites(machine.store),
+            self.fibers,
+            self.log_time.now_ms,
+            machine.note_proposed,
+            past=self.store,
+            on_catalog_changed=self.feeds.written,
+            on_soft_write=None if self.publisher is None else self.publisher.soft_written,
+            followed=machine.watched,
+        )
+        self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal)
 
-    # -- readers
+    def _create_node(self) -> Node:
+        settings, cluster = self.settings, self.cluster_service
+        config, tick_s = raft_config(settings, self.directory.identity.member_id)
+        machine: StateMachine = self.space.machine
+        links: Transport = cluster.links
+        held = self.feeds.when_delivered
+        if self.publisher is not None:
+            machine, links = self.publisher.wrap_machine(machine), self.publisher.wrap_transport(links)
+            held = self.publisher.held.pending_delivery
+        return Node(
+            config,
+            self.store,
+            machine,
+            links,
+            reactor=self.timers,
+            snapshots=cluster.snapshots,
+            soon=self._loop.call_soon,
+            tick_s=tick_s,
+            queue_bytes=settings.log.uncommitted_bytes,
+            flush_policy=FlushPolicy(
+                every_s=settings.storage.flush_interval_ms / 1000,
+                keep_entries=0,
+                keep_from=self.log_retention.first_index,
+            ),
+            held=held,
+            listeners=NodeListeners(self._applied, self._leadership_changed, cluster.conf_changed, self._on_fatal),
+        )
 
-    def _share_scans(self) -> SharedScans | None:
-        if self.publisher is None:
-            return None
-        return SharedScans(self._make_world(), self.fibers, self.publisher.page, self._own_readers)
+    def _create_query_engine(self) -> None:
+        """Creates the evaluator and what it depends on, the service for driver connections, and the readers."""
+        settings, reactor, catalog = self.settings, self.reactor, self.machine.catalog
+        self.system_tables = SystemTables(
+            build_server_info(settings, self.directory, self.memory_plan.cache_bytes),
+            derive_in_thread,
+            lambda info, catalog: cluster_servers(self.cluster_service.cluster, info, catalog),
+        )
+        self.views = Views(self.machine.store.view, time.monotonic, self.log_time.now_s)
+        self.traffic = TrafficTotals(time.monotonic)
+        self.javascript = JavascriptEngines(reactor.callFromThread) if settings.reql.js_enabled else None
+        self.http_client = build_http_client(settings, reactor)
+        self.threads = WorkThreads(reactor.callFromThread)
+        world = self._create_world()
+        scans = None
+        if self.publisher is not None:
+            scans = SharedScans(world, self.fibers, self.publisher.page, self._require_readers)
+        self.evaluator = self.cluster_service.connect(
+            node=self.node,
+            evaluator=ReqlEvaluator(world) if scans is None else scans.evaluator,
+            replica=self.replica,
+            fibers=self.fibers,
+            server_info=lambda: self.system_tables.site,
+            propose=self.propose,
+            query_count=lambda: self.clients.queries_total,
+        )
+        self.system_tables.add(views_table(self.views), *self.cluster_service.tables())
+        self.drivers = DriverService(
+            settings,
+            lambda: self.system_tables.site,
+            self.directory.identity.login_secret,
+            self.evaluator,
+            self.feeds,
+            self.fibers,
+            self.timers,
+            catalog,
+            lambda: catalog,
+            NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
+            self.memory_plan.process,
+        )
+        self.clients: Clients = self.drivers.clients
+        self.recent_log = RecentLog(started_s=self.system_tables.site.started)
+        self.recent_log.attach()
+        self.readers = None if scans is None else self._create_readers(scans)
 
-    def _own_readers(self) -> ReaderSupervisor:
-        assert self.readers is not None
-        return self.readers
+    def _create_world(self) -> ServerWorld:
+        return ServerWorld(
+            self.replica,
+            self.system_tables,
+            self.feeds,
+            lambda run, view: self.views.data(view),
+            lambda run, at: self.time_travel.data(run, at),
+            self.traffic.traffic,
+            defaults_of(self.settings),
+            self.directory.identity.cluster_id,
+            self.log_time.now_s,
+            self.threads,
+            self.http_client,
+            self.javascript,
+        )
 
-    def _make_readers(self, loop: asyncio.AbstractEventLoop) -> ReaderSupervisor | None:
-        if self.publisher is None or self._scans is None:
-            return None
-        make_forwarder, site = forwarder_factory(self.evaluator, self.fibers), lambda: self.system.site
+    def _create_context(self) -> ServerContext:
+        cluster = self.cluster_service.cluster
+        return ServerContext(
+            settings=self.settings,
+            directory=self.directory,
+            reactor=self.reactor,
+            loop=self._loop,
+            timers=self.timers,
+            fibers=self.fibers,
+            log_time=self.log_time,
+            machine=self.machine,
+            log_store=self.store,
+            node=self.node,
+            replica=self.replica,
+            feeds=self.feeds,
+            cluster=cluster,
+            shared_status=SharedStatus(cluster, time.monotonic),
+            system_tables=self.system_tables,
+            issues=IssueRegistry(),
+            clients=self.clients,
+            propose=self.propose,
+        )
+
+    def propose(self, effects: list[Effect]) -> Deferred[None]:
+        """Appends effects to the log without the catalog lock. After startup, use `SystemDocuments.change` instead."""
+        done: Deferred[None] = Deferred()
+        position = self.node.propose(encode(effects, self.log_time.now_ms()))
+        self.node.when_applied(*position, lambda error: done.errback(error) if error else done.callback(None))
+        return done
+
+    # -- reader processes
+
+    def _create_readers(self, scans: SharedScans) -> ReaderSupervisor:
+        assert self.publisher is not None
+        setup = ReaderSetupFactory(
+            self.settings,
+            self.memory_plan,
+            self.directory,
+            lambda: self.system_tables.site,
+            forwarder_factory(self.evaluator, self.fibers),
+            scans.peer,
+        )
         readers = ReaderSupervisor(
             self.memory_plan,
-            self.folder.path / "snapshots",
+            self.directory.path / "snapshots",
             self.machine,
-            self.kept,
+            self.log_retention,
             self.publisher,
-            ReaderSetupFactory(self.settings, self.memory_plan, self.folder, site, make_forwarder, self._scans.peer),
+            setup,
             self.clients,
             lambda: self.listener,
             self.recent_log.logged,
             self.traffic.traffic,
-            self._make_room,
-            loop,
+            self._shrink_cache,
+            self._loop,
         )
-        self.kept.needs.append(readers.keep_from)
+        self.log_retention.needs.append(readers.keep_from)
         return readers
+
+    def _require_readers(self) -> ReaderSupervisor:
+        assert self.readers is not None
+        return self.readers
 
     def on_long_step(self, item: Any) -> None:
         """See `QueryGuard`."""
         if self.readers is not None:
             self.readers.placement.on_long_step(item)
 
-    def _make_room(self) -> None:
+    def _shrink_cache(self) -> None:
         """Gradually shrinks the cache by the readers' shares while queries continue."""
         engine = self.machine.engine
         assert isinstance(engine, RocksEngine)
@@ -290,126 +391,161 @@ class Assembly(AppliedChanges):
 
         free_more()
 
-    def _make_following(self) -> ReplicationService:
-        scan = self.machine.store.scan_chunk
-        parts = (self.settings.sources, self.replica, scan, self.fibers, self.backups, self.system, self._server_ids)
-        return wire_replication(*parts, lambda: self.cutover.service.replaced())
+    # -- features
 
-    def _make_cut_over(self) -> CutoverComponents:
-        now_ms, cluster, system = self.time.now_ms, self.wiring.cluster, self.system
-        parts = (self.clients, self.replica, self.fibers, cluster, self.backups, self.replication, system)
-        upstream, applied_index = self.settings.driver.upstream, lambda: self.node.applied_index
-        made = CutoverComponents(upstream, *parts, self.timers, now_ms, applied_index)
-        self.kept.needs.append(made.service.write_back.keep_from)
-        sources = lambda: [*self.replication.rows(), *made.service.replaced()]  # noqa: E731
-        self.issues.add(share_replication_issues(sources, cluster, self.shared_status))
-        return made
-
-    def _make_branches(self, loop: asyncio.AbstractEventLoop) -> BranchService:
-        parts = self.node, self.backups, self.checkpoints, self.time
-        return wire_branches(self.settings, self.folder, self.system, *parts, loop, self.reactor)
-
-    def _server_ids(self) -> list[str]:
-        return [server.server_id for server in self.system.all_servers(self.machine.catalog)]
-
-    def _make_node(self, loop: asyncio.AbstractEventLoop, on_fatal: Callable[[Exception], None]) -> Node:
-        settings = self.settings
-        disk = self._inherited.disk, self._inherited.disk_name
-        self.space = space = DiskSpaceMonitor(self.folder, self.store, self.machine, self.checkpoints, on_fatal, *disk)
-        self.kept = kept = LogRetention(self.store, settings.log.retain_bytes, space.log_limit)
-        lagging = CatchUpRetention(kept, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
-        kept.needs += [self.wiring.snapshots.keep_from, lagging.first_index]
-        config, tick_s = raft_config(settings, self.folder.identity.member_id)
-        machine: StateMachine = space.machine
-        links: Transport = self.wiring.links
-        held = self.feeds.when_delivered
-        if self.publisher is not None:
-            machine, links = self.publisher.wrap_machine(machine), self.publisher.wrap_transport(links)
-            held = self.publisher.held.pending_delivery
-        return Node(
-            config,
-            self.store,
-            machine,
-            links,
-            reactor=self.timers,
-            snapshots=self.wiring.snapshots,
-            soon=loop.call_soon,
-            tick_s=tick_s,
-            queue_bytes=settings.log.uncommitted_bytes,
-            flush_policy=FlushPolicy(
-                every_s=settings.storage.flush_interval_ms / 1000, keep_entries=0, keep_from=kept.first_index
-            ),
-            held=held,
-            listeners=NodeListeners(self._applied, self._leadership_changed, self.wiring.conf_changed, on_fatal),
-        )
-
-    def _make_backups(self, loop: asyncio.AbstractEventLoop) -> BackupService:
-        service = create_backup_service(
+    def _create_features(self, context: ServerContext) -> None:
+        self.backups = create_backup_service(
             self.settings.backup,
-            self.folder,
+            self.directory,
             self.node,
             self.store,
             self.machine,
             self.propose,
             self.feeds.poll,
-            loop,
+            self._loop,
             self.reactor,
             VERSION,
             self.replica,
             self.fibers,
-            self.time,
+            self.log_time,
             self.checkpoints,
             self.space.log_limit,
         )
-        self.kept.needs.append(service.keep_from)
-        return service
+        self.backups.connect(context.cluster, context.shared_status)
+        self.system_tables.add(*backup_tables(self.backups, self.settings.backup.enabled))
+        context.issues.add(lambda catalog, form: self.backups.issues())
 
-    def _make_world(self) -> ServerWorld:
-        return ServerWorld(
-            self.replica,
-            self.system,
-            self.feeds,
-            lambda run, view: self.views.data(view),
-            self.moments.data,
-            self.traffic.traffic,
-            defaults_of(self.settings),
-            self.folder.identity.cluster_id,
-            self.time.now_s,
-            self.threads,
-            self.fetcher,
-            self.scripts,
-        )
+        self.images = wire_images(self.backups, context.cluster, self.reactor)
 
-    def _make_driver_service(self) -> DriverService:
-        catalog = self.machine.catalog
-        return DriverService(
+        self.time_travel = wire_time_travel(self.backups.restores, self.fibers, self.directory, self.log_time.now_ms)
+        self.system_tables.add(recovery_targets_table(self.time_travel))
+
+        self.branches = wire_branches(
             self.settings,
-            lambda: self.system.site,
-            self.folder.identity.login_secret,
-            self.evaluator,
-            self.feeds,
-            self.fibers,
-            self.timers,
-            catalog,
-            lambda: catalog,
-            NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
-            self.memory_plan.process,
+            self.directory,
+            self.system_tables,
+            self.node,
+            self.backups,
+            self.checkpoints,
+            self.log_time,
+            self._loop,
+            self.reactor,
         )
 
-    def _make_listener(self) -> DriverListener:
+        self.replication = wire_replication(
+            self.settings.sources,
+            self.replica,
+            self.machine.store.scan_chunk,
+            self.fibers,
+            self.backups,
+            self.system_tables,
+            lambda: [server.server_id for server in self.system_tables.all_servers(self.machine.catalog)],
+            lambda: self.cutover.service.replaced(),
+        )
+        self.cutover: CutoverComponents = CutoverComponents(
+            self.settings.driver.upstream,
+            self.clients,
+            self.replica,
+            self.fibers,
+            context.cluster,
+            self.backups,
+            self.replication,
+            self.system_tables,
+            self.timers,
+            self.log_time.now_ms,
+            lambda: self.node.applied_index,
+        )
+        context.issues.add(
+            share_replication_issues(
+                lambda: [*self.replication.rows(), *self.cutover.service.replaced()],
+                context.cluster,
+                context.shared_status,
+            )
+        )
+
+        self.jobs_table = self._add_monitoring(context)
+        self._tick_alerts = self._wire_alerts(context)
+
+        self.log_retention.needs += [self.backups.keep_from, self.cutover.service.write_back.keep_from]
+        self.log_time.connect(
+            self.node,
+            self.machine.catalog.documents,
+            self.backups.records.commit,
+            context.shared_status,
+            (lambda offset: None) if self.publisher is None else self.publisher.publish_time,
+            self.backups.schedules.moved,
+        )
+
+    def _add_monitoring(self, context: ServerContext) -> JobsTable:
+        in_readers = [] if self.readers is None else [ReaderQueries(self.readers, self.fibers)]
+        readers = () if self.publisher is None else self.publisher.running
+        return add_monitoring(
+            context,
+            queries=[self.clients, self.evaluator, *in_readers],
+            connections=[self.clients.users, *in_readers],
+            traffic=self.traffic,
+            recent_log=self.recent_log,
+            local_issues=self._local_issues,
+            processes=lambda: process_rows(os.getpid(), self.clients, self.memory, self.node.applied_index, readers),
+        )
+
+    def _local_issues(self) -> Iterator[Issue]:
+        """Yields the issues that concern only this server."""
+        yield from self.log_time.issues()
+        yield from [*self.space.issues()] or disk_issues(self.context.cluster)
+        yield from certificate_issues()
+        yield from branch_issues(self.branches)
+        yield from self.cluster_service.issues()
+
+    def _wire_alerts(self, context: ServerContext) -> Callable[[], None]:
+        catalog, records, cluster = self.machine.catalog, self.backups.records, context.cluster
+        delays = AlertDelays(self.settings.alerts.begin_after_ms / 1000, self.settings.alerts.end_after_ms / 1000)
+        parts = context.shared_status, self.reactor.callFromThread, self.directory, delays
+        return wire_alerts(self.system_tables, context.issues, catalog, records, cluster, *parts)
+
+    def _create_periodic_tasks(self) -> LoopingCall:
+        return PeriodicTasks(
+            self.log_time.tick,
+            self.checkpoints.tick,
+            self.space.tick,
+            *self.drivers.tasks,
+            lambda: self.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
+            self.cluster_service.tick,
+            self.backups.tick,
+            self.context.shared_status.tick,
+            self.images.tick,
+            self.replication.tick,
+            self._tick_alerts,
+            self.cutover.service.tick,
+            self.time_travel.tick,
+            self.branches.tick,
+            self.feeds.poll,
+            self.views.drop_idle,
+            *([] if self.readers is None else [self.readers.tick]),
+        ).calls(self.reactor)
+
+    # -- listeners
+
+    def _create_driver_listener(self) -> DriverListener:
+        driver = self.settings.driver
+        tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
         hand_off = None if self.readers is None else self.readers.hand_off
-        make, sockets = self.cutover.connection, self._inherited.sockets
-        return build_driver_listener(self.settings.driver, make, self.reactor, hand_off, sockets)
+        return DriverListener(
+            self.cutover.connection, self.reactor, driver.address, driver.port, tls, hand_off, self._inherited.sockets
+        )
 
-    def _make_web(self, http: Http) -> HttpListener:
-        from rewinddb.app.web_wiring import wire_web  # slow to import
-        from rewinddb.server.monitoring.health_metrics import HealthCollector
-        from rewinddb.server.monitoring.server_metrics import ServerMetrics
+    def _create_http_listener(self, http: Http) -> HttpListener:
+        # Imported only here, because loading Twisted's web server takes a fifth of the startup time.
+        from rewinddb.backup.service.metrics import BackupCollector
+        from rewinddb.migration.replication.metrics import ReplicationCollector
+        from rewinddb.proxy.http import HttpListener
+        from rewinddb.server.monitoring.server_metrics import monitoring_pages
 
-        stats = ServerMetrics(lambda: self.system.site, self.node, self.store, self.machine, self.clients)
-        issues = lambda: self.issues.current(self.machine.catalog)  # noqa: E731
-        health = HealthCollector(self.wiring.cluster, issues, self.folder.path)
-        return wire_web(http, stats, self.clients, self.backups, self.replication, health, self.reactor, self._state)
+        tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
+        pages = monitoring_pages(self.context, BackupCollector(self.backups), ReplicationCollector(self.replication))
+        pages = replace(pages, environment=http.environment, state=self._state)
+        path = "".join(f"/{part}" for part in http.path.split("/") if part)
+        return HttpListener(self.clients, pages, self.reactor, http.address, http.port, tls, http.hosts, path)
 
     def _state(self) -> ServerState:
         if self.is_stopping:
@@ -418,73 +554,52 @@ class Assembly(AppliedChanges):
             return ServerState.STARTING
         return ServerState.WAITING if self.node.leader_id is None or self.node.is_installing else ServerState.READY
 
-    def propose(self, effects: list[Effect]) -> Deferred[None]:
-        """Appends effects to the log without the catalog lock. After bootstrap, use `SystemDocuments.change` instead."""
-        done: Deferred[None] = Deferred()
-        position = self.node.propose(encode(effects, self.time.now_ms()))
-        self.node.when_applied(*position, lambda error: done.errback(error) if error else done.callback(None))
-        return done
+    # -- callbacks of the log. The state that queries read is updated before any waiter is woken.
 
-    def _see_servers(self, site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
-        return cluster_servers(self.wiring.cluster, site, catalog)
+    def _applied(self, log_index: int) -> None:
+        self.replica.settle(log_index)
+        if self.publisher is not None:
+            self.publisher.settled()
 
-    def _own_issues(self) -> Iterator[Issue]:
-        yield from self.time.issues()
-        yield from [*self.space.issues()] or disk_issues(self.wiring.cluster)
-        yield from certificate_issues()
-        yield from branch_issues(self.branches)
-        yield from self.wiring.issues()
+    def _leadership_changed(self, state: SoftState) -> None:
+        self.log_time.leadership_changed()
+        if self.publisher is not None:
+            self.publisher.leadership_changed(self.is_stopping)
+        if not self.node.is_leader:
+            self.replica.drop()
+            if self.is_stopping:
+                self.clients.close_feeds()
+            self.feeds.fail_all()
+        self.context.cluster.leadership_changed()
 
-    def _wire_monitoring(self) -> tuple[JobsTable, IssueRegistry]:
-        queries: list[QuerySource] = [self.evaluator]
-        connected: list[ConnectionSource] = [self.clients.users]
+    def _state_replaced(self) -> None:
+        """Called after a snapshot has replaced the applied state."""
         if self.readers is not None:
-            in_readers = ReaderQueries(self.readers, self.fibers)
-            queries.append(in_readers)
-            connected.append(in_readers)
-        return wire_monitoring(
-            self.system,
-            self.wiring.cluster,
-            self.shared_status,
-            self.replica,
-            (self.clients, *queries),
-            self.traffic,
-            self.recent_log,
-            self.machine,
-            self.backups.issues,
-            lambda: [*self._own_issues()],
-            self._processes,
-            connected,
-        )
+            self.readers.restart()
+        self.checkpoints.replaced()
+        self.views.close_all()
+        self.feeds.fail_all()
+        self.index_builds.wake()
+        self.drivers.state_replaced()
+        self.replication.protect()
+        self.cutover.client_hold.sync()
 
-    def _processes(self) -> list[Row]:
-        readers = () if self.publisher is None else self.publisher.running
-        return process_rows(os.getpid(), self.clients, self.memory, self.node.applied_index, readers)
+    def _catalog_changed(self, effect: Effect) -> None:
+        self.drivers.catalog_changed(effect)
+        if effect[0] == Kind.CREATE_INDEX:
+            self.jobs_table.index_build_started(effect[2])
+            self.index_builds.wake()
+        elif effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
+            self._document_changed(effect[1])
+            self.context.cluster.catalog_changed(effect)
+        self.feeds.poll()
 
-    def _wire_alerts(self) -> Callable[[], None]:
-        """Sets up alerting and returns its periodic task."""
-        catalog, records, cluster = self.machine.catalog, self.backups.records, self.wiring.cluster
-        delays = AlertDelays(self.settings.alerts.begin_after_ms / 1000, self.settings.alerts.end_after_ms / 1000)
-        parts = self.shared_status, self.reactor.callFromThread, self.folder, delays
-        return wire_alerts(self.system, self.issues, catalog, records, cluster, *parts)
-
-    def _make_periodic_tasks(self) -> LoopingCall:
-        return PeriodicTasks(
-            self.time.tick,
-            self.checkpoints.tick,
-            self.space.tick,
-            *self.drivers.tasks,
-            lambda: self.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
-            self.wiring.every_second,
-            self.backups.tick,
-            self.shared_status.tick,
-            self.images.tick,
-            self.replication.tick,
-            self._wire_alerts(),
-            self.cutover.service.tick,
-            self.moments.tick,
-            self.branches.tick,
-            self.feeds.poll,
-            self.views.drop_idle,
-            *([] if self.readers is None else [self.readers.tick]),
-        ).calls(self.reactor)
+    def _document_changed(self, collection: str) -> None:
+        """Called after a system document in `collection` was written or deleted."""
+        if collection == REPLICATED_TABLES:
+            self.replication.protect()
+        elif collection == SOURCES:
+            self.reactor.callLater(0, self.replication.sources_changed)
+        elif collection == OWNERSHIP:
+            self.replication.protect()
+            self.timers.callLater(0, self.cutover.client_hold.sync)

@@ -138,7 +138,7 @@ class Daemon:
         self._reactor: Any = reactor
         self._exit_code = 0
         self._is_stopping = False
-        self.assembly = Assembly(settings, folder, reactor, loop, self.fail, inherited)
+        self.assembly = Assembly(settings, folder, reactor=reactor, loop=loop, on_fatal=self.fail, inherited=inherited)
         self._server: Lifecycle = Lifecycle(self.assembly)
 
     def refuse_writes(self, why: str) -> None:

@@ -6,18 +6,15 @@ import os
 import socket
 import sys
 import time
-from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from rewinddb.conf.settings import Driver, Settings
-from rewinddb.proxy.listener import DriverConnection, DriverListener, HandOffSocket
+from rewinddb.conf.settings import Settings
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
 from rewinddb.server.cluster.members import split_address
 from rewinddb.server.host.addresses import reachable_addresses
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.host.tls import load_certificate
 from rewinddb.server.readers.driver_service import RETHINKDB_VERSION
 from rewinddb.server.system_tables import ServerInfo
 
@@ -42,18 +39,6 @@ def build_server_info(settings: Settings, folder: DataDirectory, cache_bytes: in
             split_address(name) or (name.strip("[]"), 0) for name in (cluster.advertise, *cluster.aliases) if name
         ),
     )
-
-
-def build_driver_listener(
-    driver: Driver,
-    make: Callable[[], DriverConnection],
-    reactor: Any,
-    hand_off: HandOffSocket | None,
-    sockets: Sequence[socket.socket],
-) -> DriverListener:
-    """Creates the listener of the driver port."""
-    tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
-    return DriverListener(make, reactor, driver.address, driver.port, tls, hand_off, sockets)
 
 
 def build_http_client(settings: Settings, reactor: Any) -> HttpClient | None:

@@ -38,19 +38,19 @@ class Lifecycle:
         server = self._server
         file = server.settings.admin.reset_password_file
         new_password = read_password_file(file, "reset_password_file") if file else ""
-        server.system.site = replace(server.system.site, cluster_port=server.wiring.listen())
+        server.system_tables.site = replace(server.system_tables.site, cluster_port=server.cluster_service.listen())
         if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
-        await server.wiring.expected()
+        await server.cluster_service.wait_for_data_loss_check()
         server.node.start()
-        server.wiring.start()
-        await server.wiring.caught_up()
+        server.cluster_service.start()
+        await server.cluster_service.wait_until_caught_up()
         server.replication.protect()
         server.cutover.client_hold.sync()
         server.drivers.update_server_name()
         await self._separate()
         await self._write_initial_data()
-        server.building.wake()
+        server.index_builds.wake()
         server.space.begin(server.node, server.replica)
         server.periodic_tasks.start(1.0, now=False)
         has_written = server.replica.writers.__contains__
@@ -61,8 +61,8 @@ class Lifecycle:
             await server.listener.start()
         except OSError as error:
             raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
-        server.system.site = replace(server.system.site, driver_port=server.listener.port)
-        server.wiring.ready()
+        server.system_tables.site = replace(server.system_tables.site, driver_port=server.listener.port)
+        server.cluster_service.announce_ready()
         if new_password:
             await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
         warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
@@ -73,33 +73,33 @@ class Lifecycle:
 
     async def _write_initial_data(self) -> None:
         """Writes the initial data if this server leads. With several founders, any later leader may do it instead."""
-        server, wiring = self._server, self._server.wiring
+        server, cluster_service = self._server, self._server.cluster_service
         while True:
             effects = (
                 list(initial_effects(server.machine.catalog, server.settings.admin)) if server.node.can_serve else []
             )
-            is_new = wiring.is_empty
+            is_new = cluster_service.is_empty
             if not effects and not is_new:
                 return
             try:
                 if effects:
-                    await server.propose([*effects, *wiring.first_members()])
+                    await server.propose([*effects, *cluster_service.founding_effects()])
                     return
             except (NotLeader, LeadershipLost):
                 if not is_new:
                     raise
-            await wiring.rest()
+            await cluster_service.sleep()
 
     async def _separate(self) -> None:
         """Marks the data as those of a new cluster, if the server was started with `--as-new-cluster`."""
         server = self._server
-        identity = server.folder.identity
+        identity = server.directory.identity
         if identity.is_separating:
-            await server.wiring.leads()
-            machine, predecessor = server.machine, read_discovery_state(server.folder).predecessor
-            about = identity.cluster_id, machine.applied_index, server.time.now_ms(), predecessor
+            await server.cluster_service.wait_until_leader()
+            machine, predecessor = server.machine, read_discovery_state(server.directory).predecessor
+            about = identity.cluster_id, machine.applied_index, server.log_time.now_ms(), predecessor
             await server.propose(separation_effects(machine.catalog, *about))
-            server.folder.separated()
+            server.directory.separated()
 
     def refuse_writes(self, why: str) -> None:
         """Makes the server read-only for drivers. `why` is the error message for writes."""
@@ -114,11 +114,11 @@ class Lifecycle:
         yield f"{automatically} cache size of {server.memory_plan.cache_bytes >> 20} MB"
         yield f"Recovered to log position {applied} ({recovered} entries applied from the log)"
         if server.settings.cluster.enabled:
-            yield f"Listening for intracluster connections on port {server.wiring.port}"
+            yield f"Listening for intracluster connections on port {server.cluster_service.port}"
         yield f"Listening for client driver connections on port {server.listener.port}"
         if server.web is not None:
             yield f"Listening for administrative HTTP connections on port {server.web.port}"
-        yield f'Server ready, "{server.system.site.name}" {server.folder.identity.server_id}'
+        yield f'Server ready, "{server.system_tables.site.name}" {server.directory.identity.server_id}'
 
     def note(self, line: str) -> None:
         """Adds a printed line to the system table `logs`."""
@@ -131,20 +131,20 @@ class Lifecycle:
     async def _drain(self, timeout_s: float) -> None:
         server = self._server
         server.is_stopping = True
-        await server.wiring.hand_over()
+        await server.cluster_service.hand_over()
         await self._stop_listening()
         await server.branches.stop()
         if server.web is not None:
             await server.web.stop()
         await self._drain_connections(timeout_s)
-        server.building.stop()
+        server.index_builds.stop()
         self._stop_tasks()
         await server.node.stop()
-        await maybeDeferred(server.wiring.stop)
+        await maybeDeferred(server.cluster_service.stop)
 
     def abandon(self, error: BaseException, grace_s: float) -> Deferred[None]:
         """Shuts down after a fatal error: fails waiting queries and closes all connections, without flushing."""
-        self._server.building.stop()
+        self._server.index_builds.stop()
         self._stop_tasks()
         return ensureDeferred(self._abandon(grace_s))
 
@@ -154,7 +154,7 @@ class Lifecycle:
         if server.web is not None:
             await server.web.stop()
         await self._drain_connections(grace_s)
-        await maybeDeferred(server.wiring.stop)
+        await maybeDeferred(server.cluster_service.stop)
 
     def close(self) -> None:
         """Closes all files. Called after the reactor has stopped."""
@@ -165,12 +165,12 @@ class Lifecycle:
         server.recent_log.detach()
         if server.audit is not None:
             server.audit.close()
-        for helper in (server.scripts, server.fetcher, server.threads):
+        for helper in (server.javascript, server.http_client, server.threads):
             if helper is not None:
                 helper.close()
         server.views.close_all()
-        server.moments.close_all()
-        close_storage(server.folder, server.machine)
+        server.time_travel.close_all()
+        close_storage(server.directory, server.machine)
 
     def reopen(self) -> None:
         """Makes branches and reader processes reopen their log files and certificates."""
@@ -212,4 +212,4 @@ class Lifecycle:
         except CannotListenError as error:
             reason, advice = error.socketError, " set http.enabled to false,"
             raise cannot_listen("HTTP", "http", http.address, http.port, reason, advice) from error
-        server.system.site = replace(server.system.site, http_port=web.port)
+        server.system_tables.site = replace(server.system_tables.site, http_port=web.port)

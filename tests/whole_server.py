@@ -73,7 +73,8 @@ def whole_server(folder: Path) -> Iterator[WholeServer]:
     )
     fatal: list[Exception] = []
     data = DataDirectory(folder)
-    assembly = Assembly(settings, data, reactor, reactor._asyncioEventloop, fatal.append)  # type: ignore[attr-defined]
+    loop = reactor._asyncioEventloop  # type: ignore[attr-defined]
+    assembly = Assembly(settings, data, reactor=reactor, loop=loop, on_fatal=fatal.append)
     lifecycle = Lifecycle(assembly)
     pytest_twisted.blockon(lifecycle.start())
     yield WholeServer(assembly)

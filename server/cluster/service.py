@@ -76,27 +76,27 @@ POLL_INTERVAL_S: Final = 0.05
 
 
 def open_log(
-    folder: DataDirectory, machine: Machine, segment_bytes: int, loop: Loop, older: SegmentRetainer
+    directory: DataDirectory, machine: Machine, segment_bytes: int, loop: Loop, older: SegmentRetainer
 ) -> LogStore:
     """Opens the WAL of a data directory. A new one is bootstrapped with the founding members. Raises Corrupt."""
-    if not machine.applied_index and not folder.identity.is_begun:
-        write_initial_entries(folder)
+    if not machine.applied_index and not directory.identity.is_begun:
+        write_initial_entries(directory)
     store = LogStore(
-        folder.log,
+        directory.log,
         machine.applied_index,
-        installed=installed_snapshot(folder.rows),
+        installed=installed_snapshot(directory.rows),
         segment_bytes=segment_bytes,
-        syncs=open_aio_syncer(folder.log, loop),
+        syncs=open_aio_syncer(directory.log, loop),
         older=older,
     )
     if not store.initial_state()[1].voters:
-        if folder.identity.is_begun:
+        if directory.identity.is_begun:
             store.close()
             raise Corrupt(
-                f"The log of member {folder.identity.member_id} in {folder.log} is empty, but the member has taken "
-                "part in its cluster: its disk or its log was lost.",
-                "Remove this member from the cluster and let a server with an empty folder join; a server that was "
-                "alone has to be restored from a backup.",
+                f"The log of member {directory.identity.member_id} in {directory.log} is empty, although the member "
+                "has been part of its cluster: its disk or its log was lost.",
+                "Remove this member from the cluster and join a server with an empty data directory. Restore a "
+                "standalone server from a backup.",
             )
         store.bootstrap(ConfState(voters=(FIRST_MEMBER,)))
     return store
@@ -130,9 +130,10 @@ class ClusterService:
 
     def __init__(
         self,
+        *,
         settings: Settings,
         rocks: RocksSettings,
-        folder: DataDirectory,
+        directory: DataDirectory,
         machine: Machine,
         store: LogStore,
         reactor: Any,
@@ -143,7 +144,7 @@ class ClusterService:
     ) -> None:
         self._now_ms = now_ms
         self._settings = settings
-        self._folder = folder
+        self._directory = directory
         self._machine = machine
         self._store = store
         self._reactor = reactor
@@ -155,14 +156,14 @@ class ClusterService:
         self.snapshots = SnapshotManager(
             machine,
             store,
-            folder,
+            directory,
             lambda: self.cluster.conf,
             lambda path: RocksEngine(path, rocks),
             self._switch,
             reactor,
         )
-        identity = folder.identity
-        self.founding = DataLossGuard(settings.cluster, folder, on_fatal)
+        identity = directory.identity
+        self._data_loss_guard = DataLossGuard(settings.cluster, directory, on_fatal)
         self.links: ClusterLinks = make_links(
             identity.cluster_id,
             identity.member_id,
@@ -175,7 +176,7 @@ class ClusterService:
             admit=lambda member, server: self.cluster.admit(member, server),
             on_query=self._on_link_message,
             on_incoming_lost=lambda member: self._forwarder.lost(member),
-            on_other_cluster=self.founding.called_by,
+            on_other_cluster=self._data_loss_guard.called_by,
             on_dismissed=self._on_removed_by_peer,
             soon=partial(timers.callLater, 0),
         )
@@ -185,33 +186,34 @@ class ClusterService:
 
     def connect(
         self,
+        *,
         node: Node,
         evaluator: Evaluator,
         replica: Replica,
         fibers: FiberPool,
-        site: Callable[[], ServerInfo],
+        server_info: Callable[[], ServerInfo],
         propose: Callable[[list[Effect]], Deferred[None]],
-        queries: Callable[[], int],
+        query_count: Callable[[], int],
     ) -> Forwarder:
         """Returns the evaluator for client queries, which runs them locally or forwards them to the leader.
 
-        `queries` returns the number of client queries received so far.
+        `query_count` returns the number of client queries received so far.
         """
         self._node = node
-        gate = ClusterEvaluator(evaluator, node, replica, fibers)
-        identity = self._folder.identity
+        local_evaluator = ClusterEvaluator(evaluator, node, replica, fibers)
+        identity = self._directory.identity
         channel = LinkChannel(self.links)
         self._forwarder = forwarder = Forwarder(
-            gate, channel, identity.member_id, lambda: node.leader_id, lambda: node.silent_ms, fibers
+            local_evaluator, channel, identity.member_id, lambda: node.leader_id, lambda: node.silent_ms, fibers
         )
         self._linked_node = LinkedNode(
-            node, self._machine, self.links, forwarder, lambda: queries() + self._received_count
+            node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count
         )
         me = LocalMember(
             identity.cluster_id,
             identity.member_id,
             identity.server_id,
-            site().name,
+            server_info().name,
             "",
             VERSION,
             {int(member): address for member, address in identity.peers.items()},
@@ -226,18 +228,18 @@ class ClusterService:
             fibers,
             self._reactor,
             self._timers,
-            lambda: server_details(site()),
-            lambda: _free_bytes(self._folder.log),
+            lambda: server_details(server_info()),
+            lambda: _free_bytes(self._directory.log),
             LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
             lambda: len(self._machine.indexes_waiting),
             propose,
             self._on_fatal,
-            lambda: self.slowness.longest_sync_ms(),
+            lambda: self._slow_leader.longest_sync_ms(),
         )
-        self.naming = MemberRenamer(
-            self.cluster, self._folder, self._settings.server.name and server_name(self._settings)
+        self._renamer = MemberRenamer(
+            self.cluster, self._directory, self._settings.server.name and server_name(self._settings)
         )
-        self.slowness = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
+        self._slow_leader = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
         return forwarder
 
     def tables(self) -> Iterator[SystemTable]:
@@ -267,18 +269,18 @@ class ClusterService:
         return self.port
 
     def _open_port(self, cluster: ClusterSettings) -> None:
-        secret = bytes.fromhex(self._folder.identity.cluster_secret)
+        secret = bytes.fromhex(self._directory.identity.cluster_secret)
         host = JoinHandler(self.cluster, secret, invitations_of(self._machine.catalog), self._now_ms)
         peers = None
         if cluster.secret_file:
             names, key = normalize_peers(cluster.peers, cluster.port), read_peer_key(cluster.secret_file)
-            caller, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._folder).predecessor
+            caller, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._directory).predecessor
             peers = DiscoveryEndpoint(
                 key, DiscoveryHandler(self.cluster, secret, names, self._last_entry, predecessor).answer
             )
             self._peer_checks = (
                 ForeignPeerMonitor(names, caller, self.cluster.cluster_id),
-                ScaleDownMonitor(self.cluster, self._folder, names, caller),
+                ScaleDownMonitor(self.cluster, self._directory, names, caller),
             )
         try:
             self.port = self.links.listen_on_cluster_port(
@@ -295,24 +297,24 @@ class ClusterService:
         self.cluster.start()
         self.links.start()
 
-    async def caught_up(self) -> None:
+    async def wait_until_caught_up(self) -> None:
         """Waits until this server can serve: it is the only member and leads, or it has caught up with the cluster.
 
         A member that caught up in an earlier run does not wait, because it can report how stale its data is.
         """
         while not self._is_usable():
-            await self.rest(POLL_INTERVAL_S)
-        if not self.cluster.is_sole_voter and not self._folder.identity.is_begun:
+            await self.sleep(POLL_INTERVAL_S)
+        if not self.cluster.is_sole_voter and not self._directory.identity.is_begun:
             while not await self._read_index():
-                await self.rest(POLL_INTERVAL_S)
-        self._folder.begun()
+                await self.sleep(POLL_INTERVAL_S)
+        self._directory.begun()
 
-    async def leads(self) -> None:
+    async def wait_until_leader(self) -> None:
         """Waits until this server is the leader and accepts writes."""
         while not self._node.can_serve:
             if self._node.failed is not None:
                 raise self._node.failed
-            await self.rest(POLL_INTERVAL_S)
+            await self.sleep(POLL_INTERVAL_S)
 
     def _is_usable(self) -> bool:
         if self._node.failed is not None:
@@ -326,22 +328,22 @@ class ClusterService:
         """Whether the cluster's initial data has not been written yet."""
         return "admin" not in self._machine.catalog.documents("users")
 
-    def first_members(self) -> list[Effect]:
+    def founding_effects(self) -> list[Effect]:
         """Returns the effects that create the founding members' documents, if the cluster is still empty."""
-        return list(founding_member_effects(self._folder, self._now_ms())) if self.is_empty else []
+        return list(founding_member_effects(self._directory, self._now_ms())) if self.is_empty else []
 
     def _read_index(self) -> Deferred[bool]:
         done: Deferred[bool] = Deferred()
         self._node.read_index(lambda error: done.callback(error is None))
         return done
 
-    def rest(self, seconds: float = POLL_INTERVAL_S) -> Deferred[None]:
+    def sleep(self, seconds: float = POLL_INTERVAL_S) -> Deferred[None]:
         """Fires after a delay."""
         done: Deferred[None] = Deferred()
         self._reactor.callLater(seconds, done.callback, None)
         return done
 
-    def ready(self) -> None:
+    def announce_ready(self) -> None:
         """Reports to the other members that this server accepts clients."""
         self.cluster.every_second()
 
@@ -356,18 +358,18 @@ class ClusterService:
             check.stop()
         return self.links.stop()
 
-    async def expected(self) -> None:
-        """Waits until it is safe to found a new cluster here (see `founding`). Raises Unexpected."""
-        while self.founding.waits(self._reactor.seconds()):
-            await self.rest(POLL_INTERVAL_S)
+    async def wait_for_data_loss_check(self) -> None:
+        """Waits until it is safe to found a new cluster here (see `data_loss_guard`). Raises DataMissing."""
+        while self._data_loss_guard.waits(self._reactor.seconds()):
+            await self.sleep(POLL_INTERVAL_S)
 
     # -- internals
 
-    def every_second(self) -> None:
-        self.naming.tick()
+    def tick(self) -> None:
+        self._renamer.tick()
         for check in self._peer_checks:
             check.tick()
-        self.slowness.tick()
+        self._slow_leader.tick()
 
     def _on_removed_by_peer(self, reason: str) -> None:
         """Shuts down because an authenticated member reported that this one was removed."""
@@ -408,23 +410,23 @@ class LinkChannel:
         return self._links.has_incoming(member) and self._links.send_query(member, payload)
 
 
-def server_details(site: ServerInfo) -> dict[str, Any]:
+def server_details(server_info: ServerInfo) -> dict[str, Any]:
     """Returns the details of a server that system tables show."""
     return {
-        "hostname": site.hostname,
-        "version": site.version,
-        "pid": site.pid,
-        "argv": list(site.argv),
-        "started": site.started,
-        "cache_mb": site.cache_mb,
-        "driver_port": site.driver_port,
-        "cluster_port": site.cluster_port,
-        "http_port": site.http_port,
-        "addresses": list(site.addresses),
-        "advertised": [list(address) for address in site.advertised],
+        "hostname": server_info.hostname,
+        "version": server_info.version,
+        "pid": server_info.pid,
+        "argv": list(server_info.argv),
+        "started": server_info.started,
+        "cache_mb": server_info.cache_mb,
+        "driver_port": server_info.driver_port,
+        "cluster_port": server_info.cluster_port,
+        "http_port": server_info.http_port,
+        "addresses": list(server_info.addresses),
+        "advertised": [list(address) for address in server_info.advertised],
     }
 
 
-def _free_bytes(folder: Path) -> int:
-    disk = os.statvfs(folder)
+def _free_bytes(directory: Path) -> int:
+    disk = os.statvfs(directory)
     return disk.f_bavail * disk.f_frsize

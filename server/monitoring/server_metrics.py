@@ -1,92 +1,124 @@
-"""Prometheus metrics of the log, the storage engine and the tables, computed on each scrape of the web port."""
+"""Prometheus metrics of the log, the storage engine, the tables and the cluster's health.
+
+They are computed on each scrape of the HTTP port, and agree with the system tables.
+"""
 
 from __future__ import annotations
 
+import os
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from pathlib import Path
 
 from prometheus_client import CollectorRegistry, ProcessCollector
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from rewinddb.consensus.logstore import LogStore
-from rewinddb.consensus.node import Node
-from rewinddb.proxy.clients import Clients
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.issue import Issue
 from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.pages import HttpContent
 from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID, UserGrants
-from rewinddb.server.system_tables import ServerInfo
+from rewinddb.server import VERSION
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.health import UNREACHABLE
+from rewinddb.server.cluster.members import role_of
+from rewinddb.server.context import ServerContext
 from rewinddb.server.system_tables.table import system_table_uuid
-from rewinddb.storage.machine import Machine
 
 
-class ServerMetrics:
-    """Reads the metrics of one server. `site` returns its current `ServerInfo`."""
+def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpContent:
+    """Returns the pages of the HTTP port. `collectors` add the metrics of other packages."""
+    registry = CollectorRegistry()
+    ProcessCollector(registry=registry)
+    catalog = context.machine.catalog
+    health = HealthCollector(context.cluster, lambda: context.issues.current(catalog), context.directory.path)
+    for collector in (*collectors, health, ClientsCollector(context.clients), ServerCollector(context)):
+        registry.register(collector)
+    return HttpContent(context.system_tables.site.name, registry, partial(_may_read, catalog))
 
-    def __init__(
-        self, site: Callable[[], ServerInfo], node: Node, store: LogStore, machine: Machine, clients: Clients
-    ) -> None:
-        self._site = site
-        self._node = node
-        self._store = store
-        self._machine = machine
-        self._clients = clients
 
-    def pages(self, *more: Collector) -> HttpContent:
-        """The pages for the web port. `more` adds collectors from other packages."""
-        registry = CollectorRegistry()
-        ProcessCollector(registry=registry)
-        for collector in more:
-            registry.register(collector)
-        registry.register(ClientsCollector(self._clients))
-        registry.register(ServerCollector(self))
-        return HttpContent(self._site().name, registry, self.may_read)
-
-    def may_read(self, user: str, database: str, table: str) -> bool:
-        """Whether a user may read a table, by its names."""
-        if user == ADMIN:
-            return True
-        catalog = self._machine.catalog
-        rights = UserGrants(catalog.documents("users").get(user, {}).get("permissions", {}))
-        if database == SYSTEM_DB:
-            return rights.has("read", SYSTEM_DB_UUID, system_table_uuid(table))
-        home = catalog.databases.get(database)
-        found = None if home is None else home.tables.get(table)
-        return found is not None and rights.has("read", found.database, found.uuid)
-
-    def figures(self) -> dict[str, tuple[str, float]]:
-        """The log and storage metrics, as name -> (help text, value)."""
-        figures: dict[str, tuple[str, float]] = {
-            "log_last_index": ("The last entry of the log.", self._node.last_index),
-            "log_synced_index": ("The last entry that is on disk.", self._store.synced_index),
-            "log_applied_index": ("The last entry that is applied.", self._node.applied_index),
-            "log_first_index": ("The first entry that is kept.", self._store.first_index()),
-            "log_queued_bytes": ("Bytes that wait to be written to the log.", self._store.queued_bytes),
-            "log_segments": ("Files of the log.", len(self._store.segments)),
-            "is_leader": ("Whether this server leads.", int(self._node.is_leader)),
-            "indexes_in_construction": ("Secondary indexes not ready.", len(self._machine.indexes_waiting)),
-        }
-        for name, value in self._machine.engine.sizes().items():
-            figures[f"storage_{name}"] = (f"RocksDB: {name.replace('_', ' ')}.", value)
-        return figures
-
-    def tables(self) -> Iterator[tuple[str, str, int]]:
-        """(database, table, rows)."""
-        catalog = self._machine.catalog
-        for database in catalog.databases.values():
-            for table in database.tables.values():
-                yield database.name, table.name, self._machine.store.count(table.table_id)
+def _may_read(catalog: Catalog, user: str, database: str, table: str) -> bool:
+    if user == ADMIN:
+        return True
+    permissions = UserGrants(catalog.documents("users").get(user, {}).get("permissions", {}))
+    if database == SYSTEM_DB:
+        return permissions.has("read", SYSTEM_DB_UUID, system_table_uuid(table))
+    parent = catalog.databases.get(database)
+    found = None if parent is None else parent.tables.get(table)
+    return found is not None and permissions.has("read", found.database, found.uuid)
 
 
 class ServerCollector(Collector):
     """Collects the metrics of the log, the storage engine and the tables."""
 
-    def __init__(self, stats: ServerMetrics) -> None:
-        self._stats = stats
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
 
-    def collect(self) -> Iterable[Metric]:
-        for name, (text, value) in self._stats.figures().items():
-            yield GaugeMetricFamily(f"rewinddb_{name}", text, value=value)
-        rows = GaugeMetricFamily("rewinddb_table_rows", "Rows of a table.", labels=["db", "table"])
-        for database, table, count in self._stats.tables():
-            rows.add_metric([database, table], count)
+    def collect(self) -> Iterator[Metric]:
+        node, store, machine = self._context.node, self._context.log_store, self._context.machine
+        yield _gauge("log_last_index", "Index of the last log entry.", node.last_index)
+        yield _gauge("log_synced_index", "Index of the last log entry that is durable.", store.synced_index)
+        yield _gauge("log_applied_index", "Index of the last applied log entry.", node.applied_index)
+        yield _gauge("log_first_index", "Index of the oldest retained log entry.", store.first_index())
+        yield _gauge("log_queued_bytes", "Bytes waiting to be written to the log.", store.queued_bytes)
+        yield _gauge("log_segments", "Number of log segment files.", len(store.segments))
+        yield _gauge("is_leader", "Whether this server is the leader.", int(node.is_leader))
+        yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.indexes_waiting))
+        for name, value in machine.engine.sizes().items():
+            yield _gauge(f"storage_{name}", f"RocksDB: {name.replace('_', ' ')}.", value)
+        rows = GaugeMetricFamily("rewinddb_table_rows", "Number of rows in a table.", labels=["db", "table"])
+        for database in machine.catalog.databases.values():
+            for table in database.tables.values():
+                rows.add_metric([database.name, table.name], machine.store.count(table.table_id))
         yield rows
+
+
+class HealthCollector(Collector):
+    """Collects the health of one server and its view of the cluster. `directory` is on the data disk."""
+
+    def __init__(self, cluster: Cluster, issues: Callable[[], Iterable[Issue]], directory: Path) -> None:
+        self._cluster = cluster
+        self._issues = issues
+        self._directory = directory
+
+    def collect(self) -> Iterator[Metric]:
+        disk, stalls = os.statvfs(self._directory), self._cluster.stalls
+        build = GaugeMetricFamily("rewinddb_build_info", "The running version; always 1.", labels=["version"])
+        build.add_metric([VERSION], 1)
+        yield build
+        yield _gauge("disk_free_bytes", "Free space on the disk of the data directory.", disk.f_bavail * disk.f_frsize)
+        yield _gauge("disk_size_bytes", "Size of the disk of the data directory.", disk.f_blocks * disk.f_frsize)
+        lag_s = stalls.longest_ms() / 1000
+        yield _gauge("loop_lag_seconds", "The longest event loop stall in the last minute.", lag_s)
+        yield CounterMetricFamily(
+            "rewinddb_loop_stalls", "Event loop stalls longer than 50 ms.", value=stalls.long_stall_count
+        )
+        yield from self._cluster_metrics()
+        kinds = Counter((issue.kind, str(issue.is_critical).lower()) for issue in self._issues())
+        issues = GaugeMetricFamily("rewinddb_issues", "Rows of current_issues.", labels=["type", "critical"])
+        for labels, count in sorted(kinds.items()):
+            issues.add_metric(labels, count)
+        yield issues
+
+    def _cluster_metrics(self) -> Iterator[Metric]:
+        cluster = self._cluster
+        yield _gauge("has_leader", "Whether the cluster has a leader; writes need one.", cluster.leader_id is not None)
+        silent_s = cluster.status().silent_ms / 1000
+        yield _gauge("leader_silence_seconds", "Time since the last message from a leader.", silent_s)
+        up = GaugeMetricFamily(
+            "rewinddb_member_up", "Whether a member is reachable from this server.", labels=["member"]
+        )
+        lag = GaugeMetricFamily("rewinddb_member_lag_entries", "Log entries by which a member lags.", labels=["member"])
+        for member in cluster.members.values():
+            if role_of(member.member_id, cluster.conf):
+                row = cluster.member_status_fields(member)
+                up.add_metric([member.name], row["health"] != UNREACHABLE)
+                if row["lag_entries"] is not None:
+                    lag.add_metric([member.name], row["lag_entries"])
+        yield from (up, lag)
+
+
+def _gauge(name: str, text: str, value: float) -> GaugeMetricFamily:
+    return GaugeMetricFamily(f"rewinddb_{name}", text, value=value)

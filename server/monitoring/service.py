@@ -10,20 +10,18 @@ from typing import Final
 import msgspec
 
 from rewinddb.model.issue import Issue
-from rewinddb.proxy.clients import Clients
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
-from rewinddb.server.data.replica import Replica
+from rewinddb.server.context import ServerContext
 from rewinddb.server.monitoring.connections import ConnectionSource, connections_table
-from rewinddb.server.monitoring.issues import IssueRegistry, cluster_issues, log_write_issues, table_availability_issues
+from rewinddb.server.monitoring.issues import cluster_issues, log_write_issues, table_availability_issues
 from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
 from rewinddb.server.monitoring.member_rpc import MemberRpc
 from rewinddb.server.monitoring.processes import PROCESSES, processes_table
 from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import LOGS, RecentLog, logs_table
 from rewinddb.server.monitoring.stats import STATS, StatsTable
-from rewinddb.server.system_tables import Row, SystemTables
-from rewinddb.storage.machine import Machine
+from rewinddb.server.system_tables import Row
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.table_sizes import TableSizes
 
@@ -31,28 +29,26 @@ WRITE_ERROR: Final = "log_write_error"  # subjects of the status shared between 
 LOCAL_ISSUES: Final = "issues"
 
 
-def wire_monitoring(
-    system: SystemTables,
-    cluster: Cluster,
-    shared_status: SharedStatus,
-    replica: Replica,
-    queries: tuple[Clients, *tuple[QuerySource, ...]],
+def add_monitoring(
+    context: ServerContext,
+    *,
+    queries: Sequence[QuerySource],
+    connections: Sequence[ConnectionSource],
     traffic: TrafficTotals,
-    recent: RecentLog,
-    machine: Machine,
-    alarms: Callable[[], Iterable[Issue]],
-    own_issues: Callable[[], Iterable[Issue]],
+    recent_log: RecentLog,
+    local_issues: Callable[[], Iterable[Issue]],
     processes: Callable[[], list[Row]],
-    connected: Sequence[ConnectionSource],
-) -> tuple[JobsTable, IssueRegistry]:
-    """Registers the monitoring tables.
+) -> JobsTable:
+    """Registers the monitoring tables and the issues that every server checks.
 
     Args:
         queries: The queries of this server's clients, of other servers and of readers.
-        alarms: Returns the issues that are the same on all members.
-        own_issues: Returns the issues of this server alone, which are sent to the others.
-        connected: The processes that hold its client connections.
+        connections: The processes that hold this server's client connections.
+        local_issues: Returns the issues of this server alone, which are sent to the others.
+        processes: Returns this server's rows of `processes`.
     """
+    system, cluster, machine = context.system_tables, context.cluster, context.machine
+    issues, shared_status = context.issues, context.shared_status
     table_sizes = TableSizes()
 
     def sizes() -> dict[str, int]:
@@ -63,24 +59,22 @@ def wire_monitoring(
         files = engine.files() if isinstance(engine, RocksEngine) else []
         return table_sizes.shares(engine, files, machine.catalog, machine.store.count)
 
-    inquiries = MemberRpc(cluster)
+    rpc = MemberRpc(cluster)
     jobs = JobsTable(system, queries, sizes, time.monotonic)
-    issues = IssueRegistry()
-    issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent)))
+    issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent_log)))
     issues.add(cluster_issues(system))
     issues.add(table_availability_issues(system))
-    issues.add(lambda catalog, form: alarms())
-    issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, own_issues))
-    shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(own_issues())))
-    shared_status.publish(WRITE_ERROR, lambda: recent.write_error)
-    stats = StatsTable(system, replica, traffic, queries[0], sizes, shares, cluster.stalls, inquiries.ask)
-    inquiries.publish(STATS, stats.figures)
-    inquiries.publish(LOGS, lambda about: list(recent.lines))
-    inquiries.publish(PROCESSES, lambda about: processes())
-    system.add(processes_table(system, processes, inquiries.ask))
-    system.add(connections_table(system, connected, time.time, time.monotonic))
-    system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent, inquiries.ask))
-    return jobs, issues
+    issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, local_issues))
+    shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(local_issues())))
+    shared_status.publish(WRITE_ERROR, lambda: recent_log.write_error)
+    stats = StatsTable(system, context.replica, traffic, context.clients, sizes, shares, cluster.stalls, rpc.ask)
+    rpc.publish(STATS, stats.figures)
+    rpc.publish(LOGS, lambda about: list(recent_log.lines))
+    rpc.publish(PROCESSES, lambda about: processes())
+    system.add(processes_table(system, processes, rpc.ask))
+    system.add(connections_table(system, connections, time.time, time.monotonic))
+    system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.ask))
+    return jobs
 
 
 def disk_issues(cluster: Cluster) -> Iterator[Issue]:
@@ -92,19 +86,21 @@ def disk_issues(cluster: Cluster) -> Iterator[Issue]:
 
 
 def _issues_of_servers(
-    cluster: Cluster, shared_status: SharedStatus, own: Callable[[], Iterable[Issue]]
+    cluster: Cluster, shared_status: SharedStatus, local_issues: Callable[[], Iterable[Issue]]
 ) -> Iterator[Issue]:
     """The local issues of every server, labelled with its name."""
     for member_id, member in cluster.members.items():
-        told = msgspec.convert(shared_status.of(member_id, LOCAL_ISSUES) or [], list[Issue])
-        for issue in own() if member_id == cluster.member_id else told:
+        reported = msgspec.convert(shared_status.of(member_id, LOCAL_ISSUES) or [], list[Issue])
+        for issue in local_issues() if member_id == cluster.member_id else reported:
             text = f"Server {member.name}: {issue.description}"
             info = {**issue.info, "server": member.name}
             yield replace(issue, about=f"{member.server_id} {issue.about}", description=text, info=info)
 
 
-def _write_errors(cluster: Cluster, shared_status: SharedStatus, recent: RecentLog) -> dict[str, str]:
+def _write_errors(cluster: Cluster, shared_status: SharedStatus, recent_log: RecentLog) -> dict[str, str]:
     """The log write error of each server that has one, by server ID."""
-    told = {member.server_id: shared_status.of(member_id, WRITE_ERROR) for member_id, member in cluster.members.items()}
-    told[cluster.me.server_id] = recent.write_error
-    return {server_id: message for server_id, message in told.items() if message is not None}
+    reported = {
+        member.server_id: shared_status.of(member_id, WRITE_ERROR) for member_id, member in cluster.members.items()
+    }
+    reported[cluster.me.server_id] = recent_log.write_error
+    return {server_id: message for server_id, message in reported.items() if message is not None}

@@ -20,7 +20,7 @@ from rewinddb.server.alerts.state import (
 
 BEGINS_AFTER_S, ENDS_AFTER_S = 30, 60
 DELAYS = AlertDelays(BEGINS_AFTER_S, ENDS_AFTER_S)
-ends_after_s = DELAYS.until_end_s
+ends_after_s = DELAYS.resolve_delay_s
 GAP = Issue("backup_gap", "main", True, "Vault main lacks changes.", {"vault": "main"})
 OLD = Issue("backup_too_old", "all", False, "The newest backup is old.", {})
 

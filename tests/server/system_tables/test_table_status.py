@@ -37,7 +37,7 @@ class Cluster(SmallWorld):
         self.system = SystemTables(site, list_servers=self.see)
         issues = IssueRegistry()
         issues.add(table_availability_issues(self.system))
-        self.system.add(issues.declared())
+        self.system.add(issues.definition())
         self.make_table("t", [])
 
     def see(self, site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
@@ -236,7 +236,7 @@ def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
         assert (subject, set(server_ids) - {IDS[2]}) == ("stats", set())
         return {IDS[2]: gamma.figures(about)} if server_ids and answers(about) else {}
 
-    cluster.system.add(stats_of(ask).declared())
+    cluster.system.add(stats_of(ask).definition())
     return SYSTEM.table("stats")
 
 
