@@ -1,29 +1,31 @@
-"""Entry point of the child processes that run backup jobs, so that the server never blocks on them.
+"""Entry point of the worker processes that do a server's heavy work. `server/jobs/messages` describes the protocol.
 
-The protocol is JSON lines. The job is the first line of standard input, never an argument, because command lines are
-public. Progress and the result go to standard output. The process exits when standard input closes, so it does not
-outlive the server.
-
-    in    {"job": "capture", ...}
-    out   {"event": "progress", "what": ..., "rows": ..., "bytes": ...}
-          {"event": "done", "result": {...}}
-    or    {"event": "failed", ...} with the fields of `RewindError.as_plain`
+Without arguments, the process runs the job on its standard input. With the file descriptor of a control socket, it is
+the fork server, which forks one worker per job. A job's module is imported only when it is needed.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
+import threading
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from importlib import import_module
+from queue import SimpleQueue
 from typing import Any, Final
 
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.server.jobs.fork_server import ForkServer
+from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire
+from rewinddb.server.jobs.pipe import Handler, run_handler
+
+EXIT_ORPHANED: Final = 3  # exit code when standard input closes
 
 NICENESS: Final = 10
 INTERACTIVE_NICENESS: Final = 4  # for interactive jobs that a user waits for
@@ -51,11 +53,11 @@ JOBS: Final = {
     "find_writes": "rewinddb.backup.recovery.write_search",
     "follow": "rewinddb.migration.replication.worker.main",
     "write_back": "rewinddb.migration.cutover.worker.reverse_replication",
-    "open_table": "rewinddb.backup.service.time_travel.rebuild_jobs",  # in server/, since it builds indexes
+    "open_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "rebuild_moment": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "prepare_branch": "rewinddb.branches.prepare.job",
 }
-
+"""Maps the tag of each request to the module that has a handler of that name."""
 
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
@@ -73,33 +75,63 @@ NICENESS_OF: Final = {
     "find_writes": INTERACTIVE_NICENESS,
 }
 
+LAZY_IMPORTS: Final = {
+    "open_table": ("rewinddb.backup.service.time_travel.indexes",),
+    "rebuild_moment": ("rewinddb.backup.service.time_travel.indexes",),
+    "look": ("fsspec.core", "fsspec.implementations.chained", "cryptography.hazmat.primitives.poly1305"),
+}
+"""Modules that jobs import on first use. The fork server imports them, so that each worker need not do so again.
 
-Job = Callable[[Mapping[str, Any], ServerPipe], dict[str, Any]]
+Every vault is listed (`look`) when it is added and when the server starts, so that entry serves all jobs on vaults.
+"""
 
 
-def main() -> int:
-    """Runs the job on standard input and returns the exit code, 0 on success."""
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # sent to the whole process group or unit; the server stops its children
-    pipe = ServerPipe()
-    kind = str(pipe.job.get("job"))
-    _lower_priority(NICENESS_OF.get(kind, NICENESS))
+def load_handler(kind: str) -> Handler:
+    if kind not in JOBS:
+        raise RewindError(f"There is no job {kind!r}.")
+    handler: Handler = getattr(import_module(JOBS[kind]), kind)
+    return handler
+
+
+def run_job(request: dict[str, Any], send: Callable[[object], None], commands: SimpleQueue[Any]) -> int:
+    """Runs a request, sends its outcome, and returns the exit code. For the arguments, see `WorkerPipe`."""
     try:
-        if kind not in JOBS:
-            raise RewindError(f"There is no job {kind!r}.")
-        work: Job = getattr(import_module(JOBS[kind]), kind)
-        result = work(pipe.job, pipe)
+        send(Done(run_handler(load_handler(str(request.get("job"))), request, send, commands)))
     except RewindError as error:
-        pipe.send_event("failed", **error.as_plain())
-        return 1
+        send(from_wire(error.as_plain(), Failed))
     except Exception as error:  # damaged data can cause any exception
         traceback.print_exc()
-        pipe.send_event(
-            "failed", **{**RewindError(f"{type(error).__name__}: {error}").as_plain(), "is_of_source": True}
-        )
-        return 1
-    pipe.send_event("done", result=result)
-    return 0
+        send(Failed(f"{type(error).__name__}: {error}", kind=RewindError.__name__, is_of_source=True))
+    else:
+        return 0
+    return 1
+
+
+def _run_job_on_stdio() -> int:
+    lock = threading.Lock()
+    commands: SimpleQueue[Any] = SimpleQueue()
+
+    def send(message: object) -> None:
+        line = encode_line(message)
+        with lock:
+            sys.stdout.buffer.write(line)
+            sys.stdout.buffer.flush()
+
+    def receive() -> None:
+        for line in sys.stdin.buffer:
+            commands.put(json.loads(line))
+        os._exit(EXIT_ORPHANED)
+
+    request = json.loads(sys.stdin.buffer.readline() or b"{}")
+    threading.Thread(target=receive, name="commands", daemon=True).start()
+    _lower_priority(NICENESS_OF.get(request.get("job"), NICENESS))
+    return run_job(request, send, commands)
+
+
+def _preload(kind: str) -> None:
+    load_handler(kind)
+    for module in LAZY_IMPORTS.get(kind, ()):
+        import_module(module)
 
 
 def _lower_priority(niceness: int) -> None:
@@ -113,6 +145,11 @@ def _lower_priority(niceness: int) -> None:
 
 
 if __name__ == "__main__":
-    code = main()
-    sys.stdout.flush()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)  # sent to the whole process group or unit; the server stops its workers
+    code = 0
+    if len(sys.argv) > 1:
+        ForkServer(socket.socket(fileno=int(sys.argv[1])), _preload, _run_job_on_stdio).serve()
+    else:
+        code = _run_job_on_stdio()
     os._exit(code)  # the stdin reader thread would block a normal exit

@@ -298,7 +298,7 @@ class BackupService:
 
     def _note_expired(self, name: str, deleted: list[str]) -> None:
         """Marks the deleted base backups as expired in the rows of `backups`."""
-        self.records.change(lambda: list(self._expiry_effects(name, deleted))).addErrback(ignore_logged_failure)
+        self.records.change(lambda catalog: self._expiry_effects(name, deleted)).addErrback(ignore_logged_failure)
 
     def _expiry_effects(self, name: str, deleted: list[str]) -> Iterator[Effect]:
         for key, row in self.records.documents(BACKUPS).items():

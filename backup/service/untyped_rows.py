@@ -15,9 +15,11 @@ from rewinddb.backup.vaults.access import ACCESS_FIELDS, NAME, VaultAccess, pars
 from rewinddb.backup.vaults.retention import POLICY_FIELDS, parse_policy
 from rewinddb.backup.vaults.vault import check_new_url
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError
-from rewinddb.model.pseudo_time import make_time
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.server.jobs.documents import time_at as time_at
+from rewinddb.server.system_tables.row_parser import RowParser as RowParser
+from rewinddb.server.system_tables.row_parser import checked as checked
+from rewinddb.server.system_tables.row_parser import refuse as refuse
 
 Row = dict[str, Any]
 
@@ -43,79 +45,6 @@ TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 DEPTHS: Final = ("manifest", "files", "rows")
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
 MAX_VERIFY_PARTS: Final = 10_000
-
-
-def time_at(ms: float) -> Row:
-    """A ReQL time in UTC."""
-    time: Row = make_time(ms / 1000)
-    return time
-
-
-def refuse(message: str) -> ReqlOpFailedError:
-    return ReqlOpFailedError(message)
-
-
-class RowParser:
-    """Consumes and validates the fields of a row one by one. `end` rejects any that remain."""
-
-    def __init__(self, table: str, row: Mapping[str, Any]) -> None:
-        self._table = table
-        self._row = dict(row)
-        self._used: list[str] = []
-
-    def _field(self, name: str) -> Any:
-        self._used.append(name)
-        return self._row.pop(name, None)
-
-    def text(self, name: str, default: str | None = None, allowed: Sequence[str] = ()) -> Any:
-        value = self._field(name)
-        if value is None:
-            return default
-        if not isinstance(value, str) or (allowed and value not in allowed):
-            kind = f"one of {', '.join(allowed)}" if allowed else "text"
-            raise refuse(f"`{name}` of a row of `{self._table}` is {kind}.")
-        return value
-
-    def flag(self, name: str, default: bool) -> bool:
-        value = self._field(name)
-        if value is not None and not isinstance(value, bool):
-            raise refuse(f"`{name}` of a row of `{self._table}` is true or false.")
-        return default if value is None else value
-
-    def number(self, name: str, default: int, low: int, high: int) -> int:
-        value = self._field(name)
-        if value is None:
-            return default
-        if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-            raise refuse(f"`{name}` of a row of `{self._table}` is a whole number from {low} to {high}.")
-        return value
-
-    def names(self, name: str, single: str) -> list[str]:
-        """Reads a list of names from the field `name` and from its singular form `single`."""
-        many, one = self._field(name), self._field(single)
-        listed: list[Any] = (
-            [many] if isinstance(many, str) else list(many or ()) if isinstance(many, list | None) else [None]
-        )
-        listed += [] if one is None else [one]
-        if not all(isinstance(item, str) for item in listed):
-            raise refuse(f"`{name}` of a row of `{self._table}` is a list of names.")
-        return list(dict.fromkeys(listed))
-
-    def any(self, name: str) -> Any:
-        return self._field(name)
-
-    def end(self) -> None:
-        if self._row:
-            known = ", ".join(sorted(self._used))
-            raise refuse(f"A row of `{self._table}` has no field `{min(self._row)}`; it may have: {known}.")
-
-
-def checked(check: Callable[[], Any]) -> Any:
-    """Runs a check and converts its BadSetting to a ReQL error."""
-    try:
-        return check()
-    except BadSetting as error:
-        raise refuse(str(error)) from error
 
 
 # -- vaults

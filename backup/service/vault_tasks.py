@@ -14,12 +14,12 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
 
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, kill_stalled
+from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S
 from rewinddb.backup.service.untyped_rows import BACKUPS, RUNNING, SUCCESSFUL, VAULTS, Row, time_at, vault_job_fields
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.jobs.untyped_queue import Job
 

@@ -10,11 +10,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from rewinddb.server.jobs.fork_server import KIND_BYTES
+
 IDLE_TIMEOUT_S: Final = 120.0  # without children, after which the fork server exits and frees its memory
 
 
 class ForkedProcess:
-    """A child of the fork server (the port `subprocesses.Process`)."""
+    """A child of the fork server (implements `subprocesses.ChildProcess`)."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, status: socket.socket, on_exit: Callable[[], None]) -> None:
         self.returncode: int | None = None
@@ -52,10 +54,10 @@ class ForkClient:
         self._children = 0
         self._idle_timer: asyncio.TimerHandle | None = None
 
-    def fork(self, selector: int, environment: Mapping[str, str], streams: Sequence[int]) -> ForkedProcess:
+    def fork(self, kind: str, environment: Mapping[str, str], streams: Sequence[int]) -> ForkedProcess:
         """Requests a child with these stdin, stdout and stderr. Raises OSError."""
         ours, theirs = socket.socketpair()
-        request = [bytes([selector])], [*streams, theirs.fileno()]
+        request = [kind.encode().ljust(KIND_BYTES)], [*streams, theirs.fileno()]
         try:
             try:
                 socket.send_fds(self._control(environment), *request)

@@ -1,10 +1,10 @@
-"""Forks the child processes of short jobs from one process that has already imported their code.
+"""Forks the workers of short jobs from one process that has already imported their code.
 
 Starting Python and importing a job's modules costs far more than most previews and time-travel queries themselves.
 
 The protocol has two kinds of Unix stream sockets:
 
-    control   from the server: one byte that selects the modules to import, with four file descriptors attached (the
+    control   from the server: the job kind, padded to KIND_BYTES, with four file descriptors attached (the
               child's stdin, stdout and stderr, and its status socket). End of file stops the fork server.
     status    from the server: end of file kills the child. To the server: the exit code in decimal, then end of file.
 
@@ -25,13 +25,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-FDS_PER_REQUEST: Final = 4  # per request
+FDS_PER_REQUEST: Final = 4
+KIND_BYTES: Final = 64
 
 
 class ForkServer:
-    """The fork server. `preload(selector)` imports a request's modules; `run()` returns the child's exit code."""
+    """The fork server. `preload(kind)` imports a job's modules; `run()` returns the child's exit code."""
 
-    def __init__(self, control: socket.socket, preload: Callable[[int], None], run: Callable[[], int]) -> None:
+    def __init__(self, control: socket.socket, preload: Callable[[str], None], run: Callable[[], int]) -> None:
         self._control = control
         self._preload = preload
         self._run = run
@@ -57,10 +58,10 @@ class ForkServer:
         """Waits for events. Returns whether to continue."""
         for key, _ in self._selector.select():
             if key.fileobj is self._control:
-                request, descriptors, _, _ = socket.recv_fds(self._control, 1, FDS_PER_REQUEST)
+                request, descriptors, _, _ = socket.recv_fds(self._control, KIND_BYTES, FDS_PER_REQUEST)
                 if not request:
                     return False
-                self._fork(request[0], descriptors)
+                self._fork(request.decode().rstrip(), descriptors)
             elif key.fileobj is self._wakeup:
                 self._wakeup.recv(4096)
             else:
@@ -68,10 +69,10 @@ class ForkServer:
                 os.kill(key.data, signal.SIGKILL)
         return True
 
-    def _fork(self, selector: int, descriptors: list[int]) -> None:
+    def _fork(self, kind: str, descriptors: list[int]) -> None:
         *streams, status = descriptors
         try:
-            self._preload(selector)
+            self._preload(kind)
             gc.freeze()  # or the child's first collection would copy every page
             pid = os.fork()
         except Exception:  # reported as the failure of this job alone

@@ -1,68 +1,107 @@
-"""JSON-lines IPC with the server over stdin and stdout. `app/worker` describes the protocol."""
+"""A worker's end of its connection to the server. `messages` describes the protocol."""
 
 from __future__ import annotations
 
-import contextlib
-import json
-import os
-import sys
-import threading
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, Final
+from typing import Any, Final, Generic, Never, TypeVar, get_type_hints
+
+from rewinddb.server.jobs.messages import Progress, WorkerRequest, from_wire, message_types
 
 PROGRESS_INTERVAL_S: Final = 0.25
-EXIT_ORPHANED: Final = 3  # exit code when standard input closes
+
+EventT = TypeVar("EventT", contravariant=True)  # noqa: PLC0105
+CommandT = TypeVar("CommandT", covariant=True)  # noqa: PLC0105
 
 
-class ServerPipe:
-    """A child process's connection to the server: its job, later commands ("orders") and outgoing events."""
+class WorkerPipe(Generic[EventT, CommandT]):
+    """Sends a worker's events and receives its commands.
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._reported_s = 0.0
-        self._orders: SimpleQueue[dict[str, Any]] = SimpleQueue()
-        self.job: dict[str, Any] = json.loads(sys.stdin.buffer.readline() or b"{}")
-        threading.Thread(target=self._listen, name="orders", daemon=True).start()
+    Args:
+        send: delivers a message to the server immediately. Must be thread-safe.
+        commands: receives the server's commands as JSON values.
+        command_type: the type to which they are converted.
+        seconds: a monotonic clock.
+    """
 
-    def send_event(self, event: str, **fields: Any) -> None:
-        """Sends one event immediately."""
-        text = json.dumps({"event": event, **fields}, separators=(",", ":"))
-        with self._lock:
-            sys.stdout.write(text + "\n")
-            sys.stdout.flush()
+    def __init__(
+        self,
+        send: Callable[[object], None],
+        commands: SimpleQueue[Any],
+        command_type: Any,
+        seconds: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._send = send
+        self._commands = commands
+        self._command_type = command_type
+        self._seconds = seconds
+        self._reported_s = float("-inf")
+
+    def send(self, event: EventT) -> None:
+        self._send(event)
 
     def progress(self, what: str, rows: int, size: int) -> None:
-        """Reports progress, at most once per TELL_EVERY_S."""
-        now_s = time.monotonic()
-        if now_s - self._reported_s >= PROGRESS_INTERVAL_S:
-            self._reported_s = now_s
-            self.send_event("progress", what=what, rows=rows, bytes=size)
+        """Reports the rows and bytes processed so far, at most once per PROGRESS_INTERVAL_S."""
+        if self._is_report_due():
+            self._send(Progress(what, rows, size))
 
     def step(self, what: str, done: int, total: int) -> None:
         """Like `progress`, as a percentage of the phase `what` ("rows", "log", ...)."""
-        now_s = time.monotonic()
-        if now_s - self._reported_s >= PROGRESS_INTERVAL_S:
-            self._reported_s = now_s
-            percent = round(100 * done / max(total, 1), 1)
-            self.send_event("progress", what=what, phase=what, rows=0, bytes=0, percent=percent)
+        if self._is_report_due():
+            self._send(Progress(what, 0, 0, phase=what, percent=round(100 * done / max(total, 1), 1)))
 
-    def latest_command(self, timeout_s: float) -> dict[str, Any] | None:
-        """Returns the newest command and discards older ones. Waits for one, and returns None on timeout."""
-        newest = None
-        with contextlib.suppress(Empty):
-            newest = self._orders.get(timeout=timeout_s)
-            while True:
-                newest = self._orders.get_nowait()
-        return newest
-
-    def next_command(self, timeout_s: float) -> dict[str, Any] | None:
-        """Returns the next command in order, or None on timeout."""
-        with contextlib.suppress(Empty):
-            return self._orders.get(timeout=timeout_s)
+    def next_command(self, timeout_s: float) -> CommandT | None:
+        """Returns the next command, or None on timeout."""
+        with suppress(Empty):
+            command: CommandT = from_wire(self._commands.get(timeout=timeout_s), self._command_type)
+            return command
         return None
 
-    def _listen(self) -> None:
-        for text in sys.stdin.buffer:
-            self._orders.put(json.loads(text))
-        os._exit(EXIT_ORPHANED)
+    def latest_command(self, timeout_s: float) -> CommandT | None:
+        """Like `next_command`, but discards all commands before the newest."""
+        latest = self.next_command(timeout_s)
+        while latest is not None and (newer := self.next_command(0)) is not None:
+            latest = newer
+        return latest
+
+    def _is_report_due(self) -> bool:
+        now_s = self._seconds()
+        is_due = now_s - self._reported_s >= PROGRESS_INTERVAL_S
+        if is_due:
+            self._reported_s = now_s
+        return is_due
+
+
+SimplePipe = WorkerPipe[Never, Never]
+"""The pipe of a `SimpleRequest`."""
+
+Handler = Callable[[Any, Any], Any]
+"""Does a worker's job, given its request and its pipe. The first parameter is annotated with the request class."""
+
+
+class NullPipe(WorkerPipe[Any, Never]):
+    """Discards all events, for calling a handler outside a worker."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda event: None, SimpleQueue(), Never)
+
+
+class ServerPipe(WorkerPipe[Any, Any]):
+    """The pipe of handlers that take an untyped request."""
+
+    def send_event(self, event: str, **fields: Any) -> None:
+        self._send({"event": event, **fields})
+
+
+def request_type_of(handler: Handler) -> Any:
+    return next(iter(get_type_hints(handler).values()), None)
+
+
+def run_handler(handler: Handler, request: Any, send: Callable[[object], None], commands: SimpleQueue[Any]) -> Any:
+    """Calls a handler with a request that was received as JSON values, and returns its result."""
+    request_type = request_type_of(handler)
+    if not (isinstance(request_type, type) and issubclass(request_type, WorkerRequest)):
+        return handler(request, ServerPipe(send, commands, Any))
+    return handler(from_wire(request, request_type), WorkerPipe(send, commands, message_types(request_type).command))

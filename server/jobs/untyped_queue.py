@@ -257,7 +257,7 @@ class JobQueue:
             return
         event, message, fields = self._describe(row)
 
-        def make_effects() -> list[Effect]:
+        def make_effects(catalog: object) -> list[Effect]:
             effects = [
                 *self._records.log_event(event, message, fields),
                 *self._records.trim_finished_jobs(self.collection),

@@ -1,84 +1,67 @@
-"""A child process tells how its job ended, whatever ends it, and leaves processor and disk to the server."""
+"""The worker entry point reports how every job ended, yields to the server, and exits with it."""
 
+import asyncio
+import json
 import os
 import signal
-from types import SimpleNamespace
+import subprocess
+import time
+from queue import SimpleQueue
 
 import pytest
+import pytest_twisted
 
 from rewinddb.app import worker
 from rewinddb.backup import vault_jobs
+from rewinddb.backup.vaults.access import VaultMissing, access_for_url
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.messages import encode_line
 
 
-@pytest.fixture
-def run(monkeypatch):
-    """Does a job as the process would; its exit code, the events, and how much it stands back."""
-    monkeypatch.setattr(worker.signal, "signal", lambda *_: None)
-    monkeypatch.setattr(worker.shutil, "which", lambda name: None)
-    niceness = []
-    kept = {name: getattr(worker.os, name) for name in ("SCHED_BATCH", "sched_param") if hasattr(worker.os, name)}
-    scheduled = {"sched_setscheduler": lambda *_: niceness.append("in batches")}
-    monkeypatch.setattr(worker, "os", SimpleNamespace(nice=niceness.append, **kept, **scheduled))
-
-    def run(**job):
-        said = []
-        line = SimpleNamespace(job=job, send_event=lambda event, **fields: said.append((event, fields)))
-        monkeypatch.setattr(worker, "ServerPipe", lambda: line)
-        niceness.clear()
-        return worker.main(), said, niceness
-
-    return run
+def run_job(request):
+    sent = []
+    return worker.run_job(request, sent.append, SimpleQueue()), *sent
 
 
-def test_a_job_that_is_done_gives_its_result(run, tmp_path):
-    vault = Vault(f"file://{tmp_path}/vault")
-    vault.claim("c1", 1)
-    code, [(event, fields)], niceness = run(job="look", vault={"name": "main", "url": vault.url}, is_known=True)
-    assert (code, event, fields["result"]["images"]) == (0, "done", [])
-    assert niceness[0] == worker.NICENESS
+@pytest.mark.parametrize("kind", worker.JOBS)
+def test_every_job_has_a_handler(kind):
+    assert callable(worker.load_handler(kind))
 
 
-def test_every_error_is_told_and_who_is_to_blame(run, tmp_path, monkeypatch):
-    (tmp_path / "empty").mkdir()
-    code, [(event, fields)], _ = run(
-        job="look", vault={"name": "main", "url": f"file://{tmp_path}/empty"}, is_known=True
-    )
-    assert (code, event, fields["kind"]) == (1, "failed", "PlaceLost")
-    code, [(event, fields)], _ = run(job="cook")
-    assert (code, event, fields["message"]) == (1, "failed", "There is no job 'cook'.")
-    monkeypatch.setattr(vault_jobs, "look", lambda job, line: [][7])  # as damaged data may have it
-    code, [(event, fields)], _ = run(job="look")
-    assert (code, event, fields["message"]) == (1, "failed", "IndexError: list index out of range")
-    assert fields["is_of_source"]
+def test_unknown_job_fails():
+    code, failed = run_job({"job": "dance"})
+    assert code == 1 and "dance" in failed.message and not failed.is_of_source
 
 
-@pytest.mark.parametrize(("job", "expected"), [("ship", 1), ("bring_back", 4), ("verify", 10)])
-def test_who_is_waited_for_stands_back_less(run, job, expected):
-    _, _, niceness = run(job=job)
-    assert niceness[0] == expected and ("in batches" in niceness) == (expected == worker.NICENESS)
+def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
+    monkeypatch.setattr(vault_jobs, "look", lambda request, pipe: [][7])
+    code, failed = run_job({"job": "look"})
+    assert code == 1 and "IndexError" in failed.message and failed.is_of_source
+    assert "Traceback" in capsys.readouterr().err
 
 
-def test_the_disk_goes_to_the_server_and_signals_are_left_to_it(run, monkeypatch):
-    """Also where the system refuses to lower it, or has no batches."""
-    called, heard = [], {}
-
-    def refuse(command, check, capture_output):
-        assert capture_output and not check, "what it prints would be taken for an event"
-        called.append(command)
-
-    monkeypatch.setattr(worker.signal, "signal", heard.__setitem__)
-    monkeypatch.setattr(worker.shutil, "which", lambda name: f"/bin/{name}")
-    monkeypatch.setattr(worker, "subprocess", SimpleNamespace(run=refuse))
-    monkeypatch.setattr(worker, "os", SimpleNamespace(nice=lambda by: None, getpid=os.getpid))
-    monkeypatch.setattr(vault_jobs, "look", lambda job, line: {"of": job["job"]})
-    assert run(job="look")[:2] == (0, [("done", {"result": {"of": "look"}})])
-    assert called == [["/bin/ionice", "-c", "2", "-n", "7", "-p", str(os.getpid())]]
-    assert heard == dict.fromkeys((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), signal.SIG_IGN)
+@pytest_twisted.ensureDeferred
+async def test_forked_worker_returns_its_result_or_error(tmp_path):
+    Vault(f"file://{tmp_path}").claim("c", 1)
+    request = {"job": "look", "vault": access_for_url(f"file://{tmp_path}").as_plain(), "is_known": True}
+    launcher = WorkerLauncher(asyncio.get_event_loop(), time.monotonic)
+    assert (await launcher.start(request, print).done)["images"] == []
+    (tmp_path / "vault.json").unlink()
+    with pytest.raises(WorkerFailed) as caught:
+        await launcher.start(request, print).done
+    assert caught.value.kind == VaultMissing.__name__
+    launcher.stop()
 
 
-def test_where_an_unforeseen_error_arose_is_printed_for_the_log(run, monkeypatch, capsys):
-    monkeypatch.setattr(vault_jobs, "look", lambda job, line: [][7])
-    run(job="look")
-    printed = capsys.readouterr()
-    assert "Traceback" in printed.err and printed.out == ""
+def test_worker_is_niced_ignores_signals_and_exits_with_its_input(tmp_path):
+    vault = access_for_url(f"file://{tmp_path}").as_plain()
+    request = {"job": "capture", "vault": vault, "cluster_id": "c", "is_known": False, "label": None}
+    with subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(encode_line(request))
+        assert json.loads(process.stdout.readline())["label"]["cluster_id"] == "c"
+        assert os.getpriority(os.PRIO_PROCESS, process.pid) == min(os.nice(0) + worker.NICENESS, 19)
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            process.send_signal(number)
+        process.stdin.close()
+        assert process.wait(60) == worker.EXIT_ORPHANED

@@ -17,7 +17,7 @@ from rewinddb.backup.service.images.messages import ImageOutcome, ImageSpec
 from rewinddb.backup.service.untyped_rows import Row
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Overloaded, RewindError
-from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.sleeper import Sleeper
 
 CHECKPOINT_ATTEMPTS: Final = 100
@@ -174,13 +174,6 @@ class LocalCapture:
         """Kills any remaining children and deletes the checkpoint."""
         self.cancel("It is not wanted any more.")
         await self._taker.in_thread(shutil.rmtree, self._checkpoint, True)
-
-
-def kill_stalled(launcher: list[Worker], now_s: float, stall_s: float) -> None:
-    """Kills the children that have sent nothing for `stall_s`."""
-    for worker in launcher:
-        if worker.last_output_s < now_s - stall_s:
-            worker.kill(f"Nothing was heard for {stall_s:.0f} seconds: the vault seems to hang.", is_of_source=True)
 
 
 def outcome_of(result: Any) -> ImageOutcome:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Callable, Mapping
-from importlib import import_module
+from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from types import SimpleNamespace
@@ -23,7 +23,7 @@ from rethinkdb import r
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 
-from rewinddb.app.worker import JOBS
+from rewinddb.app.worker import run_job
 from rewinddb.backup.service import service, wiring
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.manager import CheckpointClocks, CheckpointLimits, CheckpointManager
@@ -37,7 +37,9 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import newest_timestamp_ms
+from rewinddb.server.jobs import pipe
 from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.server.jobs.messages import Progress, encode_line, from_wire, message_types, to_wire
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -50,114 +52,99 @@ STEP_S = 0.1  # what passes for the server in a turn
 
 
 class WorkerKilled(BaseException):
-    """The child was killed."""
-
-
-class FakePipe:
-    """What a job's function is given (the port `ServerPipe`)."""
-
-    def __init__(self, worker: ThreadWorker) -> None:
-        self._worker = worker
-        self.orders: SimpleQueue[Any] = SimpleQueue()
-
-    def send_event(self, event: str, **fields: Any) -> None:
-        if not self._worker.is_killed:
-            self._worker.say({"event": event, **fields})
-        elif threading.current_thread() is self._worker.thread:  # others that a job has started end by themselves
-            raise WorkerKilled
-
-    def progress(self, what: str, rows: int, size: int) -> None:
-        self.send_event("progress", what=what, rows=rows, bytes=size)
-
-    def step(self, what: str, done: int, total: int) -> None:
-        self.send_event("progress", what=what, phase=what, rows=0, bytes=0, percent=100 * done / max(total, 1))
-
-    def next_command(self, timeout_s: float) -> Any:
-        try:
-            order = self.orders.get(timeout=timeout_s)
-        except Empty:
-            order = None
-        if self._worker.is_killed:
-            raise WorkerKilled
-        return order
-
-    def latest_command(self, timeout_s: float) -> Any:
-        newest = self.next_command(timeout_s)
-        while True:
-            try:
-                newest = self.orders.get_nowait()
-            except Empty:
-                return newest
+    """Ends the thread of a worker that was killed."""
 
 
 class ThreadWorker:
-    """A job in a thread."""
+    """Runs a worker's handler in a thread, exchanging the same JSON as a process. `job` is the request as JSON."""
 
-    def __init__(self, launcher: ThreadLauncher, job: Mapping[str, Any], hear: Callable[[Any], None]) -> None:
-        self.job = json.loads(json.dumps(job))
+    def __init__(self, launcher: ThreadLauncher, request: Any, on_event: Any, on_progress: Any) -> None:
+        self.request = request
+        self.job = json.loads(encode_line(request))
         self.done: Deferred[Any] = Deferred()
         self.last_output_s = launcher.seconds()
         self.is_killed = False
         self.is_over = False
-        self.line = FakePipe(self)
-        self._launcher = launcher
-        self._hear = hear
         self.thread = threading.Thread(target=self._run, daemon=True)
+        self._commands: SimpleQueue[Any] = SimpleQueue()
+        self._types = message_types(type(request))
+        self._launcher = launcher
+        self._on_event = on_event
+        self._on_progress = on_progress
 
-    def send(self, order: Mapping[str, Any]) -> None:
-        self.line.orders.put(json.loads(json.dumps(order)))
+    def send(self, command: Any) -> None:
+        self._commands.put(json.loads(encode_line(command)))
 
-    def kill(self, why: str, is_of_source: bool = False) -> None:
+    def kill(self, reason: str, is_of_source: bool = False) -> None:
         self.is_killed = True
-        self.line.orders.put(None)
-        self.end(lambda: self.done.errback(WorkerFailed(why, is_of_source=is_of_source)))
+        self._commands.put(None)
+        self.answer(WorkerFailed(reason, is_of_source=is_of_source))
 
-    def say(self, event: Any) -> None:
-        text = json.dumps(event)
-        self._launcher.said.put(lambda: self._heard(json.loads(text)))
+    def say(self, message: Any) -> None:
+        """Sends a message to the server, which receives it in its next iteration."""
+        line = encode_line(message)
+        self._launcher.said.put(lambda: self._receive(json.loads(line)))
 
     def answer(self, outcome: Any) -> None:
-        """Ends one that hangs, with a result or a ChildFailed."""
-        self.end(lambda: self.done.errback(outcome) if isinstance(outcome, Exception) else self.done.callback(outcome))
+        """Ends the worker with a result or a WorkerFailed."""
+        if self.is_over:
+            return
+        self.is_over = True
+        if isinstance(outcome, Exception):
+            self.done.errback(outcome)
+        else:
+            self.done.callback(from_wire(to_wire(outcome), self._types.result))
 
-    def _heard(self, event: Any) -> None:
+    def _receive(self, message: Any) -> None:
         self.last_output_s = self._launcher.seconds()
-        if not self.is_killed:
-            self._hear(event)
+        kind = message["event"]
+        if kind == "done":
+            self.answer(message["result"])
+        elif kind == "failed":
+            self.answer(WorkerFailed(**{name: value for name, value in message.items() if name != "event"}))
+        elif self.is_killed:
+            pass
+        elif kind == "progress" and self._types.event is not Any:
+            self._on_progress(from_wire(message, Progress))
+        else:
+            self._on_event(from_wire(message, self._types.event))
 
-    def end(self, tell: Callable[[], object]) -> None:
-        if not self.is_over:
-            self.is_over = True
-            tell()
+    # -- in the thread
+
+    def _next_command(self, timeout: float) -> Any:
+        try:
+            return self._commands.get(timeout=timeout)
+        finally:
+            if self.is_killed:
+                raise WorkerKilled
+
+    def _send_message(self, message: Any) -> None:
+        if not self.is_killed:
+            self.say(message)
+        elif threading.current_thread() is self.thread:  # threads that the handler started end by themselves
+            raise WorkerKilled
 
     def _run(self) -> None:
-        kind = self.job["job"]
-        names = {kind, f"{kind} {(self.job.get('vault') or {}).get('name')}"}
-        try:
+        kind, vault = self.job["job"], self.job.get("vault") or {}
+        names = {kind, f"{kind} {vault.get('access', vault).get('name')}"}
+        with suppress(WorkerKilled):
             while names & self._launcher.hanging:
-                self.line.next_command(60)
-            result = json.dumps(getattr(import_module(JOBS[kind]), kind)(self.job, self.line))
-        except WorkerKilled:
-            return
-        except Exception as error:
-            told = error if isinstance(error, RewindError) else RewindError(f"{type(error).__name__}: {error}")
-            failure = WorkerFailed(**told.as_plain())
-            self._launcher.said.put(lambda: self.end(lambda: self.done.errback(failure)))
-        else:
-            self._launcher.said.put(lambda: self.end(lambda: self.done.callback(json.loads(result))))
+                with suppress(Empty):
+                    self._next_command(60)
+            run_job(self.job, self._send_message, SimpleNamespace(get=self._next_command))
 
 
 class ThreadLauncher:
-    """In the place of `server.backups.launcher.ThreadLauncher`."""
+    """A `WorkerLauncher` whose workers are threads."""
 
     def __init__(self, clock: Clock) -> None:
         self.seconds, self.call_later = clock.seconds, clock.callLater
         self.said: SimpleQueue[Callable[[], object]] = SimpleQueue()
-        self.hanging: set[str] = set()  # kinds of jobs that do nothing until they are killed, or "ship main"
+        self.hanging: set[str] = set()  # job kinds that do nothing until they are killed; "ship main" names a vault
         self.started: list[ThreadWorker] = []
 
-    def start(self, job: Mapping[str, Any], hear: Callable[[Any], None]) -> ThreadWorker:
-        worker = ThreadWorker(self, job, hear)
+    def start(self, request: Any, on_event: Any = id, *, on_progress: Any = id) -> ThreadWorker:
+        worker = ThreadWorker(self, request, on_event, on_progress)
         self.started.append(worker)
         worker.thread.start()
         return worker
@@ -169,8 +156,8 @@ class ThreadLauncher:
         for worker in self.started:
             worker.thread.join(20)
 
-    def of(self, job: str) -> list[ThreadWorker]:
-        return [worker for worker in self.started if worker.job["job"] == job]
+    def of(self, kind: str) -> list[ThreadWorker]:
+        return [worker for worker in self.started if worker.job["job"] == kind]
 
 
 class DiskLog(InstantLog):
@@ -230,6 +217,7 @@ class FakeServer(SmallWorld):
         super().__init__(machine, make_log(machine, store), FiberPool(self.clock), written)
         self.data.past = store
         self.launcher = ThreadLauncher(self.clock)
+        monkeypatch.setattr(pipe, "PROGRESS_INTERVAL_S", 0)
         in_thread = lambda call, *arguments: succeed(call(*arguments))  # noqa: E731
         monkeypatch.setattr(wiring, "WorkerLauncher", lambda loop, seconds: self.launcher)
         monkeypatch.setattr(wiring, "deferToThread", in_thread)

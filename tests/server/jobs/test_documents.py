@@ -1,87 +1,137 @@
-"""Concurrent changes to system documents lose no update, although proposals are applied late."""
+"""Updates of system documents lose neither concurrent changes nor the fields of other versions."""
 
 import pytest
-from twisted.internet.defer import Deferred
+from msgspec import UNSET, UnsetType
 
-from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader
-from rewinddb.server.data.catalog_lock import CatalogLock
-from rewinddb.server.jobs.documents import StaleDocument, SystemDocuments, delete_effect, put_effect
+from rewinddb.server.jobs.documents import (
+    EVENT_LOG,
+    MAX_LOG_ROWS,
+    Collection,
+    Document,
+    Number,
+    Timestamp,
+    ignore_logged_failure,
+    put_effect,
+    replace,
+    time_at,
+    to_datum,
+)
+from tests.server.jobs.kit import LateLog
 
 
-class LateLog:
-    """A log that applies proposals only when the test says so."""
-
-    def __init__(self):
-        self.catalog = Catalog()
-        self.catalog.apply(put_effect("vaults", "v", {"url": "a", "pause": False}))
-        self.in_flight = []
-        self.records = SystemDocuments(
-            lambda: self.catalog, self.propose, lambda: True, lambda: 0, lambda: None, CatalogLock(None)
-        )
-
-    def propose(self, effects):
-        self.in_flight.append((effects, Deferred()))
-        return self.in_flight[-1][1]
-
-    def apply_all(self):
-        """Returns the document afterwards."""
-        while self.in_flight:
-            effects, applied = self.in_flight.pop(0)
-            for effect in effects:
-                self.catalog.apply(effect)
-            applied.callback(None)
-        return self.catalog.documents("vaults").get("v")
+class Part(Document, frozen=True, kw_only=True):
+    name: str
+    is_done: bool = False
 
 
-@pytest.fixture
-def log():
-    return LateLog()
+class Thing(Document, frozen=True, kw_only=True):
+    url: str
+    pause: bool = False
+    count: Number = 0
+    added: Timestamp | None = None
+    note: str | UnsetType = UNSET
+    parts: list[Part] = []
+    by_name: dict[str, Part] = {}
 
 
-def test_concurrent_updates_of_different_fields_are_all_kept(log):
-    log.records.amend("vaults", "v", {"pause": True})
-    log.records.amend("vaults", "v", {"claimed": True})
-    assert log.apply_all() == {"url": "a", "pause": True, "claimed": True}
+THINGS = Collection("things", Thing)
 
 
-def test_update_back_to_the_applied_value_is_not_skipped(log):
-    log.records.amend("vaults", "v", {"pause": True})
-    log.records.amend("vaults", "v", {"pause": False})
-    assert log.apply_all() == {"url": "a", "pause": False}
+def log_with(**stored):
+    log = LateLog()
+    log.apply(put_effect("things", "t", {"url": "a", **stored}))
+    return log
 
 
-def test_update_does_not_recreate_a_document_that_is_being_deleted(log):
-    log.records.commit([delete_effect("vaults", "v")])
-    log.records.amend("vaults", "v", {"claimed": True})
-    assert log.apply_all() is None
+def set_fields(log, **fields):
+    log.documents.update(THINGS, "t", lambda thing: replace(thing, **fields)).addErrback(ignore_logged_failure)
 
 
-def test_update_is_skipped_when_an_expected_field_is_being_changed(log):
-    log.records.amend("vaults", "v", {"url": "b"})
-    log.records.amend("vaults", "v", {"claimed": True}, expected={"url": "a"})
-    assert log.apply_all() == {"url": "b", "pause": False}
+def test_concurrent_updates_are_all_kept():
+    log = log_with()
+    set_fields(log, pause=True)
+    for _ in range(3):
+        log.documents.update(THINGS, "t", lambda thing: replace(thing, count=thing.count + 1))
+    assert log.stored(THINGS) == {"t": {"url": "a", "pause": True, "count": 3}}
 
 
-def test_commit_computed_from_a_stale_document_writes_nothing(log):
-    failures = []
-    log.records.amend("vaults", "v", {"pause": True})
-    stale = [put_effect("jobs", "j", {}), put_effect("vaults", "v", {"url": "a", "pause": False, "runs": 1})]
-    log.records.commit(stale).addErrback(failures.append)
-    assert log.apply_all() == {"url": "a", "pause": True}
-    assert not log.catalog.documents("jobs")
-    assert [failure.type for failure in failures] == [StaleDocument]
+def test_update_back_to_the_applied_value_is_not_skipped():
+    log = log_with(pause=False)
+    set_fields(log, pause=True)
+    set_fields(log, pause=False)
+    assert log.stored(THINGS) == {"t": {"url": "a", "pause": False}}
 
 
-def test_failed_proposal_releases_the_lock(log):
-    log.records.amend("vaults", "v", {"pause": True})
-    log.records.amend("vaults", "v", {"claimed": True})
+def test_update_does_not_recreate_a_document_that_is_being_deleted():
+    log = log_with()
+    log.documents.change(lambda catalog: [THINGS.delete("t")])
+    set_fields(log, pause=True)
+    assert log.stored(THINGS) == {}
+
+
+def test_failed_proposal_releases_the_lock():
+    log = log_with()
+    set_fields(log, pause=True)
+    set_fields(log, url="b")
     log.in_flight.pop()[1].errback(NotLeader("stepped down"))
-    assert log.apply_all() == {"url": "a", "pause": False, "claimed": True}
+    assert log.stored(THINGS) == {"t": {"url": "b"}}
 
 
-def test_long_queue_of_empty_changes_does_not_overflow_the_stack(log):
+def test_unchanged_updates_propose_nothing_and_do_not_overflow_the_stack():
+    log = log_with()
     for _ in range(2000):
-        log.records.amend("vaults", "v", {"pause": True})
-    log.records.amend("vaults", "v", {"claimed": True})
-    assert log.apply_all() == {"url": "a", "pause": True, "claimed": True}
+        set_fields(log, pause=True)
+    assert log.stored(THINGS) == {"t": {"url": "a", "pause": True}}
+    assert log.proposals == 1
+
+
+A, B = {"name": "a", "future": 1}, {"name": "b", "future": 2}
+
+
+@pytest.mark.parametrize(
+    ("stored", "changes", "expected"),
+    [
+        ({"future": [1]}, {"pause": True}, {"future": [1], "pause": True}),
+        ({"note": "x"}, {"note": UNSET}, {}),
+        ({}, {"note": "x"}, {"note": "x"}),
+        ({"parts": [A, B]}, {"count": 1}, {"parts": [A, B], "count": 1}),
+        (
+            {"parts": [A, B]},
+            {"parts": [Part(name="a", is_done=True), Part(name="b")]},
+            {"parts": [{**A, "is_done": True}, B]},
+        ),
+        ({"parts": [A, B]}, {"parts": [Part(name="b")]}, {"parts": [B]}),
+        ({"by_name": {"a": A, "b": B}}, {"by_name": {"b": Part(name="b")}}, {"by_name": {"b": B}}),
+    ],
+)
+def test_update_changes_only_what_differs(stored, changes, expected):
+    log = log_with(**stored)
+    set_fields(log, **changes)
+    assert log.stored(THINGS) == {"t": {"url": "a", **expected}}
+
+
+@pytest.mark.parametrize("time_ms", [0, 5000, 1_700_000_000_123])
+def test_timestamp_is_stored_as_a_reql_time(time_ms):
+    assert repr(to_datum(Timestamp.at(time_ms))) == repr(time_at(time_ms))
+    assert log_with(added=time_at(time_ms)).all(THINGS)["t"].added == Timestamp.at(time_ms)
+
+
+def test_cached_documents_follow_the_catalog():
+    first, second = log_with(count=1), log_with(count=2)
+    assert [log.all(THINGS)["t"].count for log in (first, second, first)] == [1, 2, 1]
+    set_fields(first, count=3)
+    first.apply_all()
+    assert first.documents.get(THINGS, "t").count == 3
+
+
+def test_event_log_is_bounded_and_drops_future_rows_first():
+    log = LateLog()
+    log.now_ms += 10**9
+    log.apply(*log.documents.log_event("ahead", "", {}))
+    log.now_ms -= 10**9
+    for number in range(MAX_LOG_ROWS + 1):
+        log.now_ms += 1
+        log.apply(*log.documents.log_event("event", str(number), {}))
+    messages = [row["message"] for _, row in sorted(log.catalog.documents(EVENT_LOG).items())]
+    assert messages == [str(number) for number in range(1, MAX_LOG_ROWS + 1)]

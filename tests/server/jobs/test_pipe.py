@@ -1,72 +1,84 @@
-"""A child process's two lines to the server: a job and orders come in, events go out."""
+"""A worker's pipe and the messages that cross it."""
 
-from __future__ import annotations
-
-import io
 import json
-import threading
-from types import SimpleNamespace
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Generic, Never
 
+import msgspec
 import pytest
 
-from rewinddb.server.jobs import pipe as server_pipe
-from rewinddb.server.jobs.pipe import EXIT_ORPHANED, PROGRESS_INTERVAL_S, ServerPipe
+from rewinddb.server.jobs.messages import (
+    Command,
+    Progress,
+    ResultT,
+    SimpleRequest,
+    WorkerRequest,
+    encode_line,
+    from_wire,
+    message_types,
+    to_wire,
+)
+from rewinddb.server.jobs.pipe import PROGRESS_INTERVAL_S, WorkerPipe
 
 
-@pytest.fixture
-def clock(monkeypatch):
-    clock = SimpleNamespace(now_s=100.0)
-    monkeypatch.setattr(server_pipe, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
-    return clock
+class Taken(Command, tag="taken", frozen=True):
+    count: int
 
 
-@pytest.fixture
-def pipe(monkeypatch):
-    """The server sends a job and three orders, and ends."""
-    lines = [{"job": "drill"}, {"n": 1}, {"n": 2}, {"n": 3}]
-    ended, codes = threading.Event(), []
-    text = "".join(json.dumps(line) + "\n" for line in lines).encode()
-    monkeypatch.setattr(server_pipe.sys, "stdin", SimpleNamespace(buffer=io.BytesIO(text)))
-    monkeypatch.setattr(server_pipe, "os", SimpleNamespace(_exit=lambda code: (codes.append(code), ended.set())))
-    pipe = ServerPipe()
-    assert ended.wait(10) and codes == [EXIT_ORPHANED], "a child never outlives its server"
-    return pipe
+class WithPath(WorkerRequest[ResultT, Progress, Taken], Generic[ResultT], frozen=True, kw_only=True):
+    path: Path
 
 
-def test_orders_are_taken_in_turn_or_only_the_newest(pipe):
-    assert pipe.job == {"job": "drill"}
-    assert pipe.next_command(1) == {"n": 1}
-    assert pipe.latest_command(1) == {"n": 3}
-    assert pipe.next_command(0) is None and pipe.latest_command(0) is None
+class Read(WithPath[list[int]], tag="read", frozen=True, kw_only=True):
+    keys: dict[int, bytes]
 
 
-def test_progress_is_told_a_few_times_a_second(pipe, clock, capsys):
+class ReadAgain(Read, tag="read_again", frozen=True, kw_only=True):
+    pass
+
+
+class Ping(SimpleRequest[None], tag="ping", frozen=True):
+    pass
+
+
+def test_message_types_are_inherited_through_generic_bases():
+    assert message_types(Read) == message_types(ReadAgain) == (list[int], Progress, Taken)
+    assert message_types(Ping) == (type(None), Never, Never)
+
+
+def test_request_round_trips_as_one_line():
+    request = Read(path=Path("/data/\udcff\n"), keys={7: b"\0\xff"})
+    line = encode_line(request)
+    assert line.count(b"\n") == 1
+    assert from_wire(json.loads(line), Read) == request
+
+
+@pytest.mark.parametrize("message_type", [Taken, Never])
+def test_message_of_another_type_is_rejected(message_type):
+    with pytest.raises(msgspec.ValidationError):
+        from_wire({"command": "other", "count": 1}, message_type)
+
+
+def test_commands_are_read_in_order_or_only_the_latest():
+    commands = SimpleQueue()
+    for count in (1, 2, 3):
+        commands.put(to_wire(Taken(count)))
+    pipe = WorkerPipe(print, commands, Taken)
+    assert (pipe.next_command(1), pipe.latest_command(1)) == (Taken(1), Taken(3))
+    assert (pipe.next_command(0), pipe.latest_command(0)) == (None, None)
+
+
+def test_progress_reports_are_rate_limited():
+    sent, times = [], iter(step * PROGRESS_INTERVAL_S for step in (0, 0.5, 1, 1, 2))
+    pipe = WorkerPipe(sent.append, SimpleQueue(), Never, times.__next__)
     pipe.progress("rows", 5, 100)
     pipe.progress("rows", 6, 120)
-    clock.now_s += PROGRESS_INTERVAL_S
     pipe.step("log", 1, 3)
     pipe.step("log", 2, 3)
-    clock.now_s += PROGRESS_INTERVAL_S
     pipe.step("log", 0, 0)
-    pipe.send_event("ready", index=7)
-    assert [json.loads(line) for line in capsys.readouterr().out.splitlines()] == [
-        {"event": "progress", "what": "rows", "rows": 5, "bytes": 100},
-        {"event": "progress", "what": "log", "phase": "log", "rows": 0, "bytes": 0, "percent": 33.3},
-        {"event": "progress", "what": "log", "phase": "log", "rows": 0, "bytes": 0, "percent": 0.0},
-        {"event": "ready", "index": 7},
+    assert [(report.what, report.rows, report.bytes, report.percent) for report in sent] == [
+        ("rows", 5, 100, None),
+        ("log", 0, 0, 33.3),
+        ("log", 0, 0, 0.0),
     ]
-
-
-def test_an_event_leaves_the_process_at_once(pipe, monkeypatch):
-    """The server waits for it before it gives the next order."""
-    sent = io.BytesIO()
-    monkeypatch.setattr(server_pipe.sys, "stdout", io.TextIOWrapper(sent))
-    pipe.send_event("entered", name="\udcff\n")
-    assert sent.getvalue() == b'{"event":"entered","name":"\\udcff\\n"}\n'
-
-
-def test_a_server_that_ends_before_it_names_a_job_has_given_none(monkeypatch):
-    ended = threading.Event()
-    monkeypatch.setattr(server_pipe.sys, "stdin", SimpleNamespace(buffer=io.BytesIO()))
-    monkeypatch.setattr(server_pipe, "os", SimpleNamespace(_exit=lambda code: ended.set()))
-    assert ServerPipe().job == {} and ended.wait(10)

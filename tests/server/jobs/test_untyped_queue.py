@@ -31,10 +31,11 @@ from rewinddb.backup.service.untyped_rows import (
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, Overloaded, RewindError
-from rewinddb.server.jobs.documents import MAX_FINISHED_JOBS, MAX_LOG_ROWS, SystemDocuments, delete_effect
+from rewinddb.server.jobs.documents import MAX_LOG_ROWS, SystemDocuments, delete_effect
 from rewinddb.server.jobs.untyped_queue import FEED_INTERVAL_S, INTERRUPTED, STEPPED_DOWN, JobDeleted, JobQueue
 
 HOUR_MS = 3_600_000
+MAX_FINISHED_JOBS = 500
 
 
 class World:

@@ -139,7 +139,7 @@ def test_an_undo_fails_if_its_table_is_restored_while_it_runs(world):
     restore_in_place(world)
     rows = world.rows("items")
     world.launcher.hanging.clear()
-    worker.line.orders.put(None)
+    worker.send(None)
     world.until(lambda: states(world) == ["failed"])
     assert world.rows("items") == rows
 
