@@ -32,6 +32,7 @@ log = logging.getLogger("rewinddb.backup")
 
 EVENT_LOG: Final = "backup_log"  # the collection that lists the outcomes of all jobs
 MAX_LOG_ROWS: Final = 2000
+MAX_FINISHED_JOBS: Final = 500
 
 Row = dict[str, Any]
 Number = int | float
@@ -267,7 +268,9 @@ class SystemDocuments:
         finished = [row for row in self.documents(collection).values() if row["state"] not in ("queued", "running")]
         now_s = self.now_ms() / 1000
         finished.sort(key=lambda row: (row["requested"]["epoch_time"] <= now_s, row["requested"]["epoch_time"]))
-        return [delete_effect(collection, row["id"]) for row in finished[: max(len(finished) + 1 - 500, 0)]]
+        return [
+            delete_effect(collection, row["id"]) for row in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]
+        ]
 
 
 def ignore_logged_failure(failure: Failure) -> None:

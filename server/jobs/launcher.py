@@ -67,14 +67,14 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
     def __init__(
         self,
         launcher: WorkerLauncher,
-        request: object,
+        request: Any,
         on_event: Callable[[Any], object],
         on_progress: Callable[[Progress], object],
     ) -> None:
         self.done: Deferred[ResultT] = Deferred()
         self.last_output_s = launcher.seconds()
         self._launcher = launcher
-        self._types = message_types(type(request))
+        self._types = message_types(request.__class__)
         self._on_event = on_event
         self._on_progress = on_progress
         self._transport: Any = None
@@ -256,7 +256,7 @@ def kill_stalled(workers: Iterable[Worker[Any, Any]], now_s: float, stall_s: flo
     """Kills the workers that have sent nothing for `stall_s`. Their input is blamed."""
     for worker in workers:
         if worker.last_output_s < now_s - stall_s:
-            worker.kill(f"No progress for {stall_s:.0f} seconds: the storage seems to hang.", is_of_source=True)
+            worker.kill(f"No progress for {stall_s:.0f} seconds: the vault seems to hang.", is_of_source=True)
 
 
 def _describe_exit(code: int | None) -> str:

@@ -12,8 +12,8 @@ from rewinddb.server.jobs.messages import Progress, WorkerRequest, from_wire, me
 
 PROGRESS_INTERVAL_S: Final = 0.25
 
-EventT = TypeVar("EventT", contravariant=True)  # noqa: PLC0105
-CommandT = TypeVar("CommandT", covariant=True)  # noqa: PLC0105
+EventT = TypeVar("EventT", contravariant=True)
+CommandT = TypeVar("CommandT", covariant=True)
 
 
 class WorkerPipe(Generic[EventT, CommandT]):

@@ -21,14 +21,13 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.chunk_transfer import chunk_file
-from rewinddb.backup.service.images.local_capture import kill_stalled
 from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
 from rewinddb.backup.service.untyped_rows import Row
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.packed_rows import decode_rows
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.responses import DoneCallback, Fibers
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.jobs.untyped_queue import Job
 from rewinddb.storage.compactions import Compactions

@@ -16,7 +16,7 @@ def figures(summary=None, tasks=()):
     service = SimpleNamespace(
         summary=lambda: summary,
         records=SimpleNamespace(now_ms=lambda: 90_000, documents={"backups": backups}.get),
-        alarms=SimpleNamespace(newest=lambda collection, fits: next(filter(fits, tasks), None)),
+        backup_issues=SimpleNamespace(newest=lambda collection, fits: next(filter(fits, tasks), None)),
     )
     return {
         " ".join([sample.name.removeprefix("rewinddb_"), *sample.labels.values()]): sample.value

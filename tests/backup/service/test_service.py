@@ -16,7 +16,8 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from rewinddb.server.jobs.documents import put_effect
-from tests.backup.service.fake_server import SYSTEM, FakePipe
+from rewinddb.server.jobs.messages import to_wire
+from tests.backup.service.fake_server import SYSTEM, ThreadWorker
 
 
 @pytest.fixture
@@ -461,7 +462,7 @@ def test_the_tables_of_a_restore_that_is_under_way_are_no_leftovers(filled, monk
     world = filled
     world.ask(r.table("t").insert([{"id": 100 + at, "text": "x" * 2000} for at in range(3000)]))
     assert world.do("backups")["state"] == "successful"
-    seen, looked, tell = [], threading.Event(), FakePipe.send_event
+    seen, looked, tell = [], threading.Event(), ThreadWorker.say
 
     def look_again(_):
         running = world.service.restores._tables
@@ -472,12 +473,12 @@ def test_the_tables_of_a_restore_that_is_under_way_are_no_leftovers(filled, monk
             world.service.restores.tick()
             looked.set()
 
-    def tell_slowly(line, event, **fields):
-        tell(line, event, **fields)
-        assert event != "chunk" or looked.wait(60)
+    def tell_slowly(worker, message):
+        tell(worker, message)
+        assert to_wire(message)["event"] != "chunk" or looked.wait(60)
 
     monkeypatch.setattr(world, "before_iteration", look_again)
-    monkeypatch.setattr(FakePipe, "send_event", tell_slowly)
+    monkeypatch.setattr(ThreadWorker, "say", tell_slowly)
     row = world.do("restores", to="latest", table="test.t", **{"as": {"test.t": "test.u"}})
     assert (row["state"], row["rows"]) == ("successful", 3005) and all(seen) and seen
     assert len(world.rows("u")) == 3005

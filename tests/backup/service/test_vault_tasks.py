@@ -267,7 +267,7 @@ def test_what_the_task_look_finds_is_known_from_then_on(server):
 
 @pytest.mark.parametrize(
     ("error", "images"),
-    [(WorkerFailed("no route"), ["i"]), (WorkerFailed("it is empty", kind="PlaceLost"), []), (OSError("odd"), ["i"])],
+    [(WorkerFailed("no route"), ["i"]), (WorkerFailed("it is empty", kind="VaultMissing"), []), (OSError("odd"), ["i"])],
 )
 def test_the_last_listing_stays_unless_the_vault_is_not_in_its_place(server, error, images):
     """Changefeeds hear of each look."""
