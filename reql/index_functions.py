@@ -8,17 +8,17 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, ReqlResourceLimitError
 from rewinddb.model.index_function import Decode, Fields, IndexFunction
 from rewinddb.model.keys import index_key_bytes
 from rewinddb.model.keys import index_keys as keys_of_value
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.geo.index import index_keys_of
-from rewinddb.reql.no_fibers import NoFibers, begin_row
+from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.partial_decoding import decode_all, decoder, fields_read
 from rewinddb.reql.row_code import MIN_ROWS
-from rewinddb.reql.values import Func
+from rewinddb.reql.values import MAX_YIELDS_PER_ROW, Func, begin_row
 
 
 class DeterministicWorld:
@@ -37,13 +37,17 @@ class DeterministicWorld:
     runs_write_hooks = False
 
     def now_s(self) -> float:
-        raise AssertionError("a deterministic function does not ask for the time")
+        raise AssertionError("a deterministic function cannot read the clock")
 
     def random(self) -> Any:
-        raise AssertionError("a deterministic function throws no dice")
+        raise AssertionError("a deterministic function cannot use random numbers")
 
     def new_uuid(self) -> str:
-        raise AssertionError("a deterministic function makes no UUID")
+        raise AssertionError("a deterministic function cannot generate a UUID")
+
+
+def _too_many_steps() -> ReqlResourceLimitError:
+    return ReqlResourceLimitError("The function takes too many steps for one row.")
 
 
 def compile_function(raw: Any, world: World | None = None) -> Func:
@@ -51,7 +55,8 @@ def compile_function(raw: Any, world: World | None = None) -> Func:
 
     compiler = Compiler()
     node = compiler.compile(raw)
-    env = Env(world if world is not None else DeterministicWorld(), NoFibers(), "admin", compiler.slot_count)  # type: ignore[arg-type]
+    fibers = NoFiber(_too_many_steps, MAX_YIELDS_PER_ROW)
+    env = Env(world if world is not None else DeterministicWorld(), fibers, "admin", compiler.slot_count)  # type: ignore[arg-type]
     function = node.run(env)
     assert isinstance(function, Func)
     return function

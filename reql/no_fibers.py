@@ -1,44 +1,46 @@
-"""A scheduler stub with a step limit, for functions that cannot yield: index functions and write hooks.
+"""A stand-in for the fiber scheduler, for code that must not be suspended.
 
-Invariant: the limit counts steps per row, not time, so all servers reach the same result.
+It serves write batches, the inline fast paths, index functions and write hooks, and queries run while a branch is
+prepared.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from math import inf
 from typing import Any, Final
 
-from rewinddb.model.errors import ReqlResourceLimitError
-from rewinddb.reql.values import Func
 
-MAX_YIELDS: Final = 20_000
-"""Yield points allowed per row. One occurs at least every 256 elements of an array or stream."""
+class NoFiber:
+    """Implements `Fibers` without ever switching to another fiber.
 
+    Args:
+        error: Creates the exception to raise for a wait, or for a yield point beyond `max_yields`.
+        max_yields: The number of yield points that may be passed.
+    """
 
-class NoFibers:
-    """Implements `Fibers` for code that runs without suspending."""
+    __slots__ = ("_error", "yields_left")
+
+    current: Any = None
+
+    def __init__(self, error: Callable[[], BaseException], max_yields: float = inf) -> None:
+        self._error = error
+        self.yields_left = max_yields
 
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
-        raise AssertionError("an index function does not wait")
+        raise self._error()
 
     def wait_for(self, begin: Any, timeout_s: float | None = None) -> Any:
-        raise AssertionError("an index function does not wait")
-
-    def __init__(self) -> None:
-        self._yields_left = MAX_YIELDS
-
-    def begin(self) -> None:
-        """Resets the step limit for the next row."""
-        self._yields_left = MAX_YIELDS
+        raise self._error()
 
     def maybe_yield(self) -> None:
-        """Counts a step, and fails deterministically once the limit is exceeded."""
-        self._yields_left -= 1
-        if self._yields_left < 0:
-            raise ReqlResourceLimitError("The function takes too many steps for one row.")
+        self.yields_left -= 1
+        if self.yields_left < 0:
+            raise self._error()
+
+    def run_s(self) -> float:
+        return 0.0
 
 
-def begin_row(function: Func) -> None:
-    """Resets the step limit of a function that runs with `NoFibers`, before its next row."""
-    fibers = function.env.fibers
-    assert isinstance(fibers, NoFibers)
-    fibers.begin()
+ATOMIC: Final = NoFiber(lambda: AssertionError("an atomic section must not wait"))
+"""For sections in which no other query may run, such as from reading a row until its write is proposed."""

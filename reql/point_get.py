@@ -13,9 +13,9 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
+from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Parameter
 from rewinddb.reql.permissions import require_table
-from rewinddb.reql.row_writer import UNBROKEN
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
 
 PointGet = Callable[[World, str, list[Any]], bytes | None]
@@ -63,7 +63,7 @@ def compile_point_get(root: Node) -> PointGet | None:
 
 def _source(find: Callable[[Any], Any], world: World, user: str) -> StoredTable | None:
     """Resolves the stored table. Returns None if there is none or the user may not read it."""
-    env = Env(world, UNBROKEN, user, 0)
+    env = Env(world, ATOMIC, user, 0)
     try:
         table = find(env)
         require_table(env, "read", table)

@@ -24,9 +24,9 @@ from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
-from rewinddb.reql.no_fibers import begin_row
+from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.stored_tables import StoredTable
-from rewinddb.reql.values import Func, Table
+from rewinddb.reql.values import Func, Table, begin_row
 
 RowUpdate = Callable[[Any], Any]
 """Maps the old row (None if missing) to the new row (None to delete it)."""
@@ -167,25 +167,6 @@ def _has_long_array(value: Any) -> bool:
     return False
 
 
-class Unbroken:
-    """Implements `Fibers` from the first row of a batch until its proposal, when no switch is allowed."""
-
-    def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
-        raise AssertionError("the new value of a row may not wait for anything")
-
-    def wait_for(self, begin: Any, timeout_s: float | None = None) -> Any:
-        raise AssertionError("the new value of a row may not wait for anything")
-
-    def maybe_yield(self) -> None:
-        """Does not yield."""
-
-    def run_s(self) -> float:
-        raise AssertionError("whether a batch has taken long is asked where it is written")
-
-
-UNBROKEN: Final = Unbroken()
-
-
 class RowWriter:
     """Collects the effects of one query on one stored table, and commits them in batches."""
 
@@ -256,7 +237,7 @@ class RowWriter:
         """Starts a batch and disables fiber switches."""
         if self._fibers is None:
             self.require_permission()
-            self._fibers, self._env.fibers = self._env.fibers, UNBROKEN
+            self._fibers, self._env.fibers = self._env.fibers, ATOMIC
 
     def _old_text(self, key: bytes) -> bytes | None:
         if self._pending and key in self._pending:

@@ -6,13 +6,14 @@ such queries have no side effects.
 
 from __future__ import annotations
 
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
+from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.registry import has_trait
 from rewinddb.reql.stored_tables import has_constant_name
@@ -30,29 +31,6 @@ MAX_RESULT_BYTES: Final = 1 << 20
 
 class NeedsFiber(BaseException):
     """The query is too long for the fast path. A BaseException, so that query error handlers do not catch it."""
-
-
-class _Breaths:
-    """Implements `Fibers` outside a fiber, raising NotShort instead of suspending."""
-
-    __slots__ = ("_left",)
-
-    def __init__(self) -> None:
-        self._left = MAX_YIELDS
-
-    def wait(self, deferred: Any, timeout_s: float | None = None) -> NoReturn:
-        raise NeedsFiber
-
-    def wait_for(self, begin: Any, timeout_s: float | None = None) -> NoReturn:
-        raise NeedsFiber
-
-    def maybe_yield(self) -> None:
-        self._left -= 1
-        if self._left < 0:
-            raise NeedsFiber
-
-    def run_s(self) -> float:
-        return 0.0
 
 
 def tables_if_short(root: Node) -> list[Node] | None:
@@ -99,7 +77,7 @@ def read_inline(
     data = world.data
     if not data.can_read(data.newest_soft[0]):
         return None
-    env = Env(world, _Breaths(), user, slot_count)
+    env = Env(world, NoFiber(NeedsFiber, MAX_YIELDS), user, slot_count)
     env.params = parameters
     env.read_prepared = True
     env.checks_text_size = checks_text_size

@@ -19,11 +19,12 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
+from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Run
 from rewinddb.reql.permissions import require_table
 from rewinddb.reql.registry import CONSTANT_NOW
 from rewinddb.reql.responses import ATOM, DeferredResponse, Response
-from rewinddb.reql.row_writer import UNBROKEN, is_changed, stored_text
+from rewinddb.reql.row_writer import is_changed, stored_text
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
 
 _PLAIN_KEYS: Final = (str, int, float)
@@ -50,7 +51,7 @@ def write_inline(
 
     Returns a promise, or the result's JSON if there is nothing to wait for. None means that nothing was executed.
     """
-    env = Env(world, UNBROKEN, query.client[0], slot_count)
+    env = Env(world, ATOMIC, query.client[0], slot_count)
     env.query = query
     env.params = parameters
     env.may_defer_response = True
@@ -135,7 +136,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         table_id = source.table.table_id
         effect: Effect | None = None
         new: Any = None
-        fibers, env.fibers = env.fibers, UNBROKEN
+        fibers, env.fibers = env.fibers, ATOMIC
         try:
             require_table(env, "write", table)
             rule = rule_of(env)

@@ -13,6 +13,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
 from rewinddb.model.printing import truncate
 from rewinddb.reql.env import Env
+from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import NOTHING_CAPTURED, Captures, Node, producer_path
 from rewinddb.reql.registry import ALWAYS, fail_limit
 from rewinddb.reql.row_code import (
@@ -196,6 +197,20 @@ class NativeFunc(Func):
             if error.path is None:
                 error.path = self.path
             raise
+
+
+MAX_YIELDS_PER_ROW: Final = 20_000
+"""The step limit of index functions and write hooks. A yield point occurs at least every 256 elements of a sequence.
+
+It counts steps, not time, so all servers reach the same result.
+"""
+
+
+def begin_row(function: Func) -> None:
+    """Resets the step limit of an index function or write hook, before its next row."""
+    fibers = function.env.fibers
+    assert isinstance(fibers, NoFiber)
+    fibers.yields_left = MAX_YIELDS_PER_ROW
 
 
 def type_label(value: Any) -> str:

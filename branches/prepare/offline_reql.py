@@ -20,6 +20,7 @@ from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Data, Env
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
+from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
 from rewinddb.reql.traffic import TableCounters
@@ -65,13 +66,8 @@ class ImmediateLog:
         done(None)
 
 
-class InlineFibers:
-    """The `Fibers` port where nothing has to be waited for."""
-
-    current: Any = None
-
-    def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
-        raise ReqlOpFailedError("This cannot be done while a branch is prepared.")
+class InlineFibers(NoFiber):
+    """Allows waiting for operations that complete immediately, as those of `ImmediateLog` do."""
 
     def wait_for(self, begin: Callable[[DoneCallback], object], timeout_s: float | None = None) -> Any:
         answers: list[tuple[BaseException | None, Any]] = []
@@ -82,12 +78,6 @@ class InlineFibers:
         if error is not None:
             raise error
         return value
-
-    def maybe_yield(self) -> None:
-        """Nobody else wants a turn."""
-
-    def run_s(self) -> float:
-        return 0.0
 
 
 class OfflineWorld:
@@ -103,7 +93,7 @@ class OfflineWorld:
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._fibers: Any = InlineFibers()
+        self._fibers: Any = InlineFibers(lambda: ReqlOpFailedError("This cannot be done while a branch is prepared."))
         pending = PendingWrites(machine.store)
         log: Any = ImmediateLog(machine, pending)
         self.data: Data = Replica(log, machine.store, pending, self._fibers, lambda: round(1000 * time.time()))

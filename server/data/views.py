@@ -6,36 +6,38 @@ deleting the row releases it. A view pins memory and files, so their number is l
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, NoReturn
+from collections.abc import Callable
+from typing import Any, Final, ParamSpec, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.server.data.ports import SnapshotRows
+from rewinddb.server.data.read_only_data import ReadOnlyData
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 
 MAX_VIEWS: Final = 22  # at most 16 per user
 RESERVED_FOR_ADMIN: Final = 2
 VIEW_IDLE_TIMEOUT_S: Final = 600.0
 
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
-class ViewData:
+
+class ViewData(ReadOnlyData):
     """A read-only `Data` implementation over a snapshot. `used` is called on each range read, to detect idleness."""
 
-    newest_soft: Final = (0, 0)
-
     def __init__(self, rows: SnapshotRows, used: Callable[[], None] | None = None) -> None:
+        super().__init__(rows)
+        if used is not None:
+            self.scan_rows = _calling(used, rows.scan_rows)
+            self.scan_index_chunk = _calling(used, rows.scan_index_chunk)
+            self.scan_index_rows = _calling(used, rows.scan_index_rows)
         self._rows = rows
-        self._used = used or (lambda: None)
-        self.get = rows.get
         self.get_pending = rows.get
         self.get_pending_many = rows.get_many
-        self.get_many = rows.get_many
-        self.count = rows.count
         self.index_ready = rows.index_ready
-        self.index_progress = rows.index_progress
         self.close = rows.close
 
     @property
@@ -47,56 +49,12 @@ class ViewData:
         """The log index of the snapshot."""
         return self._rows.applied_index
 
-    def scan_rows(
-        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], bytes]:
-        self._used()
-        return self._rows.scan_rows(table_id, low, high, limit, reverse)
-
-    def scan_index_chunk(
-        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], list[bytes]]:
-        self._used()
-        return self._rows.scan_index_chunk(index_id, low, high, limit, reverse)
-
-    def scan_index_rows(
-        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], int, bytes]:
-        self._used()
-        return self._rows.scan_index_rows(index_id, table_id, low, high, limit, reverse)
-
     def log_first_index(self) -> int:
         """The entry after the snapshot, since a view has no log."""
         return self._rows.applied_index + 1
 
-    def read_log(self, low: int, high: int, max_bytes: int) -> NoReturn:
-        raise ReqlOpFailedError("A view is of the past and has no log.")
-
-    def replaced(self, table_id: int, log_index: int) -> NoReturn:
-        raise ReqlOpFailedError("A view is of the past and does not change.")
-
-    def prepare_read(self, read_mode: str) -> None:
-        """Does nothing: a snapshot is always readable."""
-
-    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        return True
-
-    def can_read(self, log_index: int) -> bool:
-        return True
-
-    def can_write(self) -> bool:
-        return False
-
     def confirm(self) -> None:
         """Does nothing: a snapshot has no pending writes."""
-
-    def commit(self, effects: Sequence[Any], durability: str, query: Any = None, new: int = 0) -> NoReturn:
-        raise ReqlOpFailedError("A view is of the past and cannot be written to.")
-
-    promise = commit
-
-    def change_catalog(self, change: Any, query: Any = None) -> NoReturn:
-        raise ReqlOpFailedError("A view is of the past and cannot be changed.")
 
     def sync(self, table_id: int) -> None:
         """Does nothing: a snapshot has nothing to sync."""
@@ -106,7 +64,20 @@ class ViewData:
         return self
 
     def view(self) -> ViewData:
-        raise ReqlOpFailedError("A view cannot be followed: it does not change.")
+        raise self.unsupported_error()
+
+    def unsupported_error(self) -> ReqlOpFailedError:
+        return ReqlOpFailedError(
+            "Data read with the run option `at` or `view` is a read-only snapshot. Run this query without the option."
+        )
+
+
+def _calling(used: Callable[[], None], scan: Callable[_P, _T]) -> Callable[_P, _T]:
+    def notify_and_scan(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+        used()
+        return scan(*args, **kwargs)
+
+    return notify_and_scan
 
 
 class _View:

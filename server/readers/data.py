@@ -6,15 +6,15 @@ Invariant: NotLeader is raised before any side effect, so the whole query can be
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
-from typing import Any, Final, NoReturn
+from collections.abc import Callable
+from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
+from rewinddb.server.data.read_only_data import ReadOnlyData
 from rewinddb.server.readers.log_follower import LogFollower
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, SOFT, TERMS_VERSION
 from rewinddb.wal.log_tail import EntriesGone
@@ -31,15 +31,13 @@ def forward_to_server(reason: str = "a reader does not answer this") -> NotLeade
     return NotLeader(reason)
 
 
-class ReaderData:
+class ReaderData(ReadOnlyData):
     """Implements the evaluator's `Data` interface in a reader.
 
     Args:
         numbers: The slots of the shared page.
         lost: Called when the next log entry is no longer available.
     """
-
-    newest_soft: Final = (0, 0)  # unused: soft writes are tracked on the shared page
 
     def __init__(
         self,
@@ -49,19 +47,13 @@ class ReaderData:
         fibers: FiberPool,
         on_log_gap: Callable[[], None],
     ) -> None:
+        super().__init__(rows)
         self._slots = slots
         self._follower = follower
         self._fibers = fibers
         self._on_log_gap = on_log_gap
         self._rows = rows
         self.catalog: Catalog = rows.catalog
-        self.get = rows.get
-        self.get_many = rows.get_many
-        self.scan_rows = rows.scan_rows
-        self.scan_index_chunk = rows.scan_index_chunk
-        self.scan_index_rows = rows.scan_index_rows
-        self.count = rows.count
-        self.index_progress = rows.index_progress
         self.view: Callable[[], SnapshotRows] = rows.view
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
 
@@ -118,11 +110,6 @@ class ReaderData:
             before = self._follower.applied_index
             self.follow(applied)
 
-    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """`prepare_read` for a single row."""
-        self.prepare_read(read_mode)
-        return True
-
     def follow(self, up_to: int, max_bytes: int = INLINE_BYTES) -> bool:
         """Applies up to `max_bytes` of the log towards entry `up_to`. Returns whether it was reached.
 
@@ -145,42 +132,10 @@ class ReaderData:
             raise forward_to_server("the index is not ready here")
         return True
 
-    # -- operations forwarded to the server
+    def unsupported_error(self) -> NotLeader:
+        return forward_to_server()
 
-    def can_write(self) -> bool:
-        return False
-
-    def log_first_index(self) -> NoReturn:
-        raise forward_to_server()
-
-    def read_log(self, low: int, high: int, max_bytes: int) -> NoReturn:
-        raise forward_to_server()
-
-    def replaced(self, table_id: int, log_index: int) -> NoReturn:
-        raise forward_to_server()
-
-    def get_pending(self, table_id: int, key: bytes) -> NoReturn:
-        raise forward_to_server()
-
-    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> NoReturn:
-        raise forward_to_server()
-
-    def commit(self, effects: list[Effect], durability: str, query: Any = None, new: int = 0) -> NoReturn:
-        raise forward_to_server()
-
-    promise = commit
-
-    def confirm(self) -> NoReturn:
-        raise forward_to_server()
-
-    def change_catalog(self, change: Any, query: Any = None) -> NoReturn:
-        raise forward_to_server()
-
-    def hold(self) -> NoReturn:
-        raise forward_to_server()
-
-    def sync(self, table_id: int) -> NoReturn:
-        raise forward_to_server()
+    log_first_index = get_pending = get_pending_many = confirm = hold = sync = ReadOnlyData.reject
 
 
 class ServerOnlyComponent:

@@ -13,8 +13,8 @@ from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.index_functions import compile_function
-from rewinddb.reql.no_fibers import begin_row
 from rewinddb.reql.row_code import USE_FALLBACK, reduce_code, row_code
+from rewinddb.reql.values import begin_row
 from tests.example_counts import examples
 
 FIELDS = st.sampled_from(["a", "b", "c"])

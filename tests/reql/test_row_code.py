@@ -14,9 +14,8 @@ from rewinddb.model.catalog import Index
 from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.index_functions import compile_function, index_function
-from rewinddb.reql.no_fibers import begin_row
 from rewinddb.reql.row_code import MIN_ROWS, USE_FALLBACK, row_code
-from rewinddb.reql.values import Func
+from rewinddb.reql.values import Func, begin_row
 
 TIME = {"$reql_type$": "TIME", "epoch_time": 5, "timezone": "+00:00"}
 VALUES: list[Any] = [

@@ -1,0 +1,48 @@
+"""Base classes for the implementations of the evaluator's `Data` interface that read a snapshot or cannot write."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, Final, NoReturn
+
+from rewinddb.server.data.ports import LiveRows, SnapshotRows
+
+
+class DirectReads:
+    """Exposes the read methods of `rows` without an extra call, and allows every read at once."""
+
+    def __init__(self, rows: LiveRows | SnapshotRows) -> None:
+        self.get = rows.get
+        self.get_many = rows.get_many
+        self.scan_rows = rows.scan_rows
+        self.scan_index_chunk = rows.scan_index_chunk
+        self.scan_index_rows = rows.scan_index_rows
+        self.count = rows.count
+        self.index_progress = rows.index_progress
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Does nothing by default: a snapshot is always readable."""
+
+    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
+        self.prepare_read(read_mode)
+        return True
+
+    def can_read(self, log_index: int = 0) -> bool:
+        return True
+
+
+class ReadOnlyData(DirectReads, ABC):
+    """Rejects everything that writes or needs the log with `unsupported_error`."""
+
+    newest_soft: Final = (0, 0)
+
+    @abstractmethod
+    def unsupported_error(self) -> Exception: ...
+
+    def can_write(self) -> bool:
+        return False
+
+    def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
+        raise self.unsupported_error()
+
+    read_log = replaced = commit = promise = change_catalog = reject
