@@ -67,11 +67,11 @@ class World:
         self.job = Job({"id": "job", "dry_run": False, "accept": True, "problems": [], "phase": None}, self, 0.0)
         self.replicator = SimpleNamespace(
             source=SOURCE,
-            questions=self,
+            requests=self,
             tables={},
             refresh=lambda: lambda: True,
-            prove=lambda: 1,
-            has_proved=lambda proof: self.failing != "proof",
+            request_barrier=lambda: 1,
+            has_passed_barrier=lambda proof: self.failing != "proof",
         )
 
     def sleep(self, seconds):

@@ -23,7 +23,7 @@ TABLE = b'[15,["t"]]'
     ],
 )
 def test_feeds_are_ended_and_writes_are_awaited(body, is_feed, is_awaited):
-    side = UpstreamConnection(SimpleNamespace(server_reached=lambda transport: None))
+    side = UpstreamConnection(SimpleNamespace(server_connected=lambda transport: None))
     side.connection_made(SimpleNamespace(write=lambda data: None))
     side.note_forwarded(1, body)
     side.await_writes()

@@ -307,7 +307,7 @@ def test_commands_received_during_save_run_afterwards(here, monkeypatch):
     ("most_rows", "most_bytes", "queries"), [(3, 1000, 3), (100, 2 * len('{"id":0}'), 4), (9, 1, 7)]
 )
 def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, most_rows, most_bytes, queries):
-    for name, value in (("MOST_ROWS", most_rows), ("MOST_BYTES", most_bytes), ("CLIENTS", 2)):
+    for name, value in (("MAX_BATCH_ROWS", most_rows), ("MAX_BATCH_BYTES", most_bytes), ("CLIENTS", 2)):
         monkeypatch.setattr(module, name, value)
     peer, items = SmallPeer(), SHOP.table("items")
     rows = [{"id": at} for at in range(7)]

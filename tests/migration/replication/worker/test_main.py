@@ -54,7 +54,7 @@ def test_a_server_does_not_follow_itself(source):
 @in_thread
 def test_a_source_whose_tables_this_user_may_not_list_says_who_may(source, look_ends):
     source.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}, conflict="replace"))
-    pipe = SimpleNamespace(send_event=lambda *_, **__: None, next_order=lambda timeout_s: look_ends())
+    pipe = SimpleNamespace(send_event=lambda *_, **__: None, next_command=lambda timeout_s: look_ends())
     with pytest.raises(RewindError, match=r"tables cannot be listed.*`grant` on the table lets others"):
         follow(job_for(source, "eve"), pipe)
 

@@ -1,0 +1,1 @@
+from tests.backup.service.conftest import world  # noqa: F401

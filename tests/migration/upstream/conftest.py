@@ -1,0 +1,1 @@
+from tests.proxy.conftest import serving  # noqa: F401
