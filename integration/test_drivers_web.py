@@ -1,4 +1,4 @@
-"""The web port of a real server as the Data Explorer uses it, but with a login."""
+"""ReQL over HTTP as RethinkDB's Data Explorer uses it, with a login."""
 
 import json
 import re
@@ -66,7 +66,7 @@ def test_explorer(server):
     assert explorer.ask(7, 1, 1)["t"] == 16
 
 
-def test_a_password_is_asked_for_once_admin_has_one(start):
+def test_login_is_required_once_admin_has_a_password(start):
     server = start()
     admin = Explorer(server)
     users = [16, [[15, [[14, ["rethinkdb"]], "users"]], "admin"]]

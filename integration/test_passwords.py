@@ -1,4 +1,4 @@
-"""Passwords in all scripts, from the official Python driver and from commands; JavaScript's is in drivers/js."""
+"""Non-ASCII passwords with the Python driver and the CLI. drivers/js covers JavaScript."""
 
 import os
 import subprocess
@@ -32,7 +32,7 @@ def test_commands_log_in(server, conn, password, save, tmp_path):
     assert "1 row imported" in said
 
 
-def test_a_space_behind_the_password_is_told(server, conn, tmp_path):
+def test_trailing_space_in_password_is_reported(server, conn, tmp_path):
     USERS.insert({"id": "bob", "password": "secret"}).run(conn)
     (tmp_path / "secret").write_bytes(b"secret \r\n")
     flags = ["-u", "bob", "--password-file", "secret"]
@@ -40,7 +40,7 @@ def test_a_space_behind_the_password_is_told(server, conn, tmp_path):
     assert "begins or ends with white space" in errors
 
 
-def test_a_lost_password_is_replaced_at_a_start(start, tmp_path):
+def test_password_reset_at_startup(start, tmp_path):
     (tmp_path / "new").write_text("found again\n")
     variables = {**os.environ, "REWINDDB_PASSWORD": "gone-4711"}
     server = start(environment=variables)
@@ -58,14 +58,14 @@ def test_a_lost_password_is_replaced_at_a_start(start, tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_the_password_for_another_cluster_is_the_first_line(server, conn, password, encoding, tmp_path):
+def test_source_password_is_the_first_line(server, conn, password, encoding, tmp_path):
     (tmp_path / "secret").write_bytes(f"{password}\r\nof bob\r\n".encode(encoding))
     target = find_reachable_server(f"rethinkdb://bob@127.0.0.1:{server.port}", str(tmp_path / "secret"), "")
     with target.connect() as bob:
         assert r.expr(1).run(bob) == 1
 
 
-def test_the_python_driver_logs_in(server, conn, password):
+def test_python_driver_logs_in(server, conn, password):
     """Alone it sends no more than Latin-1; with `import rewinddb`, which is done here, all."""
     with server.connect(user="bob", password=password) as bob:
         assert r.expr(1).run(bob) == 1
@@ -73,13 +73,13 @@ def test_the_python_driver_logs_in(server, conn, password):
         server.connect(user="bob", password=password + "x")
 
 
-def test_the_driver_alone_sends_umlauts(server, conn):
+def test_unpatched_driver_sends_latin1(server, conn):
     USERS.insert({"id": "ann", "password": "pässwort"}).run(conn)
     program = f"from rethinkdb import r; r.connect(port={server.port}, user='ann', password='pässwort').close()"
     subprocess.run([sys.executable, "-c", program], check=True, cwd="/", env={**os.environ, "PYTHONPATH": ""})
 
 
-def test_a_dump_keeps_the_password(server, conn, password, tmp_path):
+def test_dump_keeps_the_password(server, conn, password, tmp_path):
     command(server, "dump", "-f", "all.tar.gz", cwd=tmp_path)
     USERS.get("bob").delete().run(conn)
     command(server, "restore", "all.tar.gz", cwd=tmp_path)

@@ -1,4 +1,4 @@
-"""Readers beside the server: their answers are the server's, whatever happens to them."""
+"""Reader processes: consistency, failures and connection placement."""
 
 import os
 import re
@@ -66,7 +66,7 @@ def test_no_read_misses_an_acknowledged_write(start, rng, rounds):
     assert watchers.lost > 0
 
 
-def test_without_a_look_at_the_page_reads_miss_writes(start, rng):
+def test_stale_reads_are_detected_without_the_page_check(start, rng):
     """The control: the test above can fail."""
     server = start("--readers", "3", *CACHE, **BLIND)
     wait_for_readers(server, 3)
@@ -76,7 +76,7 @@ def test_without_a_look_at_the_page_reads_miss_writes(start, rng):
     assert watchers.stale > 0
 
 
-def test_readers_end_with_their_server_and_the_next_one_starts_at_once(start):
+def test_readers_exit_with_their_server(start):
     server = start("--readers", "2", *CACHE)
     pids = [row["pid"] for row in wait_for_readers(server, 2)]
     with server.connect() as conn:
@@ -93,7 +93,7 @@ def test_readers_end_with_their_server_and_the_next_one_starts_at_once(start):
     assert not list((again.data_dir / "snapshots").glob("made-reader-*"))
 
 
-def test_a_reader_that_hangs_is_replaced_and_its_drivers_connect_again(start):
+def test_hung_reader_is_replaced(start):
     server = start(*CACHE, **GIVEN_AWAY)
     first, second = (row["pid"] for row in wait_for_readers(server, 2))
     with server.connect() as conn:
@@ -116,7 +116,7 @@ def test_a_reader_that_hangs_is_replaced_and_its_drivers_connect_again(start):
 
 
 @pytest.mark.own_placement
-def test_who_is_on_the_way_to_a_reader_that_ends_is_served_by_the_server(start):
+def test_connections_in_transit_to_a_dead_reader_are_served(start):
     server = start("--readers", "1", *CACHE)
     (reader,) = wait_for_readers(server, 1)
     os.kill(reader["pid"], signal.SIGSTOP)
@@ -129,7 +129,7 @@ def test_who_is_on_the_way_to_a_reader_that_ends_is_served_by_the_server(start):
             assert r.expr(1).run(connection.result()) == 1
 
 
-def test_queries_of_all_processes_are_seen_and_ended(start):
+def test_jobs_lists_and_kills_queries_of_all_processes(start):
     server = start(*CACHE, **GIVEN_AWAY)
     drivers = [server.connect() for _ in range(4)]
     r.table_create("rows").run(drivers[0])
@@ -148,7 +148,7 @@ def test_queries_of_all_processes_are_seen_and_ended(start):
             feed.next(wait=60)
 
 
-def test_the_server_tells_what_its_readers_log_and_how_long_their_queries_took(start, tmp_path):
+def test_reader_logs_and_latencies_reach_the_server(start, tmp_path):
     (tmp_path / "settings.yaml").write_text("logging: {slow_query_ms: 1}")
     server = start(*CACHE, "--config", str(tmp_path / "settings.yaml"), **GIVEN_AWAY)
     slow = r.db("rethinkdb").table("logs").filter(r.row["message"].match("slow query.*range"))
@@ -161,7 +161,7 @@ def test_the_server_tells_what_its_readers_log_and_how_long_their_queries_took(s
         wait_until(lambda: int(count.search(ask("/metrics").decode())[1]) >= 20, "their durations")
 
 
-def test_noreply_writes_come_before_later_queries_of_their_connection(start):
+def test_noreply_writes_precede_later_queries(start):
     server = start(*CACHE, **GIVEN_AWAY)
     with server.connect() as conn:
         r.table_create("rows").run(conn)
@@ -172,7 +172,7 @@ def test_noreply_writes_come_before_later_queries_of_their_connection(start):
         assert ROWS.count().run(conn) == 200
 
 
-def test_a_reader_goes_on_with_a_newer_state_when_an_index_is_ready(start):
+def test_reader_switches_checkpoint_when_an_index_is_ready(start):
     server = start(*CACHE, **GIVEN_AWAY)
     with server.connect() as conn:
         r.table_create("rows").run(conn)
@@ -193,7 +193,7 @@ def test_a_reader_goes_on_with_a_newer_state_when_an_index_is_ready(start):
     assert "error" not in server.output
 
 
-def test_a_user_whose_rights_are_taken_away_reads_nothing_more(start):
+def test_revoked_permissions_apply_in_readers(start):
     server = start(*CACHE, **GIVEN_AWAY)
     users = r.db("rethinkdb").table("users")
     with server.connect() as conn:
@@ -215,7 +215,7 @@ def test_a_user_whose_rights_are_taken_away_reads_nothing_more(start):
 
 
 @pytest.mark.own_placement
-def test_readers_start_by_themselves_once_reads_keep_the_server_busy(start):
+def test_readers_start_under_read_load(start):
     server = start("--readers", "auto", *CACHE)
     with server.connect() as conn:
         r.table_create("rows").run(conn)
@@ -231,7 +231,7 @@ def test_readers_start_by_themselves_once_reads_keep_the_server_busy(start):
 
 
 @pytest.mark.own_placement
-def test_readers_accept_connections_while_many_clients_connect(start):
+def test_readers_accept_during_a_connection_burst(start):
     server = start("--readers", "1", *CACHE)
     [reader] = wait_for_readers(server, 1)
     log_in = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
@@ -262,7 +262,7 @@ def test_readers_accept_connections_while_many_clients_connect(start):
 
 
 @pytest.mark.own_placement
-def test_connections_with_tls_move_to_readers_too(start, tmp_path):
+def test_tls_connections_move_to_readers(start, tmp_path):
     certificate_file, key_file = pem.make(tmp_path)
     (tmp_path / "tls.yaml").write_text(
         f"driver: {{tls: {{certificate_file: {certificate_file}, key_file: {key_file}}}}}"
@@ -295,7 +295,7 @@ def test_connections_with_tls_move_to_readers_too(start, tmp_path):
                 one.result()
 
 
-def test_drivers_that_ask_for_long_scans_are_served_apart_from_others(start):
+def test_scanning_connections_are_separated(start):
     server = start("--readers", "1", *CACHE)
     wait_for_readers(server, 1)
     drivers = [server.connect() for _ in range(4)]
@@ -322,7 +322,7 @@ def test_drivers_that_ask_for_long_scans_are_served_apart_from_others(start):
 
 
 @pytest.mark.own_placement
-def test_the_reader_that_is_kept_for_long_scans_gets_no_new_connections(start):
+def test_scan_reader_gets_no_new_connections(start):
     server = start("--readers", "2", *CACHE)
     kinds = {row["kind"]: row["pid"] for row in wait_for_readers(server, 2)}
     drivers = [server.connect() for _ in range(4)]
@@ -336,7 +336,7 @@ def test_the_reader_that_is_kept_for_long_scans_gets_no_new_connections(start):
 
 
 @pytest.mark.own_placement
-def test_connections_go_where_their_queries_run(start):
+def test_connections_follow_their_workload(start):
     server = start("--readers", "1", *CACHE)
     (reader,) = wait_for_readers(server, 1)
     with server.connect() as conn:

@@ -1,4 +1,4 @@
-"""The console behind nginx and Caddy, with the lines of docs/reverse-proxy.md."""
+"""The console behind nginx and Caddy, configured as in docs/reverse-proxy.md."""
 
 import io
 import json
@@ -82,7 +82,7 @@ def caddy(folder, port, backend, certificate, key, has_path):
 
 @pytest.mark.parametrize("path", ["", "/db"])
 @pytest.mark.parametrize("proxy", [nginx, caddy], ids=["nginx", "caddy"])
-def test_the_documented_lines(start, tmp_path, proxy, path):
+def test_documented_configuration(start, tmp_path, proxy, path):
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
     server = start("--initial-password-file", str(secret))

@@ -1,4 +1,4 @@
-"""A server's memory comes back after a load. `make soak` runs it for ten minutes."""
+"""Memory use returns to its baseline after a mixed load. `make soak` runs it for ten minutes."""
 
 import time
 
@@ -24,7 +24,7 @@ def at_rest(server):
     return least
 
 
-def test_memory_comes_back_after_a_mixed_load(start, tmp_path, rng, request):
+def test_memory_is_released_after_a_mixed_load(start, tmp_path, rng, request):
     server = start("--cache-bytes", "30000000")
     soak = Soak(server, tmp_path / "vault", rng)
     soak.run(10)

@@ -1,4 +1,4 @@
-"""Large scans are done by several processes at a time, and answered as by one."""
+"""Parallel scans across the server and its readers."""
 
 import os
 import signal
@@ -60,7 +60,7 @@ def test_all_processes_work_on_one_scan(start, count):
 
 
 @pytest.mark.own_placement
-def test_a_scan_goes_on_without_a_reader_that_is_killed(start):
+def test_scan_survives_a_killed_reader(start):
     server = start("--readers", "1", *CACHE)
     pid = wait_for_readers(server, 1)[0]["pid"]
     with server.connect() as conn:
@@ -75,7 +75,7 @@ def test_a_scan_goes_on_without_a_reader_that_is_killed(start):
     assert {type(error) for error in errors if error is not None} <= {ReqlDriverError}  # drivers of the one that died
 
 
-def test_a_query_that_is_ended_ends_in_all_processes(start):
+def test_killed_query_stops_in_all_processes(start):
     server = start("--readers", "1", *CACHE)
     pids = [server.pid, wait_for_readers(server, 1)[0]["pid"]]
     jobs = r.db("rethinkdb").table("jobs")

@@ -1,4 +1,4 @@
-"""Drivers over TLS: the server shows its certificate, and asks for theirs where it is told to."""
+"""Driver connections over TLS."""
 
 import os
 import re
@@ -27,7 +27,7 @@ def settings(tmp_path, certificate_file, key_file, ca_file=""):
     return str(path)
 
 
-def test_a_driver_over_tls(start, tmp_path, files):
+def test_driver_over_tls(start, tmp_path, files):
     server = start("--config", settings(tmp_path, *files))
     conn = server.connect(ssl={"ca_certs": str(files[0])})
     rows = [{"id": n, "text": "x" * 1000} for n in range(3000)]
@@ -38,7 +38,7 @@ def test_a_driver_over_tls(start, tmp_path, files):
     assert server.stop() == 0, server.output
 
 
-def test_a_signal_makes_the_server_read_certificates_and_open_log_files_again(start, tmp_path, files):
+def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     log, config = tmp_path / "server.log", tmp_path / "all.yaml"
     tls = f"tls: {{certificate_file: {files[0]}, key_file: {files[1]}, ca_file: ''}}"
     config.write_text(f"driver: {{{tls}}}\nhttp: {{{tls}}}\nlogging: {{file: {log}}}\n")
@@ -64,7 +64,7 @@ def test_a_signal_makes_the_server_read_certificates_and_open_log_files_again(st
     assert server.stop() == 0
 
 
-def test_a_driver_without_tls_gets_nowhere(start, tmp_path, files):
+def test_plain_driver_is_refused_on_a_tls_port(start, tmp_path, files):
     server = start("--config", settings(tmp_path, *files))
     with pytest.raises(errors.ReqlDriverError):
         server.connect(timeout=5)
@@ -72,7 +72,7 @@ def test_a_driver_without_tls_gets_nowhere(start, tmp_path, files):
     assert "refused: this port speaks TLS, and that failed: wrong version number" in server.output
 
 
-def test_a_driver_with_tls_gets_nowhere_without_it(start, files):
+def test_tls_driver_is_refused_on_a_plain_port(start, files):
     server = start()
     with pytest.raises(errors.ReqlDriverError, match="SSL handshake failed"):
         server.connect(ssl={"ca_certs": str(files[0])}, timeout=5)
@@ -80,7 +80,7 @@ def test_a_driver_with_tls_gets_nowhere_without_it(start, files):
     assert "refused: This port speaks no TLS, the driver does." in server.output
 
 
-def test_with_a_ca_drivers_have_to_show_a_certificate(start, tmp_path, files):
+def test_ca_file_requires_client_certificates(start, tmp_path, files):
     drivers_certificate, drivers_key = pem.make(tmp_path, "driver")
     server = start("--config", settings(tmp_path, *files, drivers_certificate))
     context = ssl.create_default_context(cafile=str(files[0]))

@@ -1,4 +1,4 @@
-"""The web port of a real server: a status page, figures, and ReQL for those who may."""
+"""The HTTP port of a running server: metrics, probes and ReQL."""
 
 import base64
 import json
@@ -35,7 +35,7 @@ def asker(server):
     return ask
 
 
-def test_the_figures_tell_of_the_tables(server, ask):
+def test_table_metrics(server, ask):
     conn = server.connect()
     r.table_create("people").run(conn)
     r.table("people").insert([{"id": n} for n in range(7)]).run(conn)
@@ -54,7 +54,7 @@ def test_reql_over_http(ask):
     assert json.loads(frame[12:])["r"] == [3]
 
 
-def test_with_a_password_one_has_to_log_in(start, tmp_path):
+def test_password_requires_a_login(start, tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
     ask = asker(start("--initial-password-file", str(secret)))
@@ -64,7 +64,7 @@ def test_with_a_password_one_has_to_log_in(start, tmp_path):
     assert b"rewinddb_queries" in ask("/metrics", password="correct horse")
 
 
-def test_probes_of_a_server_without_a_majority(tmp_path):
+def test_probes_without_a_quorum(tmp_path):
     """It lives, and is not ready."""
     cluster = Cluster(tmp_path, has_web=True).grow(3)
     try:
@@ -86,11 +86,11 @@ def test_probes_of_a_server_without_a_majority(tmp_path):
         cluster.close()
 
 
-def test_without_http_there_is_no_port(start):
+def test_no_http_flag_disables_the_port(start):
     assert "HTTP" not in start("--no-http").output
 
 
-def test_each_user_is_told_what_the_database_lets_it_read(start, tmp_path):
+def test_metrics_follow_permissions(start, tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
     server = start("--initial-password-file", str(secret))
@@ -122,7 +122,7 @@ def test_each_user_is_told_what_the_database_lets_it_read(start, tmp_path):
     assert told("monitor") == {"orders", "salaries", "attic"}
 
 
-def test_the_figures_tell_what_operators_are_woken_for(server, ask):
+def test_operational_metrics(server, ask):
     conn = server.connect()
     r.range(10).count().run(conn)
     figures = {

@@ -16,8 +16,12 @@ from types import FrameType
 from typing import Any, Final, Protocol
 from weakref import WeakSet
 
+from rewinddb import model, proxy, reql
 from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitError
+from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
+from rewinddb.reql import evaluator, feeds
+from rewinddb.reql.feeds import cursor
 from rewinddb.reql.responses import QueryAborted
 
 log = logging.getLogger("rewinddb.proxy")
@@ -27,13 +31,13 @@ LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
 
-_ROOT: Final = __name__.rpartition("proxy.")[0]
-_ABORTABLE_PREFIXES: Final = (f"{_ROOT}proxy.", f"{_ROOT}reql.", f"{_ROOT}model.")
-_STATEFUL_PREFIXES: Final = (f"{_ROOT}reql.feeds.", f"{_ROOT}proxy.clients", f"{_ROOT}proxy.session")
+# Modules are identified by their imported names, so that moving one cannot silently disable the guard.
+_ABORTABLE_PREFIXES: Final = tuple(f"{package.__name__}." for package in (proxy, reql, model))
+_STATEFUL_PREFIXES: Final = (f"{feeds.__name__}.", clients.__name__, session.__name__)
 _PURE_MODULES: Final = frozenset(
     {"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"}
 )
-_ENTRY_MODULES: Final = frozenset({f"{_ROOT}reql.evaluator", f"{_ROOT}reql.feeds.cursor"})
+_ENTRY_MODULES: Final = frozenset({evaluator.__name__, cursor.__name__})
 """The modules that are entry points to term evaluation."""
 
 

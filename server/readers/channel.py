@@ -54,7 +54,7 @@ MessageHandler = Callable[[MessageKind, Any], None]
 
 
 class ReaderChannel(asyncio.Protocol):
-    """One end of the channel. `handle_message` receives each message: raw bytes for QUERY, otherwise the decoded body."""
+    """One end of the channel. `handle_message` gets raw bytes for QUERY, otherwise the decoded body."""
 
     def __init__(self, handle_message: MessageHandler, on_close: Callable[[], None]) -> None:
         self._handle_message = handle_message

@@ -1,4 +1,4 @@
-"""New connections are taken by the event loop or one by one, and always by somebody."""
+"""Accepting connections through the event loop's server and with explicit accepts."""
 
 import asyncio
 import socket
@@ -66,7 +66,7 @@ class Port:
 
 
 @in_thread
-def test_the_loop_accepts_while_it_is_wanted():
+def test_accept_mode_can_be_switched():
     with Port() as port:
         assert port.call() == "one by one"
         for _ in range(2):
@@ -77,7 +77,7 @@ def test_the_loop_accepts_while_it_is_wanted():
 
 
 @in_thread
-def test_the_loop_is_looked_after_once_however_often_it_is_asked():
+def test_switching_modes_cancels_the_stall_check():
     with Port() as port:
         port.use_loop_server(True)
         first = port.acceptor._stall_check_timer
@@ -87,7 +87,7 @@ def test_the_loop_is_looked_after_once_however_often_it_is_asked():
 
 
 @in_thread
-def test_a_socket_that_comes_later_is_left_to_the_loop_too():
+def test_added_socket_uses_the_loop_server():
     with Port() as port:
         port.use_loop_server(True)
         second = socket.create_server(("127.0.0.1", 0))
@@ -99,7 +99,7 @@ def test_a_socket_that_comes_later_is_left_to_the_loop_too():
 
 
 @in_thread
-def test_a_loop_that_has_given_up_is_noticed(caplog):
+def test_stalled_loop_server_falls_back_to_explicit_accepts(caplog):
     with Port() as port:
         port.use_loop_server(True)
         port.acceptor._check_for_stall()
@@ -118,7 +118,7 @@ def test_a_loop_that_has_given_up_is_noticed(caplog):
 
 @pytest.mark.parametrize("is_by_loop", [False, True])
 @in_thread
-def test_who_finds_no_place_is_told_so_until_there_is_one(monkeypatch, is_by_loop):
+def test_connections_are_refused_while_descriptors_are_exhausted(monkeypatch, is_by_loop):
     with Port() as port:
         port.use_loop_server(is_by_loop)
         served = port.call()
@@ -131,7 +131,7 @@ def test_who_finds_no_place_is_told_so_until_there_is_one(monkeypatch, is_by_loo
 
 
 @in_thread
-def test_a_port_that_is_closed_takes_no_connection():
+def test_stopped_acceptor_refuses_connections():
     with Port() as port:
         port.use_loop_server(True)
         port.acceptor.stop()

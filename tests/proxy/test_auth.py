@@ -1,4 +1,4 @@
-"""Credentials: what is stored does not let anybody log in; guessing gets slow; strangers learn nothing."""
+"""SCRAM credentials, login throttling and the handling of unknown users."""
 
 import base64
 import hashlib
@@ -31,7 +31,7 @@ def directory(clock=None, **users):
     return UserDirectory(users.get, b"secret", clock or Clock())
 
 
-def test_the_example_of_rfc_7677():
+def test_rfc_7677_example():
     salt = base64.b64decode("W22ZaJ0SNY7soEsUEjb6gQ==")
     credential = make_credential("pencil", 4096, lambda size: salt)
     assert base64.b64encode(credential.stored_key) == b"WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY="
@@ -41,7 +41,7 @@ def test_the_example_of_rfc_7677():
 @settings(max_examples=examples(20))
 @example("", "\0", 1)
 @given(st.text(max_size=20), st.text(max_size=20), st.integers(1, 5))
-def test_only_the_password_fits(password, other, iterations):
+def test_only_the_password_matches(password, other, iterations):
     credential = make_credential(password, iterations)
     assert credential.fits(password)
     # HMAC fills a short key up with zeros (RFC 2104), so that those at a password's end say nothing.
@@ -53,7 +53,7 @@ def test_only_the_password_fits(password, other, iterations):
     ("password", "forms"),
     [("pässwort", ["utf-8", "latin-1"]), ("plain", ["utf-8"]), ("p€ss", ["utf-8"]), ("пароль", ["utf-8"])],
 )
-def test_a_password_fits_in_each_form_that_drivers_send(password, forms):
+def test_password_matches_in_each_driver_encoding(password, forms):
     credential = make_credential(password)
     assert Credential.from_document(credential.to_document()) == credential
     assert all(credential.fits(password.encode(form)) for form in forms)
@@ -63,7 +63,7 @@ def test_a_password_fits_in_each_form_that_drivers_send(password, forms):
     assert not credential.fits(password.encode("latin-1", "replace")) or "latin-1" in forms or password.isascii()
 
 
-def test_the_form_of_an_earlier_password_does_not_fit():
+def test_stale_latin1_keys_are_ignored():
     """Versions that know nothing of `latin1` leave it in the document when they change the password."""
     old, new = make_credential("für"), make_credential("other")
     left = {**old.to_document(), **new.to_document()}
@@ -72,18 +72,18 @@ def test_the_form_of_an_earlier_password_does_not_fit():
     assert new.applied_to(left) == new.to_document()
 
 
-def test_a_credential_shows_no_keys():
+def test_credential_repr_omits_keys():
     credential = make_credential("x", 1)
     assert repr(credential) == "Credential(iterations=1)"
 
 
-def test_a_fresh_admin_is_as_rethinkdbs():
+def test_initial_admin_credential_matches_rethinkdb():
     credential = passwordless_admin()
     assert credential.iterations == 1
     assert credential.fits("")
 
 
-def test_a_stranger_is_shown_the_same_salt_each_time_and_no_password_fits():
+def test_unknown_user_gets_a_stable_dummy_credential():
     users = directory(admin=passwordless_admin())
     first, again = users.verifier("nobody"), users.verifier("nobody")
     assert first == again
@@ -92,7 +92,7 @@ def test_a_stranger_is_shown_the_same_salt_each_time_and_no_password_fits():
     assert not first.fits("")
 
 
-def test_keys_of_old_protocols():
+def test_authorization_keys():
     users = directory(admin=make_credential("hunter2", 10))
     for _ in range(2):  # what was found out the first time is remembered
         assert users.verify_key("admin", b"hunter2")
@@ -102,7 +102,7 @@ def test_keys_of_old_protocols():
     assert not directory(admin=make_credential("x", 20_000)).is_cheap_to_verify("admin")
 
 
-def test_a_right_key_is_worked_out_once_however_often_it_is_given(monkeypatch):
+def test_verified_key_is_cached(monkeypatch):
     users, worked_out = directory(admin=make_credential("hunter2", 3)), []
     work_out = hashlib.pbkdf2_hmac
     monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *wanted: worked_out.append(wanted) or work_out(*wanted))
@@ -111,7 +111,7 @@ def test_a_right_key_is_worked_out_once_however_often_it_is_given(monkeypatch):
     assert len(worked_out) == 1
 
 
-def test_a_changed_password_is_not_remembered():
+def test_password_change_invalidates_the_cache():
     users = {"admin": make_credential("old", 1)}
     known = UserDirectory(users.get, b"secret", Clock())
     assert known.verify_key("admin", b"old")
@@ -123,7 +123,7 @@ def test_a_changed_password_is_not_remembered():
     assert not known.needs_password("nobody")
 
 
-def test_a_document_is_read_once_and_a_new_one_anew():
+def test_credential_cache_follows_the_documents():
     first, second = make_credential("a", 1), make_credential("b", 1)
     documents = {"bob": first.to_document()}
     credentials = CredentialCache(lambda: documents)
@@ -135,7 +135,7 @@ def test_a_document_is_read_once_and_a_new_one_anew():
     assert credentials.lookup("bob") is None
 
 
-def test_some_failures_are_free_then_the_wait_doubles():
+def test_delay_doubles_after_the_free_attempts():
     clock = Clock()
     backoff = LoginThrottle(clock)
     waits = []
@@ -152,7 +152,7 @@ def test_some_failures_are_free_then_the_wait_doubles():
     assert backoff.wait_s("10.0.0.1", "admin") == 0.0
 
 
-def test_time_forgives_each_failure_once():
+def test_each_failure_expires_once():
     """Else whoever guesses for long enough would not be slowed down any more."""
     clock = Clock()
     backoff = LoginThrottle(clock)
@@ -162,7 +162,7 @@ def test_time_forgives_each_failure_once():
     assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.PAIR[1] - LoginThrottle.PAIR[2] / 2
 
 
-def test_those_who_wait_stand_in_line():
+def test_delayed_attempts_are_queued():
     clock = Clock()
     backoff = LoginThrottle(clock)
     assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
@@ -174,7 +174,7 @@ def test_those_who_wait_stand_in_line():
     assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
 
 
-def test_an_address_that_many_share_is_not_kept_waiting_for_failures_of_long_ago():
+def test_old_failures_of_a_shared_address_expire():
     clock = Clock()
     backoff = LoginThrottle(clock)
     for number in range(1000):
@@ -183,14 +183,14 @@ def test_an_address_that_many_share_is_not_kept_waiting_for_failures_of_long_ago
     assert backoff.wait_s("10.0.0.1", "somebody else") == 0.0
 
 
-def test_logins_that_succeed_slow_nobody_down():
+def test_successful_logins_cause_no_delay():
     backoff = LoginThrottle(Clock())
     for _ in range(200):
         backoff.record_attempt("10.0.0.1", "admin", True)
     assert [backoff.wait_s(address, "admin") for address in ("10.0.0.1", "10.0.0.2")] == [0.0, 0.0]
 
 
-def test_success_clears_a_users_own_failures():
+def test_success_clears_failures():
     backoff = LoginThrottle(Clock())
     for _ in range(4):
         backoff.record_attempt("10.0.0.1", "admin", False)
@@ -199,7 +199,7 @@ def test_success_clears_a_users_own_failures():
     assert backoff.wait_s("10.0.0.1", "admin") == 0.0
 
 
-def test_an_address_that_tries_many_names_waits_with_those_that_fail_and_nobody_waits_for_neighbours():
+def test_address_delay_applies_only_to_failing_users():
     backoff = LoginThrottle(Clock())
     for number in range(40):
         backoff.record_attempt("10.0.0.1", f"user{number % 10}", False)
@@ -213,7 +213,7 @@ def test_an_address_that_tries_many_names_waits_with_those_that_fail_and_nobody_
     assert backoff.wait_s("10.0.0.2", "user3") == 0.0
 
 
-def test_a_place_that_is_in_use_stays_trusted_however_many_others_there_are(monkeypatch):
+def test_active_address_stays_trusted(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
     backoff = LoginThrottle(Clock())
     for number in range(200):
@@ -224,7 +224,7 @@ def test_a_place_that_is_in_use_stays_trusted_however_many_others_there_are(monk
     assert backoff.wait_s("10.0.0.1", "app") == 0.0
 
 
-def test_an_old_password_does_not_lock_out_the_new_one_where_the_user_was_before():
+def test_stale_password_does_not_lock_out_a_trusted_address():
     clock = Clock()
     backoff = LoginThrottle(clock)
     backoff.record_attempt("10.0.0.1", "app", True)
@@ -235,7 +235,7 @@ def test_an_old_password_does_not_lock_out_the_new_one_where_the_user_was_before
     assert sum(backoff.queue_attempt("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
 
 
-def test_made_up_names_do_not_push_out_the_one_that_is_guessed_at(monkeypatch):
+def test_random_names_do_not_evict_a_targeted_user(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 100)
     backoff = LoginThrottle(Clock())
     for _ in range(8):
@@ -245,7 +245,7 @@ def test_made_up_names_do_not_push_out_the_one_that_is_guessed_at(monkeypatch):
     assert backoff.wait_s("10.0.0.1", "admin") > 1.0
 
 
-def test_strangers_cannot_lock_a_user_out_of_an_address_that_knows_the_password():
+def test_other_addresses_cannot_lock_out_a_trusted_one():
     backoff = LoginThrottle(Clock())
     backoff.record_attempt("10.0.0.9", "admin", True)
     for number in range(60):
@@ -254,7 +254,7 @@ def test_strangers_cannot_lock_a_user_out_of_an_address_that_knows_the_password(
     assert 0.0 < backoff.wait_s("10.0.0.8", "admin") <= 2.0
 
 
-def test_the_memory_of_failures_is_bounded(monkeypatch):
+def test_throttle_state_is_bounded(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
     backoff = LoginThrottle(Clock())
     for number in range(500):
@@ -269,7 +269,7 @@ def test_the_memory_of_failures_is_bounded(monkeypatch):
 
 
 @pytest.mark.parametrize(("failures", "refused"), [(4, False), (5, True)])
-def test_the_directory_refuses_in_words(failures, refused):
+def test_directory_refuses_throttled_attempts(failures, refused):
     users = directory()
     for _ in range(failures):
         users.record_attempt("a", "admin", False)
@@ -281,7 +281,7 @@ def test_the_directory_refuses_in_words(failures, refused):
         assert users.refusal("a", "admin", max_delay_s=0.25)
 
 
-def test_a_new_credential_ends_a_lock_and_keeps_the_rest_of_a_document():
+def test_new_credential_unlocks_and_keeps_other_fields():
     new = make_credential("new", 1)
     assert new.applied_to({LOCKED: True, "permissions": {"global": {}}}) == {
         "permissions": {"global": {}},
@@ -289,12 +289,12 @@ def test_a_new_credential_ends_a_lock_and_keeps_the_rest_of_a_document():
     }
 
 
-def test_nobody_who_lacks_the_servers_secret_can_tell_a_made_up_salt():
+def test_dummy_salt_depends_on_the_server_secret():
     one, other = (UserDirectory({}.get, secret).verifier("nobody") for secret in (b"one", b"other"))
     assert one.salt != other.salt and one.stored_key != other.stored_key
 
 
-def test_whether_a_password_is_needed_is_worked_out_once(monkeypatch):
+def test_needs_password_is_cached(monkeypatch):
     """The console asks at each request."""
     users, worked_out = directory(admin=make_credential("hunter2", 3)), []
     work_out = hashlib.pbkdf2_hmac
@@ -304,7 +304,7 @@ def test_whether_a_password_is_needed_is_worked_out_once(monkeypatch):
 
 
 @pytest.mark.parametrize(("passed_s", "wait_s"), [(59.0, 0.25), (60.0, 0.0)])
-def test_a_failure_is_forgiven_after_its_time_and_not_before(passed_s, wait_s):
+def test_failure_expires_after_its_decay_time(passed_s, wait_s):
     clock = Clock()
     backoff = LoginThrottle(clock)
     for _ in range(4):
@@ -314,7 +314,7 @@ def test_a_failure_is_forgiven_after_its_time_and_not_before(passed_s, wait_s):
     assert backoff.wait_s("10.0.0.1", "admin") == wait_s
 
 
-def test_a_long_rest_earns_no_more_free_failures_than_there_are_at_first():
+def test_idle_time_adds_no_free_attempts():
     clock = Clock()
     backoff = LoginThrottle(clock)
     backoff.record_attempt("10.0.0.1", "admin", False)
@@ -325,9 +325,9 @@ def test_a_long_rest_earns_no_more_free_failures_than_there_are_at_first():
     assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
 
 
-def test_guesses_that_go_on_are_remembered_however_many_names_were_guessed_at_more_often_before(monkeypatch):
+def test_recent_failures_survive_eviction(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 12)
-    monkeypatch.setattr(LoginThrottle, "COMPARED", 2)
+    monkeypatch.setattr(LoginThrottle, "EVICTION_SAMPLE", 2)
     backoff = LoginThrottle(Clock())
     for number in range(LoginThrottle.PAIR[0]):
         backoff.record_attempt("10.0.0.1", "admin", False)

@@ -1,4 +1,4 @@
-"""The shell of a connection on a wire of paper: back-pressure, limits, killing, draining, bookkeeping."""
+"""Driver connections on a fake transport: back-pressure, limits, cancellation, draining and handoff."""
 
 import json
 import struct
@@ -107,7 +107,7 @@ def world(evaluator, responses):
     return lambda **limits: World(evaluator, responses, **limits)
 
 
-def test_a_query_is_answered_before_the_call_returns(world, frame):
+def test_query_is_answered_synchronously(world, frame):
     w = world()
     connection, wire = w.connect()
     calls = list(w.reactor.calls)
@@ -117,7 +117,7 @@ def test_a_query_is_answered_before_the_call_returns(world, frame):
 
 
 @pytest.mark.parametrize("way", ["inline", "promised inline", "fiber"])
-def test_a_query_that_took_long_is_in_the_log_however_it_was_answered(world, frame, caplog, way):
+def test_slow_query_is_logged_on_every_path(world, frame, caplog, way):
     w = world()
     w.clients.query_log, w.clients.slow_s = QueryLog(0.5), 0.5
     took = [0.4, 0.6]
@@ -139,7 +139,7 @@ def test_a_query_that_took_long_is_in_the_log_however_it_was_answered(world, fra
     assert line == 'slow query, 0.600 s: r.table("t") (user "admin" from 10.0.0.7:4711)'
 
 
-def test_queries_may_follow_the_handshake_in_the_same_piece(world, frame):
+def test_queries_may_arrive_with_the_handshake(world, frame):
     w = world()
     connection, wire = w.connect(log_in=b"")
     connection.data_received(LOG_IN + frame(1, b"[1,5]") + frame(2, b"[1,6]"))
@@ -147,7 +147,7 @@ def test_queries_may_follow_the_handshake_in_the_same_piece(world, frame):
     assert [token for token, _ in w.responses(wire.written[8:])] == [1, 2]
 
 
-def test_the_evaluator_is_told_who_asks(world, frame):
+def test_evaluator_gets_the_client_context(world, frame):
     w = world()
     connection, _ = w.connect()
     connection.data_received(frame(1, b"[1,5]") + frame(2, b'[1,5,{"noreply":true}]'))
@@ -158,7 +158,7 @@ def test_the_evaluator_is_told_who_asks(world, frame):
     assert (context.returns_empty_batches, quiet.connection_id) == (False, 1)
 
 
-def test_drivers_of_v0_3_get_one_answer_after_the_other(world, frame):
+def test_v0_3_responses_are_sequential(world, frame):
     w = world()
     connection, wire = w.connect(struct.pack("<III", MAGIC_V0_3, 0, WIRE_JSON))
     connection.data_received(frame(1, [1, [WAIT, []]]) + frame(2, b"[1,6]"))
@@ -170,7 +170,7 @@ def test_drivers_of_v0_3_get_one_answer_after_the_other(world, frame):
     assert w.evaluator.contexts[0].returns_empty_batches
 
 
-def test_a_peer_that_does_not_read_gets_nothing_more_to_do(world, frame):
+def test_blocked_writer_pauses_query_processing(world, frame):
     w = world()
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [WAIT, []]]))
@@ -183,7 +183,7 @@ def test_a_peer_that_does_not_read_gets_nothing_more_to_do(world, frame):
     assert [token for token, _ in w.heard(wire)] == [2]
 
 
-def test_a_peer_that_never_reads_is_cut_in_the_end(world, frame):
+def test_client_that_never_reads_is_aborted(world, frame):
     w = world(write_abort_bytes=1000)
     connection, wire = w.connect()
     for token in range(3):
@@ -199,7 +199,7 @@ def test_a_peer_that_never_reads_is_cut_in_the_end(world, frame):
     assert w.clients.connections == {}
 
 
-def test_a_flood_of_queries_gives_others_a_turn(world, frame):
+def test_query_flood_yields_to_other_clients(world, frame):
     w = world()
 
     def start(body, context):
@@ -218,7 +218,7 @@ def test_a_flood_of_queries_gives_others_a_turn(world, frame):
     assert w.heard(wire)[-1][0] == 99
 
 
-def test_a_flood_from_many_connections_takes_one_turn_of_time_in_a_pass(world, frame):
+def test_flood_from_many_connections_respects_the_iteration_budget(world, frame):
     w = world()
 
     def start(body, context):
@@ -260,7 +260,7 @@ def crowd(w, frame, count=12):
     return clients
 
 
-def test_queries_that_do_not_fit_into_a_turn_wait_in_line(world, frame):
+def test_queries_over_the_iteration_budget_are_queued(world, frame):
     w = world()
     clients = crowd(w, frame)
     answered = [w.heard(wire) != [] for _, wire in clients]
@@ -270,7 +270,7 @@ def test_queries_that_do_not_fit_into_a_turn_wait_in_line(world, frame):
     assert w.clients.queries_total == len(clients)
 
 
-def test_who_is_answered_at_a_glance_need_not_wait_in_line(world, frame):
+def test_inline_query_bypasses_the_queue(world, frame):
     w = world()
     clients = crowd(w, frame)
     connection, wire = w.connect()
@@ -280,7 +280,7 @@ def test_who_is_answered_at_a_glance_need_not_wait_in_line(world, frame):
     assert w.heard(clients[-1][1]) == []
 
 
-def test_who_comes_while_others_wait_in_line_is_behind_them(world, frame):
+def test_new_query_waits_behind_queued_ones(world, frame):
     w = world()
     clients = crowd(w, frame, count=20)
     first, wire = clients[0]
@@ -296,7 +296,7 @@ def test_who_comes_while_others_wait_in_line_is_behind_them(world, frame):
     assert w.heard(wire) == [(77, {"t": 1, "r": [5]})]
 
 
-def test_a_query_in_line_can_be_stopped_and_its_client_can_go(world, frame):
+def test_queued_query_can_be_stopped_or_abandoned(world, frame):
     w = world()
     clients = crowd(w, frame)
     (ninth, wire), (tenth, _), (last, last_wire) = clients[9:]
@@ -309,7 +309,7 @@ def test_a_query_in_line_can_be_stopped_and_its_client_can_go(world, frame):
     assert w.clients.queries_total == len(clients)
 
 
-def test_the_first_words_of_a_handshake_leave_together(world):
+def test_greeting_and_challenge_are_sent_in_one_write(world):
     w = world()
     connection, wire = w.connect(log_in=b"")
     hello = b'{"protocol_version":0,"authentication_method":"SCRAM-SHA-256","authentication":"n,,n=admin,r=nonce"}\0'
@@ -321,7 +321,7 @@ def test_the_first_words_of_a_handshake_leave_together(world):
     assert nothing == b""
 
 
-def test_a_handshake_that_takes_too_long(world):
+def test_handshake_timeout(world):
     w = world(handshake_timeout_s=5)
     _, wire = w.connect(log_in=b"")
     _, quick = w.connect()
@@ -331,7 +331,7 @@ def test_a_handshake_that_takes_too_long(world):
     assert w.clients.unauthenticated == 1
 
 
-def test_after_failures_the_next_attempt_waits_and_is_not_read_from(world):
+def test_throttled_login_pauses_reading(world):
     w = world()
     for _ in range(5):
         w.clients.login.record_attempt("10.0.0.7", "admin", False)
@@ -348,7 +348,7 @@ def test_after_failures_the_next_attempt_waits_and_is_not_read_from(world):
     assert w.clients.unauthenticated == 0
 
 
-def test_unfinished_handshakes_are_limited_and_the_oldest_makes_room(world):
+def test_oldest_unauthenticated_connection_is_evicted(world):
     w = world(max_unauthenticated=3)
     wires = [w.connect(log_in=b"", client=client)[1] for client in ("10.0.0.8", "10.0.0.7", "10.0.0.7")]
     w.connect()  # nobody who logs in at once is kept out
@@ -359,7 +359,7 @@ def test_unfinished_handshakes_are_limited_and_the_oldest_makes_room(world):
     assert [wire.is_aborted for wire in wires] == [False, True, True]
 
 
-def test_a_greedy_user_leaves_connections_to_others_and_admin(world):
+def test_one_user_cannot_take_all_connections(world):
     w = world(max_connections=100)
     w.users |= {user: make_credential("x", 1) for user in ("greedy", "other")}
 
@@ -385,7 +385,7 @@ def test_a_greedy_user_leaves_connections_to_others_and_admin(world):
     assert log_in("greedy") is not None
 
 
-def test_a_user_may_have_fewer_connections(world):
+def test_per_user_connection_limit(world):
     limits = {"bob": {MAX_CONNECTIONS: 1}}
     w = world(limits_of=lambda user: limits.get(user, {}))
     connection = Connection(w.clients, HandoffState("bob", False))
@@ -396,7 +396,7 @@ def test_a_user_may_have_fewer_connections(world):
     assert w.clients.users.refusal("bob") is None
 
 
-def test_what_a_refused_user_is_told(world):
+def test_refused_user_gets_an_error(world):
     w = world(limits_of=lambda user: {MAX_CONNECTIONS: 0})
     _, wire = w.connect(log_in=b"")
     connection, wire = w.connect(log_in=b"")
@@ -405,7 +405,7 @@ def test_what_a_refused_user_is_told(world):
     assert wire.is_closed
 
 
-def test_queries_may_take_as_long_as_their_user_has(world, frame):
+def test_per_user_query_time_limit(world, frame):
     w = world(limits_of=lambda user: {MAX_QUERY_SECONDS: 5})
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [CHANGES, []]]) + frame(2, [1, [RANGE, [1000]]]))
@@ -448,7 +448,7 @@ def test_connections_are_listed_closed_and_end_with_their_user(world, frame):
     assert w.clients.users.counts == {}
 
 
-def test_connections_are_limited(world):
+def test_connection_limit(world):
     w = world(max_connections=2)
     w.connect()
     w.connect()
@@ -459,7 +459,7 @@ def test_connections_are_limited(world):
     assert len(w.clients.connections) == 2
 
 
-def test_a_query_that_is_too_large_is_answered_and_ends_the_connection(world, frame):
+def test_oversized_query_gets_an_error_and_closes(world, frame):
     w = world(max_query_bytes=100, drain_timeout_s=300)
     connection, wire = w.connect()
     connection.data_received(frame(1, b"x" * 200)[:100])
@@ -469,7 +469,7 @@ def test_a_query_that_is_too_large_is_answered_and_ends_the_connection(world, fr
     assert wire.is_closed
 
 
-def test_the_rest_of_a_query_that_is_too_large_is_not_waited_for_without_end(world, frame):
+def test_draining_an_oversized_query_times_out(world, frame):
     w = world(max_query_bytes=100, drain_timeout_s=300)
     connection, wire = w.connect()
     connection.data_received(frame(1, b"x" * 200)[:100])
@@ -477,7 +477,7 @@ def test_the_rest_of_a_query_that_is_too_large_is_not_waited_for_without_end(wor
     assert wire.is_aborted
 
 
-def test_what_comes_in_part_is_limited_over_all_connections(world, frame):
+def test_partial_queries_share_one_memory_limit(world, frame):
     w = world(max_receiving_bytes=1000)
     first, first_wire = w.connect()
     first.data_received(frame(1, b"[1," + b"5" * 800 + b"]")[:700])
@@ -517,7 +517,7 @@ def test_running_queries_are_listed_and_can_be_killed(world, frame):
     assert len(w.clients.running()) == 1
 
 
-def test_a_query_sees_itself_among_the_running_and_may_kill_itself(world, frame):
+def test_query_can_list_and_kill_itself(world, frame):
     w = world()
 
     def start(body, context):
@@ -539,7 +539,7 @@ def test_a_query_sees_itself_among_the_running_and_may_kill_itself(world, frame)
     assert w.clients.running() == []
 
 
-def test_a_lost_connection_ends_its_queries(world, frame):
+def test_disconnect_cancels_queries(world, frame):
     w = world()
     w.evaluator.spin = w.spin
     connection, wire = w.connect()
@@ -555,7 +555,7 @@ def test_a_lost_connection_ends_its_queries(world, frame):
     connection.connection_lost(None)
 
 
-def test_a_cursor_that_fails_to_close_harms_nobody(world, frame, caplog):
+def test_cursor_close_error_is_only_logged(world, frame, caplog):
     w = world()
     connection, wire = w.connect()
     connection.data_received(frame(2, [1, [RANGE, [500]]]))
@@ -570,7 +570,7 @@ def test_a_cursor_that_fails_to_close_harms_nobody(world, frame, caplog):
     assert "a bug in a stream" in caplog.text
 
 
-def test_draining_lets_queries_end_and_takes_no_more(world, frame):
+def test_drain_finishes_running_queries_and_rejects_new_ones(world, frame):
     w = world()
     connection, wire = w.connect()
     _, idle = w.connect()
@@ -598,7 +598,7 @@ def test_draining_lets_queries_end_and_takes_no_more(world, frame):
     assert w.reactor.getDelayedCalls() == []
 
 
-def test_draining_does_not_wait_for_ever(world, frame):
+def test_drain_times_out(world, frame):
     w = world()
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [WAIT, []]]))
@@ -610,11 +610,11 @@ def test_draining_does_not_wait_for_ever(world, frame):
     assert wire.is_aborted
 
 
-def test_an_idle_server_is_drained_at_once(world):
+def test_idle_server_drains_immediately(world):
     assert world().clients.drain(10).called
 
 
-def test_a_costly_key_is_checked_beside_the_reactor(world, monkeypatch):
+def test_expensive_key_is_verified_in_a_thread(world, monkeypatch):
     w = world()
     w.users["admin"] = make_credential("", 10_000)
     checks = []
@@ -633,7 +633,7 @@ def test_a_costly_key_is_checked_beside_the_reactor(world, monkeypatch):
     assert wire.is_reading
 
 
-def test_answers_to_frames_that_came_together_leave_together(world, frame):
+def test_responses_to_pipelined_frames_are_coalesced(world, frame):
     w = world()
     connection, wire = w.connect()
     before = wire.writes
@@ -644,7 +644,7 @@ def test_answers_to_frames_that_came_together_leave_together(world, frame):
     assert wire.writes == before + 2
 
 
-def test_large_answers_are_not_kept_back_for_others(world, frame):
+def test_coalescing_is_limited_in_size(world, frame):
     w = world()
     connection, wire = w.connect()
     before = wire.writes
@@ -654,7 +654,7 @@ def test_large_answers_are_not_kept_back_for_others(world, frame):
     assert len(w.heard(wire)) == 7
 
 
-def test_a_large_answer_is_sent_in_pieces(world, frame):
+def test_large_response_is_sent_in_chunks(world, frame):
     w = world()
     items = [b'"%09d%b"' % (number, b"x" * 6000) for number in range(3000)]
     w.evaluator.start = lambda body, context: Response("array", list(items))
@@ -667,7 +667,7 @@ def test_a_large_answer_is_sent_in_pieces(world, frame):
     assert len(wire.written) == 2 * len(expected)
 
 
-def test_what_was_answered_is_sent_before_the_connection_is_closed(world, frame):
+def test_responses_are_flushed_before_closing(world, frame):
     w = world(max_query_bytes=100)
     connection, wire = w.connect()
     connection.data_received(frame(1, b"[1,5]") + frame(2, b"[1,6]") + frame(3, b"x" * 200))
@@ -692,7 +692,7 @@ def glancing(world):
     return (w, *w.connect(), started)
 
 
-def test_what_is_answered_at_a_glance_takes_no_fiber(glancing, frame):
+def test_inline_query_needs_no_fiber(glancing, frame):
     w, connection, wire, started = glancing
     connection.data_received(frame(1, b"[1,5]"))
     assert w.heard(wire) == [(1, {"t": 1, "r": ["seen"]})]
@@ -706,7 +706,7 @@ def test_what_is_answered_at_a_glance_takes_no_fiber(glancing, frame):
     assert w.clients.running() == []
 
 
-def test_who_wants_no_reply_is_not_given_one_at_a_glance(glancing, frame):
+def test_noreply_query_is_not_run_inline(glancing, frame):
     w, connection, wire, started = glancing
     body = b'[1,5,{"noreply":true}]'
     connection.data_received(frame(1, body))
@@ -715,7 +715,7 @@ def test_who_wants_no_reply_is_not_given_one_at_a_glance(glancing, frame):
     assert started == [body] * 2
 
 
-def test_an_open_stream_keeps_its_token_from_glances(glancing, frame):
+def test_open_stream_token_is_not_reused_inline(glancing, frame):
     w, connection, wire, _ = glancing
     connection.data_received(frame(1, b"[1,[152,[]]]"))
     w.heard(wire)
@@ -735,7 +735,7 @@ def promising(world, request):
     return (w, *w.connect(), begun)
 
 
-def test_promised_answers_are_sent_once_they_are_true(promising, frame):
+def test_promised_response_waits_for_completion(promising, frame):
     w, connection, wire, begun = promising
     connection.data_received(frame(1, b"[1,5]"))
     connection.data_received(frame(2, b"[1,6]") + frame(3, b"[1,7]"))
@@ -751,7 +751,7 @@ def test_promised_answers_are_sent_once_they_are_true(promising, frame):
     assert w.clients.running() == []
 
 
-def test_who_waits_for_a_promise_can_be_killed_stopped_and_lost(promising, frame):
+def test_promised_query_can_be_killed_stopped_or_abandoned(promising, frame):
     w, connection, wire, begun = promising
     connection.data_received(frame(1, b"[1,5]"))
     (running,) = w.clients.running()
@@ -768,7 +768,7 @@ def test_who_waits_for_a_promise_can_be_killed_stopped_and_lost(promising, frame
     assert w.clients.connections == {}
 
 
-def test_a_noreply_query_is_waited_for_until_its_promise_is_kept(promising, frame):
+def test_noreply_wait_includes_promised_queries(promising, frame):
     w, connection, wire, begun = promising
     connection.data_received(frame(1, b'[1,5,{"noreply":true}]') + frame(2, b"[4]"))
     assert w.heard(wire) == []
@@ -776,7 +776,7 @@ def test_a_noreply_query_is_waited_for_until_its_promise_is_kept(promising, fram
     assert w.heard(wire) == [(2, {"t": 4, "r": []})]
 
 
-def test_a_server_that_stops_waits_for_promises(promising, frame):
+def test_drain_waits_for_promised_responses(promising, frame):
     w, connection, wire, begun = promising
     connection.data_received(frame(1, b"[1,5]"))
     w.clients.drain(10.0)
@@ -786,7 +786,7 @@ def test_a_server_that_stops_waits_for_promises(promising, frame):
     assert wire.is_closed
 
 
-def test_what_is_promised_by_a_query_that_waited_before_is_waited_for_too(promising, frame):
+def test_promise_after_a_wait_is_awaited(promising, frame):
     w, _, _, begun = promising
     promise, first = w.evaluator.start, defer.Deferred()
 
@@ -806,7 +806,7 @@ def test_what_is_promised_by_a_query_that_waited_before_is_waited_for_too(promis
     assert w.heard(wire) == [(1, {"t": 1, "r": [[1, 5]]})]
 
 
-def test_long_reads_give_way_to_others_where_they_share_a_machine(world, frame):
+def test_only_local_long_reads_are_throttled(world, frame):
     w = world()
     w.clients.throttle.is_throttling = lambda: True
     for reached, is_local_client in (("10.0.0.7", True), ("10.0.0.1", False)):
@@ -824,7 +824,7 @@ def test_long_reads_give_way_to_others_where_they_share_a_machine(world, frame):
         assert w.evaluator.cursors[-1].closed == 1
 
 
-def test_feeds_see_their_connection_close_when_the_lead_is_handed_over(world, frame):
+def test_close_feeds_closes_only_feed_connections(world, frame):
     w = world()
     connection, wire = w.connect()
     other, idle = w.connect()
@@ -868,7 +868,7 @@ def movable(world, frame):
     return w, connection, wire, send, sent
 
 
-def test_a_connection_goes_on_in_another_process(movable, world, frame):
+def test_connection_resumes_after_handoff(movable, world, frame):
     w, connection, wire, send, sent = movable
     connection.data_received(frame(1, b"[1,5]"))
     assert connection.move(send)
@@ -882,7 +882,7 @@ def test_a_connection_goes_on_in_another_process(movable, world, frame):
     assert (other.evaluator.contexts[0].user, len(other.clients.connections)) == ("admin", 1)
 
 
-def test_a_connection_stays_while_anything_of_it_is_under_way(movable, frame):
+def test_busy_connection_is_not_handed_off(movable, frame):
     w, connection, wire, send, sent = movable
     whole = frame(9, b"[1,5]")
     for begins, ends in (
@@ -903,7 +903,7 @@ def test_a_connection_stays_while_anything_of_it_is_under_way(movable, frame):
     assert connection.move(send)
 
 
-def test_a_connection_without_a_login_stays(world, movable):
+def test_unauthenticated_connection_is_not_handed_off(world, movable):
     w = world()
     _, _, _, send, sent = movable
     fresh, wire = Connection(w.clients), MovableWire()
@@ -912,7 +912,7 @@ def test_a_connection_without_a_login_stays(world, movable):
     assert sent == []
 
 
-def test_a_connection_that_comes_to_a_server_that_stops_is_closed(world):
+def test_handoff_to_a_draining_server_closes_the_connection(world):
     w = world()
     w.clients.drain(10.0)
     connection, wire = Connection(w.clients, HandoffState("admin", False)), Wire()

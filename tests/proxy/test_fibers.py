@@ -1,4 +1,4 @@
-"""Fibers: they wait without blocking, take turns, can be interrupted, and tell drivers what went wrong."""
+"""The fiber scheduler: waiting, time slices, interruption and error conversion."""
 
 import gc
 import logging
@@ -64,7 +64,7 @@ def bench():
     return Bench()
 
 
-def test_a_run_without_waiting_ends_before_run_returns(bench):
+def test_run_without_waits_completes_synchronously(bench):
     bench.run(lambda: 5)
     assert bench.ended == [5]
     assert bench.reactor.calls == []
@@ -79,13 +79,13 @@ def test_waiting_lets_others_run(bench):
     assert bench.ended == ["other", 2]
 
 
-def test_what_has_happened_is_not_waited_for(bench):
+def test_completed_operation_does_not_suspend(bench):
     bench.run(lambda: bench.pool.wait(defer.succeed(3)))
     bench.run(lambda: bench.pool.wait_for(lambda done: done(None, 4)))
     assert bench.ended == [3, 4]
 
 
-def test_a_failure_is_raised_where_it_was_waited_for(bench):
+def test_deferred_failure_is_raised_in_the_fiber(bench):
     deferred = defer.Deferred()
 
     def work():
@@ -99,14 +99,14 @@ def test_a_failure_is_raised_where_it_was_waited_for(bench):
     assert bench.ended == [("gone",)]
 
 
-def test_the_error_of_a_callback_is_raised(bench):
+def test_callback_error_is_raised_in_the_fiber(bench):
     begun = []
     bench.run(lambda: bench.pool.wait_for(begun.append))
     begun[0](ReqlQueryLogicError("no"))
     assert [str(error) for error in bench.ended] == ["no"]
 
 
-def test_only_the_first_word_counts(bench):
+def test_only_the_first_completion_counts(bench):
     begun = []
     bench.run(lambda: (bench.pool.wait_for(begun.append), bench.pool.wait_for(begun.append)))
     begun[0](None, 1)
@@ -117,13 +117,13 @@ def test_only_the_first_word_counts(bench):
     assert bench.ended == [(1, 3)]
 
 
-def test_waiting_outside_a_fiber_is_a_mistake(bench):
+def test_wait_outside_a_fiber_raises(bench):
     with pytest.raises(RuntimeError):
         bench.pool.wait_for(lambda done: done())
     bench.pool.maybe_yield()  # but this may be called by code that runs in both
 
 
-def test_a_wait_may_have_an_end(bench):
+def test_wait_timeout(bench):
     cancelled = []
     deferred = defer.Deferred(cancelled.append)
 
@@ -141,7 +141,7 @@ def test_a_wait_may_have_an_end(bench):
     assert cancelled == [deferred]
 
 
-def test_a_wait_that_ends_in_time_leaves_no_timer(bench):
+def test_completed_wait_cancels_its_timer(bench):
     begun = []
     bench.run(lambda: bench.pool.wait_for(begun.append, timeout_s=5))
     begun[0](None, 1)
@@ -149,7 +149,7 @@ def test_a_wait_that_ends_in_time_leaves_no_timer(bench):
     assert bench.reactor.getDelayedCalls() == []
 
 
-def test_long_runs_take_turns_one_slice_per_pass(bench):
+def test_long_runs_alternate_one_slice_per_iteration(bench):
     trace = []
 
     def work(name, slices):
@@ -176,7 +176,7 @@ def test_long_runs_take_turns_one_slice_per_pass(bench):
     assert bench.reactor.calls == []
 
 
-def test_a_short_run_breathes_without_giving_way(bench):
+def test_short_run_does_not_yield(bench):
     def work():
         for _ in range(100):
             bench.spin(SLICE_S / 200)
@@ -187,7 +187,7 @@ def test_a_short_run_breathes_without_giving_way(bench):
     assert bench.ended == ["done"]
 
 
-def test_who_breathes_late_is_told_so(bench):
+def test_maybe_yield_reports_an_overrun(bench):
     def work():
         told = []
         for slices in (2, 2 * OVERRUN_SLICES):
@@ -201,7 +201,7 @@ def test_who_breathes_late_is_told_so(bench):
     assert bench.ended == [[None, True]]
 
 
-def test_a_fiber_that_is_continued_from_inside_another_waits_for_the_next_pass(bench):
+def test_fiber_woken_by_another_resumes_next_iteration(bench):
     deferred = defer.Deferred()
     order = []
 
@@ -223,7 +223,7 @@ def test_a_fiber_that_is_continued_from_inside_another_waits_for_the_next_pass(b
     assert order == ["firer", "waiter", "started inside"]
 
 
-def test_interrupting_what_waits(bench):
+def test_interrupt_a_waiting_fiber(bench):
     deferred = defer.Deferred()
     cleaned = []
 
@@ -242,7 +242,7 @@ def test_interrupting_what_waits(bench):
     assert deferred.called  # cancelled
 
 
-def test_interrupting_what_works(bench):
+def test_interrupt_a_runnable_fiber(bench):
     def work():
         while True:
             bench.spin()
@@ -255,7 +255,7 @@ def test_interrupting_what_works(bench):
     assert [error.message for error in bench.ended] == ["killed"]
 
 
-def test_interrupting_oneself_counts_from_the_next_wait_or_breath(bench):
+def test_self_interruption_is_raised_at_the_next_suspension(bench):
     for pause in (bench.pool.maybe_yield, lambda: bench.pool.wait_for(lambda done: None)):
         item = Item()
 
@@ -267,7 +267,7 @@ def test_interrupting_oneself_counts_from_the_next_wait_or_breath(bench):
     assert [error.message for error in bench.ended] == ["myself", "myself"]
 
 
-def test_an_interruption_that_nobody_noticed_does_not_hit_the_next_query(bench):
+def test_missed_interruption_does_not_affect_the_next_query(bench):
     item = Item()
 
     def work():
@@ -280,7 +280,7 @@ def test_an_interruption_that_nobody_noticed_does_not_hit_the_next_query(bench):
     assert bench.ended == ["finished first", "next"]
 
 
-def test_a_query_may_not_swallow_an_interruption_by_catching_exceptions(bench):
+def test_except_exception_does_not_catch_interruptions(bench):
     def work():
         try:
             bench.pool.wait_for(lambda done: None)
@@ -314,7 +314,7 @@ def test_deadlines(bench):
         (ReqlQueryLogicError("as it is"), ReqlQueryLogicError),
     ],
 )
-def test_inner_errors_become_what_a_driver_understands(bench, inner, outer):
+def test_internal_errors_map_to_reql_errors(bench, inner, outer):
     def work():
         raise inner
 
@@ -323,7 +323,7 @@ def test_inner_errors_become_what_a_driver_understands(bench, inner, outer):
     assert bench.ended[0].message.startswith(str(inner)) or isinstance(inner, MemoryError)
 
 
-def test_a_bug_is_an_internal_error_with_its_traceback_in_the_log(bench, caplog):
+def test_unexpected_exception_is_logged_as_internal_error(bench, caplog):
     with caplog.at_level(logging.ERROR):
         bench.run(lambda: 1 / 0)
     assert type(bench.ended[0]) is ReqlInternalError
@@ -331,7 +331,7 @@ def test_a_bug_is_an_internal_error_with_its_traceback_in_the_log(bench, caplog)
     assert "1 / 0" in caplog.text
 
 
-def test_endless_recursion_is_a_limit(bench):
+def test_infinite_recursion_is_a_resource_limit_error(bench):
     def deeper():
         return deeper() + 1
 
@@ -341,7 +341,7 @@ def test_endless_recursion_is_a_limit(bench):
     assert bench.ended[1] == "still there"
 
 
-def test_a_failing_end_is_logged_and_harms_nobody(bench, caplog):
+def test_completion_callback_error_is_only_logged(bench, caplog):
     def done(item, result, error):
         raise RuntimeError("a bug in the shell")
 
@@ -351,7 +351,7 @@ def test_a_failing_end_is_logged_and_harms_nobody(bench, caplog):
     assert bench.ended == [2]
 
 
-def test_fibers_are_reused_and_forget_their_work(bench):
+def test_fibers_are_reused(bench):
     used = set()
     for _ in range(5):
         bench.run(lambda: used.add(greenlet.getcurrent()))
@@ -365,7 +365,7 @@ class Held:
     """Something that a query has gathered."""
 
 
-def test_an_idle_fiber_keeps_nothing_of_its_first_run(bench):
+def test_idle_fiber_keeps_no_references(bench):
     held = Held()
     is_there = weakref.ref(held)
     bench.run(lambda held=held: None)
@@ -376,7 +376,7 @@ def test_an_idle_fiber_keeps_nothing_of_its_first_run(bench):
 @pytest.mark.parametrize(
     "end", ["interrupted", "ended", "out of time", "failed", "failed unexpectedly", "failed waiting"]
 )
-def test_what_a_run_held_is_free_once_it_has_failed(bench, end, caplog):
+def test_failed_run_frees_its_locals(bench, end, caplog):
     """Without the garbage collector, which may not come by for hours."""
     caplog.set_level(logging.CRITICAL, "rewinddb.proxy")  # else the test's own record of the log holds the frames
     deferred = defer.Deferred()
@@ -411,7 +411,7 @@ def test_what_a_run_held_is_free_once_it_has_failed(bench, end, caplog):
         gc.enable()
 
 
-def test_idle_fibers_are_not_hoarded(bench):
+def test_idle_pool_is_bounded(bench):
     begun = []
     for _ in range(200):
         bench.run(lambda: bench.pool.wait_for(begun.append))
@@ -421,7 +421,7 @@ def test_idle_fibers_are_not_hoarded(bench):
     assert len(bench.pool._idle) == 64
 
 
-def test_a_query_that_ends_itself_is_told_so_at_its_next_breath(bench):
+def test_late_self_interruption_is_discarded(bench):
     pool, item = bench.pool, Item()
 
     def kills_itself(item):
@@ -435,7 +435,7 @@ def test_a_query_that_ends_itself_is_told_so_at_its_next_breath(bench):
     assert bench.ended[1:] == [None, None]
 
 
-def test_errands_of_the_server(bench):
+def test_run_task_returns_a_deferred(bench):
     deferred = defer.Deferred()
     answer = bench.pool.run_task(lambda: bench.pool.wait(deferred) * 2)
     seen = []
@@ -455,7 +455,7 @@ def promise(bench):
     return item, answer, begun[0]
 
 
-def test_a_promise_is_told_when_it_is_kept(bench):
+def test_promise_completes_once(bench):
     item, answer, done = promise(bench)
     assert item.fiber is not None
     done(None)
@@ -466,13 +466,13 @@ def test_a_promise_is_told_when_it_is_kept(bench):
     assert bench.ended == [answer.answer]
 
 
-def test_a_broken_promise_may_have_been_kept(bench):
+def test_failed_promise_is_indeterminate(bench):
     _, _, done = promise(bench)
     done(LeadershipLost("gone"))
     assert [type(error) for error in bench.ended] == [ReqlOpIndeterminateError]
 
 
-def test_a_query_that_waits_for_a_promise_can_be_interrupted(bench):
+def test_promise_can_be_interrupted(bench):
     item, _, done = promise(bench)
     bench.pool.interrupt(item, "killed")
     assert [error.message for error in bench.ended] == ["killed"]
@@ -480,7 +480,7 @@ def test_a_query_that_waits_for_a_promise_can_be_interrupted(bench):
     assert len(bench.ended) == 1
 
 
-def test_a_promise_kept_inside_a_fiber_is_told_outside(bench):
+def test_promise_completed_in_a_fiber_is_reported_outside(bench):
     _, answer, done = promise(bench)
     bench.run(lambda: done(None))
     assert bench.ended == [None]
@@ -488,14 +488,14 @@ def test_a_promise_kept_inside_a_fiber_is_told_outside(bench):
     assert bench.ended == [None, answer.answer]
 
 
-def test_a_promise_that_cannot_be_told_is_logged(bench, caplog):
+def test_promise_callback_error_is_logged(bench, caplog):
     begun = []
     bench.pool.promise(Item(), DeferredResponse(Response("atom", [b"5"]), begun.append), lambda *outcome: 1 / 0)
     begun[0](None)
     assert "the end of a query could not be told" in caplog.text
 
 
-def test_who_lets_a_fiber_go_on_can_tell_when_it_is_through(bench):
+def test_waker_can_check_whether_the_fiber_is_busy(bench):
     """A write is answered only after the feeds that it has woken, whose fibers may let others have turns."""
     told = []
 

@@ -1,4 +1,4 @@
-"""Queries on a server that does not lead come back as if the driver had asked the leader."""
+"""Forwarding queries from a follower to the leader."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def pair() -> Pair:
     return Pair()
 
 
-def test_an_answer_comes_back_and_the_leader_knows_who_asks(pair: Pair) -> None:
+def test_response_is_relayed_and_user_is_preserved(pair: Pair) -> None:
     out = pair.start(READ)
     pair.deliver()
     assert out[0].kind == ATOM
@@ -131,7 +131,7 @@ def test_errors_keep_class_message_and_path(pair: Pair) -> None:
     assert out[0].path == (0, "index", 1)
 
 
-def test_errors_of_a_room_of_their_own_come_back_as_what_drivers_know(pair: Pair) -> None:
+def test_private_error_class_maps_to_its_public_base(pair: Pair) -> None:
     class Absent(ReqlNonExistenceError):
         """A class that only the leader's evaluator knows."""
 
@@ -144,7 +144,7 @@ def test_errors_of_a_room_of_their_own_come_back_as_what_drivers_know(pair: Pair
     assert type(out[0]) is ReqlNonExistenceError
 
 
-def test_a_stream_goes_on_and_ends(pair: Pair) -> None:
+def test_stream_is_continued_to_its_end(pair: Pair) -> None:
     stream = Stream()
     pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], [1], cursor=stream)
     first = pair.start(READ)
@@ -174,7 +174,7 @@ def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize(("body", "expected"), [(READ, ATOM), (WRITE, ReqlOpIndeterminateError)])
-def test_a_lost_link_repeats_reads_and_never_writes(pair: Pair, body: bytes, expected: Any) -> None:
+def test_lost_link_retries_reads_but_not_writes(pair: Pair, body: bytes, expected: Any) -> None:
     out = pair.start(body)
     pair.wire.clear()
     pair.leader = None
@@ -184,7 +184,7 @@ def test_a_lost_link_repeats_reads_and_never_writes(pair: Pair, body: bytes, exp
     assert expected in (type(out[0]), getattr(out[0], "kind", None))
 
 
-def test_a_leader_that_has_just_lost_the_lead_refuses_and_the_query_moves_on(pair: Pair) -> None:
+def test_query_is_retried_after_the_leader_steps_down(pair: Pair) -> None:
     pair.locals[2].leads = False
     out = pair.start(WRITE)
     pair.deliver()
@@ -194,7 +194,7 @@ def test_a_leader_that_has_just_lost_the_lead_refuses_and_the_query_moves_on(pai
     assert out[0].items == [b"1"]
 
 
-def test_who_lost_the_lead_and_has_it_again_is_given_up_for_the_first_time_only(pair: Pair) -> None:
+def test_abandon_spares_queries_sent_after_reelection(pair: Pair) -> None:
     first = pair.start(WRITE)
     forwarded_count = pair.servers[1].forwarded_count
     second = pair.start(WRITE)
@@ -205,7 +205,7 @@ def test_who_lost_the_lead_and_has_it_again_is_given_up_for_the_first_time_only(
     assert second[0].items == [b"1"]
 
 
-def test_without_a_leader_the_query_fails_in_the_end(pair: Pair) -> None:
+def test_query_fails_without_a_leader(pair: Pair) -> None:
     pair.leader = None
     out = pair.start(WRITE)
     for _ in range(250):
@@ -213,7 +213,7 @@ def test_without_a_leader_the_query_fails_in_the_end(pair: Pair) -> None:
     assert type(out[0]) is ReqlOpFailedError
 
 
-def test_who_asks_how_things_are_is_told_by_any_server_once_a_leader_is_gone_for_long(pair: Pair) -> None:
+def test_status_query_runs_locally_without_a_leader(pair: Pair) -> None:
     asked = []
 
     def start(body: bytes, context: QueryContext) -> Response:
@@ -234,7 +234,7 @@ def test_who_asks_how_things_are_is_told_by_any_server_once_a_leader_is_gone_for
     assert len(asked) == 1
 
 
-def test_an_open_stream_fails_when_its_server_is_lost(pair: Pair) -> None:
+def test_open_stream_fails_when_the_leader_is_lost(pair: Pair) -> None:
     stream = Stream()
     pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], cursor=stream)
     first = pair.start(READ)
@@ -246,7 +246,7 @@ def test_an_open_stream_fails_when_its_server_is_lost(pair: Pair) -> None:
     assert stream.is_closed
 
 
-def test_what_runs_for_another_server_is_shown_and_can_be_ended(pair: Pair) -> None:
+def test_forwarded_stream_is_listed_and_can_be_killed(pair: Pair) -> None:
     stream = Stream()
     pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], cursor=stream)
     first = pair.start(READ)
@@ -264,7 +264,7 @@ def test_what_runs_for_another_server_is_shown_and_can_be_ended(pair: Pair) -> N
     assert not pair.servers[2].running()
 
 
-def test_a_query_is_ended_while_it_runs_for_another_server(pair: Pair) -> None:
+def test_running_forwarded_query_can_be_killed(pair: Pair) -> None:
     def wait_long() -> Response:
         pair.pool.wait_for(lambda done: None)
         raise AssertionError("nobody ended it")
@@ -279,7 +279,7 @@ def test_a_query_is_ended_while_it_runs_for_another_server(pair: Pair) -> None:
     assert not pair.servers[2].running()
 
 
-def test_an_answer_that_the_link_does_not_take_is_sent_as_soon_as_it_does(pair: Pair) -> None:
+def test_unsent_response_is_retried(pair: Pair) -> None:
     out = pair.start(WRITE)
     pair.linked = False
     pair.deliver()
@@ -292,7 +292,7 @@ def test_an_answer_that_the_link_does_not_take_is_sent_as_soon_as_it_does(pair: 
     assert not pair.servers[2]._unsent
 
 
-def test_an_answer_for_a_server_whose_link_broke_is_let_go(pair: Pair) -> None:
+def test_unsent_response_is_dropped_when_the_link_breaks(pair: Pair) -> None:
     pair.start(WRITE)
     pair.linked = False
     pair.deliver()
@@ -303,7 +303,7 @@ def test_an_answer_for_a_server_whose_link_broke_is_let_go(pair: Pair) -> None:
     assert not pair.servers[2]._unsent
 
 
-def test_an_answer_above_what_links_carry_is_an_error_and_not_a_wait_without_end(pair: Pair) -> None:
+def test_response_over_the_link_limit_is_an_error(pair: Pair) -> None:
     pair.locals[2].answer = lambda: Response(ATOM, [b"x" * 2000])
     out = pair.start(READ)
     pair.deliver()
@@ -312,13 +312,13 @@ def test_an_answer_above_what_links_carry_is_an_error_and_not_a_wait_without_end
     assert not pair.servers[1]._forwarded
 
 
-def test_who_asks_for_an_emergency_repair_hears_what_to_do(pair: Pair) -> None:
+def test_emergency_repair_error_names_the_alternative(pair: Pair) -> None:
     pair.leader, pair.silent_ms = None, LEADERLESS_AFTER_MS + 1
     [error] = pair.start(b'[1,[176,[[15,["t"]]],{"emergency_repair":"unsafe_rollback"}],{}]')
     assert isinstance(error, ReqlOpFailedError) and "--as-new-cluster" in error.message
 
 
-def test_what_can_be_answered_inline_takes_no_fiber_on_the_leader(pair: Pair) -> None:
+def test_forwarded_query_can_run_inline(pair: Pair) -> None:
     leader = pair.locals[2]
     leader.try_inline = lambda body, context: b'"inline"' if context.user == "jane" else None  # type: ignore[method-assign]
     out = pair.start(READ)
@@ -329,9 +329,7 @@ def test_what_can_be_answered_inline_takes_no_fiber_on_the_leader(pair: Pair) ->
 
 
 @pytest.mark.parametrize("is_inline", [True, False])
-def test_a_write_waits_on_the_leader_without_a_fiber_and_moves_on_if_it_was_refused(
-    pair: Pair, is_inline: bool
-) -> None:
+def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool) -> None:
     leader, begun = pair.locals[2], list[Any]()
 
     def promise(*_: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Frames: any cutting gives the same frames, sizes are bounded before anything is stored, responses are valid JSON."""
+"""Request framing and response encoding."""
 
 import json
 import struct
@@ -40,18 +40,18 @@ def parsed(frame):
 
 
 @given(st.lists(st.tuples(TOKENS, BODIES), max_size=6), st.lists(st.integers(0, 1 << 30), max_size=30))
-def test_any_cutting_gives_the_same_frames(queries, cuts):
+def test_frames_are_independent_of_packet_boundaries(queries, cuts):
     data = b"".join(framed(token, body) for token, body in queries)
     assert read_all(frames.FrameReader(), pieces(data, cuts)) == queries
 
 
 @given(st.lists(st.tuples(TOKENS, st.binary(max_size=20)), max_size=4))
-def test_a_byte_at_a_time(queries):
+def test_one_byte_at_a_time(queries):
     data = b"".join(framed(token, body) for token, body in queries)
     assert read_all(frames.FrameReader(), [data[at : at + 1] for at in range(len(data))]) == queries
 
 
-def test_a_trickle_of_tiny_pieces_is_kept_as_few_objects():
+def test_tiny_packets_are_coalesced():
     body = b"ab" * 200_000
     reader = frames.FrameReader()
     reader.feed(struct.pack("<qI", 1, len(body)))
@@ -62,7 +62,7 @@ def test_a_trickle_of_tiny_pieces_is_kept_as_few_objects():
 
 
 @given(st.integers(100, 300), st.lists(st.integers(0, 1 << 30), max_size=8))
-def test_a_query_that_is_too_large_is_skipped_and_ends_the_stream(size, cuts):
+def test_oversized_query_is_skipped_and_ends_the_stream(size, cuts):
     data = framed(1, b"[5]") + framed(7, b"z" * size) + framed(2, b"[5]")
     reader = frames.FrameReader(max_query_bytes=100)
     assert read_all(reader, pieces(data, cuts)) == [(1, b"[5]")]
@@ -70,7 +70,7 @@ def test_a_query_that_is_too_large_is_skipped_and_ends_the_stream(size, cuts):
     assert not reader.is_draining
 
 
-def test_the_skipping_is_seen_while_it_lasts():
+def test_is_draining_while_skipping():
     reader = frames.FrameReader(max_query_bytes=100)
     reader.feed(struct.pack("<qI", 7, 1000) + b"z" * 999)
     assert reader.is_draining
@@ -79,14 +79,14 @@ def test_the_skipping_is_seen_while_it_lasts():
     assert reader.refused == (7, 1000)
 
 
-def test_a_query_beyond_reason_is_refused_at_once():
+def test_huge_query_is_refused_without_draining():
     reader = frames.FrameReader()
     assert reader.feed(struct.pack("<qI", 7, 1 << 30)) == []
     assert reader.refused == (7, 1 << 30)
     assert reader.feed(b"z" * 1000) == []
 
 
-def test_the_words_for_too_large():
+def test_too_large_message():
     token, response = parsed(frames.too_large_frame(9, 134217728))
     text = "Query size (134217728) greater than maximum (134217727)."
     assert (token, response) == (9, {"t": 16, "r": [text], "b": []})
@@ -131,13 +131,13 @@ def test_query_types(body, kind):
         (b"[4,1,[]]", "Server could not parse query: Expected global optargs as an object, but found ARRAY."),
     ],
 )
-def test_what_is_no_query_is_told_in_rethinkdbs_words(body, words):
+def test_malformed_query_has_rethinkdb_message(body, words):
     with pytest.raises(ReqlClientError) as caught:
         frames.query_type(body)
     assert caught.value.message == words
 
 
-def test_nesting_without_end_is_a_limit_not_a_crash():
+def test_deep_nesting_is_a_resource_limit_error():
     with pytest.raises(ReqlResourceLimitError):
         frames.query_type(b"[" * 100_000 + b"]" * 100_000)
 
@@ -169,7 +169,7 @@ def test_stream_responses(token, kind, values, notes):
     assert got == (token, {"t": 2 if kind == "sequence" else 3, "r": values, "n": notes})
 
 
-def test_atoms_have_no_notes_and_the_fields_come_in_rethinkdbs_order():
+def test_response_fields_have_rethinkdb_order():
     assert frames.answer_frame(5, Response("atom", [b'{"a":1}']))[12:] == b'{"t":1,"r":[{"a":1}]}'
     profiled = frames.answer_frame(5, Response("atom", [b"1"], profile=b'[{"duration(ms)":1}]'))
     assert profiled[12:] == b'{"t":1,"r":[1],"p":[{"duration(ms)":1}]}'
@@ -193,7 +193,7 @@ def test_errors_carry_their_type_and_path():
     assert parsed(frames.error_frame(4, ReqlQueryLogicError("\ud800")))[1]["r"] == ["?"]
 
 
-def test_a_response_longer_than_a_length_can_say_becomes_an_error(monkeypatch):
+def test_response_over_the_frame_limit_is_an_error(monkeypatch):
     monkeypatch.setattr(frames, "MAX_RESPONSE_BYTES", 100)
     for answer in (Response("atom", [b"1" * 100]), Response("sequence", [b"1" * 60, b"2" * 60])):
         _, response = parsed(frames.answer_frame(1, answer))
@@ -203,7 +203,7 @@ def test_a_response_longer_than_a_length_can_say_becomes_an_error(monkeypatch):
 
 @pytest.mark.parametrize("items", [[], [b"1"], [b"1", b'{"a":[2]}', b"[]"]])
 @pytest.mark.parametrize("profile", [None, b"[]"])
-def test_an_array_is_sent_as_the_atom_that_it_is(items, profile):
+def test_array_is_encoded_as_an_atom(items, profile):
     answer = Response(ARRAY, items, profile=profile)
     assert frames.answer_frame(7, answer) == frames.answer_frame(7, frames.as_atom(answer))
     body = json.loads(frames.answer_frame(7, answer)[frames.HEADER_BYTES :])
@@ -211,7 +211,7 @@ def test_an_array_is_sent_as_the_atom_that_it_is(items, profile):
     assert "n" not in body
 
 
-def test_other_answers_are_left_as_they_are():
+def test_as_atom_leaves_other_kinds_unchanged():
     answer = Response("sequence", [b"1"])
     assert frames.as_atom(answer) is answer
 
@@ -219,7 +219,7 @@ def test_other_answers_are_left_as_they_are():
 @pytest.mark.parametrize("kind", ["array", "sequence", "partial"])
 @pytest.mark.parametrize("profile", [None, b"[]"])
 @pytest.mark.parametrize("count", [257, 511, 512, 513, 1025])
-def test_a_large_answer_in_pieces_is_its_frame(kind, profile, count):
+def test_chunked_frame_equals_the_whole_frame(kind, profile, count):
     items = [b'"%d%b"' % (number, b"x" * (frames.MIN_CHUNKED_BYTES // 250)) for number in range(count)]
     answer = Response(kind, list(items), [1], profile)
     expected = frames.answer_frame(7, answer)
@@ -232,7 +232,7 @@ def test_a_large_answer_in_pieces_is_its_frame(kind, profile, count):
 
 
 @pytest.mark.parametrize("count", [1, frames.CHUNK_ITEMS])
-def test_few_items_are_one_frame_however_large(count):
+def test_few_items_are_not_chunked(count):
     answer = Response("partial", [b"x" * frames.MIN_CHUNKED_BYTES] * count)
     assert frames.chunked_answer_frame(7, answer) is None
     assert frames.chunked_answer_frame(7, Response("partial", [b"1"] * 10_000)) is None

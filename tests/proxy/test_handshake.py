@@ -1,4 +1,4 @@
-"""The handshake: RethinkDB's words and codes, any cutting of the bytes, nothing for strangers."""
+"""The driver handshake: RethinkDB's messages and error codes, throttling and delegated logins."""
 
 import base64
 import hashlib
@@ -103,7 +103,7 @@ def log_in(user="admin", password="", wire_name=None):
 
 
 @pytest.mark.parametrize(("password", "code"), [("secret", None), ("wrong", 12)])
-def test_attributes_in_another_order_than_drivers_write_them(password, code):
+def test_scram_attributes_in_any_order(password, code):
     talk, _ = handshake()
     events = talk.receive(number(MAGIC_V1_0) + first("bob"))
     server_first = sent_json(events[1])["authentication"]
@@ -124,14 +124,14 @@ def test_scram_with_the_right_password(user, password, wire_name):
 
 
 @pytest.mark.parametrize(("user", "password"), [("admin", "x"), ("bob", "Secret"), ("nobody", ""), ("nobody", "x")])
-def test_a_wrong_password_and_an_unknown_user_look_the_same(user, password):
+def test_wrong_password_and_unknown_user_look_the_same(user, password):
     events, _, _ = log_in(user, password)
     assert said(events) == b'{"error":"Wrong password","error_code":12,"success":false}\0'
     assert events[1:] == [HandshakeFailed("Wrong password")]
 
 
 @pytest.mark.parametrize("order", ["c=biws,r={}", "r={},c=biws"])
-def test_after_a_wrong_password_a_connection_has_no_further_try(order):
+def test_no_retry_after_a_wrong_password(order):
     talk, _ = handshake()
     server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
     wrong, right = (final(server_first, "bob", password, order=order)[0] for password in ("wrong", "secret"))
@@ -139,12 +139,12 @@ def test_after_a_wrong_password_a_connection_has_no_further_try(order):
     assert talk.receive(message(authentication=right)) == []
 
 
-def test_the_greeting_comes_before_the_client_says_anything_more():
+def test_greeting_follows_the_magic_number():
     talk, _ = handshake()
     assert talk.receive(number(MAGIC_V1_0)) == [GREETING]
 
 
-def test_the_challenge_is_rethinkdbs():
+def test_challenge_matches_rethinkdb():
     talk, _ = handshake()
     events = talk.receive(number(MAGIC_V1_0) + first())
     assert events[1].startswith(b'{"authentication":"r=abc')
@@ -156,7 +156,7 @@ def test_the_challenge_is_rethinkdbs():
 
 @settings(max_examples=examples(40))
 @given(st.lists(st.integers(0, 400), max_size=12), st.booleans())
-def test_any_cutting_gives_the_same_events(cuts, is_right):
+def test_events_are_independent_of_packet_boundaries(cuts, is_right):
     talk, _ = handshake()
     opening = talk.receive(number(MAGIC_V1_0) + first())
     proof, _ = final(sent_json(opening[1])["authentication"], password="" if is_right else "x")
@@ -201,7 +201,7 @@ def test_any_cutting_gives_the_same_events(cuts, is_right):
         (18, "Empty username", first(authentication="n,,n=,r=x")),
     ],
 )
-def test_refusals_of_the_first_message(code, words, data):
+def test_invalid_first_message(code, words, data):
     talk, _ = handshake()
     events = talk.receive(number(MAGIC_V1_0) + data)
     assert events[0] == GREETING
@@ -227,7 +227,7 @@ def test_refusals_of_the_first_message(code, words, data):
         (12, "Wrong password", lambda proof: proof.replace(",p=", ",p=!")),
     ],
 )
-def test_refusals_of_the_final_message(code, words, change):
+def test_invalid_final_message(code, words, change):
     talk, _ = handshake()
     events = talk.receive(number(MAGIC_V1_0) + first())
     proof, _ = final(sent_json(events[1])["authentication"])
@@ -236,7 +236,7 @@ def test_refusals_of_the_final_message(code, words, change):
 
 
 @pytest.mark.parametrize("bare", ["c=biws,r=other", "r=other,c=biws"])
-def test_another_nonce_signed_with_the_right_password(bare):
+def test_wrong_nonce_with_a_valid_proof(bare):
     talk, _ = handshake()
     events = talk.receive(number(MAGIC_V1_0) + first())
     server_first = sent_json(events[1])["authentication"]
@@ -251,7 +251,7 @@ def test_another_nonce_signed_with_the_right_password(bare):
 
 
 @pytest.mark.parametrize(("magic", "one_at_a_time"), [(MAGIC_V0_3, True), (MAGIC_V0_4, False)])
-def test_keys(magic, one_at_a_time):
+def test_authorization_keys(magic, one_at_a_time):
     data = number(magic) + number(3) + b"key" + number(WIRE_JSON) + b"rest"
     for cut in range(len(data) + 1):
         talk, _ = handshake()
@@ -260,7 +260,7 @@ def test_keys(magic, one_at_a_time):
         assert talk.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
 
 
-def test_a_wrong_key():
+def test_wrong_authorization_key():
     talk, _ = handshake()
     talk.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
     events = talk.key_checked(False)
@@ -284,7 +284,7 @@ def test_a_wrong_key():
         ),
     ],
 )
-def test_refusals_of_old_protocols(data, words):
+def test_unsupported_protocol_versions(data, words):
     talk, _ = handshake()
     events = talk.receive(data)
     assert events[0] == words
@@ -299,7 +299,7 @@ def test_refusals_of_old_protocols(data, words):
         (0xFFFFFFFF, b"ERROR: Unrecognized protocol specified: '-1'\n\0"),
     ],
 )
-def test_refusals_of_wire_protocols(protocol, words):
+def test_unsupported_wire_protocols(protocol, words):
     talk, _ = handshake()
     talk.receive(number(MAGIC_V0_4) + number(0) + number(protocol))
     assert talk.key_checked(True)[0] == words
@@ -313,7 +313,7 @@ def after_failures(count, user="bob"):
 
 
 @pytest.mark.parametrize(("password", "success"), [("secret", True), ("wrong", False)])
-def test_after_some_failures_an_attempt_is_held_before_it_is_looked_at(password, success):
+def test_login_is_delayed_after_failures(password, success):
     talk = after_failures(5)
     assert talk.receive(number(MAGIC_V1_0) + first("bob")) == [GREETING, DelayLogin(0.25)]
     (reply,) = talk.resume_after_delay()
@@ -326,14 +326,14 @@ def test_after_some_failures_an_attempt_is_held_before_it_is_looked_at(password,
     )
 
 
-def test_a_held_key_is_checked_later():
+def test_key_check_is_delayed_after_failures():
     talk = after_failures(5, "admin")
     assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [DelayLogin(0.25)]
     assert talk.resume_after_delay() == [CheckKey("admin", b"k")]
     assert said(talk.key_checked(True)) == b"SUCCESS\0"
 
 
-def test_after_many_failures_an_attempt_is_not_looked_at():
+def test_login_is_refused_after_many_failures():
     talk = after_failures(9)
     events = talk.receive(number(MAGIC_V1_0) + first("bob"))
     assert sent_json(events[1])["error_code"] == 20
@@ -342,7 +342,7 @@ def test_after_many_failures_an_attempt_is_not_looked_at():
     assert said(talk.receive(number(MAGIC_V0_4) + number(1) + b"k")).startswith(b"ERROR: Too many failed logins")
 
 
-def test_failures_are_noted():
+def test_failures_are_recorded():
     _, _, directory = log_in("bob", "wrong")
     for _ in range(4):
         directory.record_attempt("127.0.0.1", "bob", False)
@@ -350,7 +350,7 @@ def test_failures_are_noted():
 
 
 @pytest.mark.parametrize("now", [None, make_credential("new", 2), make_credential("secret", 2)])
-def test_a_password_that_changes_while_somebody_logs_in_lets_nobody_in(now):
+def test_password_change_during_login_rejects_it(now):
     """Who was locked out a moment ago must not come in with the answer that was good before."""
     users = {"bob": make_credential("secret", 2)}
     talk, _ = handshake(users)
@@ -360,7 +360,7 @@ def test_a_password_that_changes_while_somebody_logs_in_lets_nobody_in(now):
     assert sent_json(talk.receive(message(authentication=proof))[0])["error_code"] == 12
 
 
-def test_who_may_not_connect_is_told_so_with_the_right_password_only():
+def test_connection_refusal_requires_a_valid_password():
     def talk_to(user, password):
         directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
         talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", refusal="{} may not".format)
@@ -376,7 +376,7 @@ def test_who_may_not_connect_is_told_so_with_the_right_password_only():
     assert said(old.key_checked(True)) == b"ERROR: admin may not\n\0"
 
 
-def test_who_belongs_to_another_server_is_passed_on_with_all_that_was_said():
+def test_upstream_login_is_delegated_with_its_input():
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: user == "bob")
     greeting, passed = talk.receive(number(MAGIC_V1_0) + first("bob") + b"rest")
@@ -389,14 +389,14 @@ def test_who_belongs_to_another_server_is_passed_on_with_all_that_was_said():
 
 
 @pytest.mark.parametrize("said_first", ["n,,n=a=2Cb=3Dc,r=abc", "n,,r=abc,n=bob", "n,a=eve,n=bob,r=abc"])
-def test_what_another_server_may_read_in_another_way_is_not_passed_on(said_first):
+def test_ambiguous_first_message_is_not_delegated(said_first):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
     _, challenge = talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))
     assert sent_json(challenge)["authentication"].startswith("r=abc")
 
 
-def test_wrong_keys_of_old_drivers_count_as_wrong_passwords_do():
+def test_wrong_keys_are_throttled():
     """Else passwords could be guessed by them as fast as the network goes."""
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(9):
@@ -410,7 +410,7 @@ def test_wrong_keys_of_old_drivers_count_as_wrong_passwords_do():
 
 
 @pytest.mark.parametrize("said_first", ["n,,n=bob,r=abc", "n,,r=abc,n=bob", "n,,n=bob,r=abc,", "n,a=eve,n=bob,r=abc"])
-def test_the_challenge_has_the_clients_nonce_and_random_bytes_and_all_that_was_said_is_signed(said_first):
+def test_challenge_has_both_nonces_and_signs_all_messages(said_first):
     talk, _ = handshake()
     server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))[1])["authentication"]
     salt = base64.b64encode(USERS["bob"].salt).decode()
@@ -421,7 +421,7 @@ def test_the_challenge_has_the_clients_nonce_and_random_bytes_and_all_that_was_s
     assert talk.receive(message(authentication=proof)) == [], "the handshake is over"
 
 
-def test_the_longest_key_and_the_longest_message_are_taken():
+def test_maximum_key_and_message_sizes_are_accepted():
     talk, _ = handshake()
     assert talk.receive(number(MAGIC_V0_4) + number(2048) + bytes(2048)) == [CheckKey("admin", bytes(2048))]
     talk, _ = handshake()
@@ -430,7 +430,7 @@ def test_the_longest_key_and_the_longest_message_are_taken():
     assert sent_json(talk.receive(b"\0")[0])["success"]
 
 
-def test_nothing_that_comes_meanwhile_ends_a_wait_or_passes_for_a_checked_key():
+def test_input_during_a_delay_does_not_advance():
     talk = after_failures(5, "admin")
     assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k") == [DelayLogin(0.25)]
     assert talk.receive(number(WIRE_JSON)) == []
@@ -442,7 +442,7 @@ def test_nothing_that_comes_meanwhile_ends_a_wait_or_passes_for_a_checked_key():
 @pytest.mark.parametrize(
     ("failures", "kinds"), [(0, [DelegateLogin]), (5, [DelayLogin, DelegateLogin]), (9, [bytes, HandshakeFailed])]
 )
-def test_who_belongs_to_another_server_waits_for_failures_as_others_do_and_is_passed_on_once(failures, kinds):
+def test_delegated_login_is_throttled_and_delegated_once(failures, kinds):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(failures):
         directory.record_attempt("127.0.0.1", "bob", False)
@@ -453,7 +453,7 @@ def test_who_belongs_to_another_server_waits_for_failures_as_others_do_and_is_pa
     assert [type(event) for event in events + talk.receive(first("bob"))] == kinds
 
 
-def test_a_login_that_succeeds_clears_the_failures_before_it():
+def test_successful_login_clears_failures():
     talk, directory = handshake()
     for _ in range(4):
         directory.record_attempt("127.0.0.1", "bob", False)
@@ -463,7 +463,7 @@ def test_a_login_that_succeeds_clears_the_failures_before_it():
     assert directory.refusal("127.0.0.1", "bob") is None
 
 
-def test_a_password_in_latin_1_is_answered_with_the_signature_of_that_form():
+def test_latin1_password_gets_a_matching_signature():
     talk, _ = handshake()
     server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("élan"))[1])["authentication"]
     proof, expected = final(server_first, "élan", "pässword", encoding="latin-1")

@@ -1,4 +1,4 @@
-"""The web port: who is let in, ReQL over HTTP as RethinkDB has it, the page and the metrics."""
+"""The HTTP port: authentication, ReQL over HTTP, the console and metrics."""
 
 import base64
 import contextlib
@@ -130,7 +130,7 @@ async def test_queries(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_queries_of_one_connection_run_side_by_side(web):
+async def test_queries_of_one_connection_run_concurrently(web):
     server = await web()
     key = await in_thread(opened, server)
     slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
@@ -144,7 +144,7 @@ async def test_queries_of_one_connection_run_side_by_side(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_stopping_answers_both_requests(web):
+async def test_stop_answers_both_requests(web):
     server = await web()
     key = await in_thread(opened, server)
     slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
@@ -155,7 +155,7 @@ async def test_stopping_answers_both_requests(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_closing_a_connection_ends_what_runs(web):
+async def test_closing_a_connection_cancels_its_queries(web):
     server = await web()
     key = await in_thread(opened, server)
     slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
@@ -166,7 +166,7 @@ async def test_closing_a_connection_ends_what_runs(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_request_whose_client_went_away_ends_its_query(web):
+async def test_client_disconnect_cancels_the_query(web):
     server = await web()
     key = await in_thread(opened, server)
 
@@ -181,7 +181,7 @@ async def test_a_request_whose_client_went_away_ends_its_query(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_what_rethinkdb_refuses(web):
+async def test_invalid_requests_match_rethinkdb(web):
     server = await web()
 
     def session():
@@ -202,7 +202,7 @@ async def test_what_rethinkdb_refuses(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_large_bodies_are_not_read(web):
+async def test_oversized_bodies_are_rejected(web):
     server = await web(max_query_bytes=1000)
 
     def session():
@@ -216,7 +216,7 @@ async def test_large_bodies_are_not_read(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_strangers_log_in_when_admin_has_a_password(web):
+async def test_login_is_required_when_admin_has_a_password(web):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 10)
 
@@ -241,7 +241,7 @@ async def test_strangers_log_in_when_admin_has_a_password(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_costly_passwords_are_checked_beside_the_reactor(web):
+async def test_expensive_passwords_are_verified(web):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 20_000)
 
@@ -254,7 +254,7 @@ async def test_costly_passwords_are_checked_beside_the_reactor(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_an_open_port_wants_a_login_even_without_a_password(web):
+async def test_public_port_always_requires_a_login(web):
     server = await web(is_public=True)
 
     def session():
@@ -266,7 +266,7 @@ async def test_an_open_port_wants_a_login_even_without_a_password(web):
 
 @pytest.mark.slow
 @pytest_twisted.ensureDeferred
-async def test_guessing_gets_slow(web):
+async def test_failed_logins_are_throttled(web):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 10)
 
@@ -279,7 +279,7 @@ async def test_guessing_gets_slow(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_the_console_and_the_metrics(web):
+async def test_console_and_metrics(web):
     server = await web()
 
     def session():
@@ -311,7 +311,7 @@ async def test_the_console_and_the_metrics(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_probes_are_answered_without_a_login_whatever_the_server_does(web):
+async def test_probes_need_no_login(web):
     server = await web(is_public=True, path="/db")
     by_number = {"host": "10.1.2.3"}
 
@@ -336,7 +336,7 @@ async def test_probes_are_answered_without_a_login_whatever_the_server_does(web)
 
 
 @pytest_twisted.ensureDeferred
-async def test_figures_of_tables_are_for_those_who_may_read_them(web):
+async def test_table_metrics_require_read_permission(web):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 10)
 
@@ -349,7 +349,7 @@ async def test_figures_of_tables_are_for_those_who_may_read_them(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_browser_logs_in_and_out(web):
+async def test_browser_login_and_logout(web):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 10)
     address = f"{server.url}/session"
@@ -406,7 +406,7 @@ NAME = "db.example"  # in the setting `http.hosts`
 
 
 @pytest_twisted.ensureDeferred
-async def test_requests_for_other_hosts_and_from_other_sites(web):
+async def test_host_and_origin_checks(web):
     server = await web()
     port = server.url.rpartition(":")[2]
 
@@ -448,7 +448,7 @@ async def test_requests_for_other_hosts_and_from_other_sites(web):
         {"host": "other.example"},  # no name is refused where `admin` has a password
     ],
 )
-async def test_the_console_works_behind_a_proxy(web, headers):
+async def test_console_behind_a_proxy(web, headers):
     server = await web()
     server.users["admin"] = make_credential("hunter2", 10)
     origin = f"https://{headers.get('host', NAME)}"
@@ -496,7 +496,7 @@ async def test_http_1_0_reads_only_metrics_without_a_login(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_an_empty_password_is_of_no_use_from_afar(web):
+async def test_empty_password_is_rejected_for_remote_requests(web):
     server = await web()
     server.users["bob"] = make_credential("", 10)
 
@@ -516,7 +516,7 @@ async def test_an_empty_password_is_of_no_use_from_afar(web):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_path_before_the_console(web):
+async def test_url_prefix(web):
     server = await web(path="/tools/db")
 
     def session():
@@ -555,7 +555,7 @@ async def test_a_path_before_the_console(web):
         b"Host: localhost\r\nX-Csrf-Token: \xff",
     ],
 )
-async def test_headers_of_any_bytes_get_an_answer(web, caplog, headers):
+async def test_malformed_headers_get_a_response(web, caplog, headers):
     server = await web()
 
     def session():
@@ -569,7 +569,7 @@ async def test_headers_of_any_bytes_get_an_answer(web, caplog, headers):
 
 
 @pytest_twisted.ensureDeferred
-async def test_who_holds_sockets_open_keeps_nobody_out(web, monkeypatch):
+async def test_idle_socket_is_evicted_at_the_limit(web, monkeypatch):
     monkeypatch.setattr("rewinddb.proxy.http._MAX_SOCKETS", 5)
     server = await web()
 
@@ -596,7 +596,7 @@ def gate(**users):
 NEAR = RequestOrigin(has_own_name=True, is_proxied=False, is_direct=True, is_secure=False, address="127.0.0.1")
 
 
-def test_the_gate_needs_a_login_only_where_it_has_to():
+def test_needs_login():
     assert not gate(admin=passwordless_admin()).needs_login(NEAR)
     assert gate(admin=make_credential("x", 1)).needs_login(NEAR)
     assert gate(admin=passwordless_admin()).user(asking()) == "admin"
@@ -608,7 +608,7 @@ def asking(authorization=None, session_key=None, token=None, may_change=False):
     return RequestCredentials(NEAR, authorization, session_key, token, may_change)
 
 
-def test_sessions_end_when_they_are_not_used_and_there_are_not_too_many():
+def test_sessions_expire_and_are_limited():
     clock = Clock()
     login = UserDirectory({"bob": make_credential("x", 1)}.get, b"secret", clock.seconds)
     sessions = WebLogin(
@@ -625,7 +625,7 @@ def test_sessions_end_when_they_are_not_used_and_there_are_not_too_many():
     assert sum(sessions.find(key) is not None for key in keys) == MAX_SESSIONS
 
 
-def test_a_greedy_user_ends_nobody_elses_sessions():
+def test_one_user_cannot_evict_other_sessions():
     clock = Clock()
     login = UserDirectory({}.get, b"secret", clock.seconds)
     clients = Clients(None, login, FiberPool(clock), clock, "id", "name", seconds=clock.seconds)
@@ -655,7 +655,7 @@ class Bench:
         self.heard.append(json.loads(frame[12:])["r"])
 
 
-def test_a_connection_that_is_not_used_expires(evaluator):
+def test_idle_connection_expires(evaluator):
     b = Bench(evaluator)
     connection = b.create()
     b.reactor.advance(TIMEOUT_S - 1)
@@ -670,7 +670,7 @@ def test_a_connection_that_is_not_used_expires(evaluator):
     assert b.reactor.getDelayedCalls() == []
 
 
-def test_http_connections_are_shown_and_drained_like_all_others(evaluator):
+def test_http_connections_are_listed_and_drained(evaluator):
     b = Bench(evaluator)
     connection = b.create()
     connection.run_query(1, json.dumps([1, [WAIT, []]]).encode(), b.reply)
@@ -686,7 +686,7 @@ def test_http_connections_are_shown_and_drained_like_all_others(evaluator):
     assert isinstance(connection, HttpConnection)
 
 
-def test_connections_and_their_queries_are_limited(evaluator):
+def test_connections_and_queries_are_limited(evaluator):
     b = Bench(evaluator)
     while b.connections.refusal("admin") is None:
         connection = b.create()

@@ -1,9 +1,9 @@
-"""The histogram of how long queries took."""
+"""The query latency histogram."""
 
 from rewinddb.proxy.latencies import BOUNDS_S, LatencyHistogram
 
 
-def test_each_bucket_holds_what_took_at_most_so_long():
+def test_buckets_are_cumulative():
     latencies = LatencyHistogram()
     latencies.inline += 1
     for seconds in (0.001, 0.0011, 3.0, 99.0):
@@ -16,7 +16,7 @@ def test_each_bucket_holds_what_took_at_most_so_long():
     assert latencies.sum_s == 0.001 + 0.0011 + 3.0 + 99.0
 
 
-def test_what_another_process_noted_is_added_once():
+def test_counts_of_another_process_are_merged_once():
     ours, theirs = LatencyHistogram(), LatencyHistogram()
     ours.observe(3.0)
     theirs.observe(0.001)

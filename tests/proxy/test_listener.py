@@ -1,4 +1,4 @@
-"""Real sockets: the official driver and hand-made frames against a listener with a stand-in evaluator."""
+"""The driver listener on real sockets, with the official driver and raw frames."""
 
 import datetime
 import os
@@ -78,7 +78,7 @@ def until(condition):
 
 
 @pytest_twisted.ensureDeferred
-async def test_the_official_driver(serving):
+async def test_official_driver(serving):
     server = await serving()
 
     def session():
@@ -103,7 +103,7 @@ async def test_the_official_driver(serving):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_changefeed_and_its_end(serving):
+async def test_changefeed(serving):
     server = await serving()
     conn = await in_thread(connect, server.port)
     feed = await in_thread(r.table("t").changes().run, conn)
@@ -132,7 +132,7 @@ async def test_passwords(serving):
 
 
 @pytest_twisted.ensureDeferred
-async def test_killing_a_query_of_the_official_driver(serving):
+async def test_kill_a_driver_query(serving):
     server = await serving()
     conn = await in_thread(connect, server.port)
     query = in_thread(r.table("t").wait().run, conn)
@@ -146,7 +146,7 @@ async def test_killing_a_query_of_the_official_driver(serving):
 
 @pytest.mark.parametrize("magic", [MAGIC_V0_3, MAGIC_V0_4])
 @pytest_twisted.ensureDeferred
-async def test_drivers_of_older_protocols(serving, frame, magic):
+async def test_older_protocols(serving, frame, magic):
     server = await serving()
 
     def session():
@@ -161,7 +161,7 @@ async def test_drivers_of_older_protocols(serving, frame, magic):
 
 
 @pytest_twisted.ensureDeferred
-async def test_answers_come_out_of_order(serving, frame):
+async def test_responses_may_be_out_of_order(serving, frame):
     server = await serving()
     sock = await in_thread(log_in, server.port)
     sock.sendall(frame(1, [1, [WAIT, []]]) + frame(2, b"[1,5]"))
@@ -172,7 +172,7 @@ async def test_answers_come_out_of_order(serving, frame):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_web_browser_is_told_that_it_is_wrong(serving):
+async def test_http_request_gets_a_protocol_error(serving):
     server = await serving()
     sock = await in_thread(dial, server.port, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
     answer = await in_thread(receive_all, sock)
@@ -181,7 +181,7 @@ async def test_a_web_browser_is_told_that_it_is_wrong(serving):
 
 
 @pytest_twisted.ensureDeferred
-async def test_strangers_are_cut_after_a_while(serving):
+async def test_handshake_timeout(serving):
     server = await serving(limits=ClientLimits(handshake_timeout_s=0.2))
     sock = await in_thread(dial, server.port, struct.pack("<I", MAGIC_V1_0))
     answer = await in_thread(receive_all, sock)
@@ -191,7 +191,7 @@ async def test_strangers_are_cut_after_a_while(serving):
 
 
 @pytest_twisted.ensureDeferred
-async def test_garbage_closes_one_connection_and_no_other(serving, frame):
+async def test_garbage_closes_only_its_connection(serving, frame):
     server = await serving()
     good = await in_thread(log_in, server.port)
     for garbage in (b"\0" * 100, b"\xff" * 5000, struct.pack("<I", MAGIC_V1_0) + b"{" * 3000, b"x"):
@@ -209,7 +209,7 @@ async def test_garbage_closes_one_connection_and_no_other(serving, frame):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_client_that_only_stops_sending_is_gone(serving, frame):
+async def test_half_close_ends_the_connection(serving, frame):
     server = await serving()
     sock = await in_thread(log_in, server.port)
     sock.sendall(frame(1, [1, [WAIT, []]]))
@@ -222,7 +222,7 @@ async def test_a_client_that_only_stops_sending_is_gone(serving, frame):
 
 
 @pytest_twisted.ensureDeferred
-async def test_memory_is_bounded_by_a_client_that_does_not_read(serving, frame):
+async def test_memory_is_bounded_when_a_client_does_not_read(serving, frame):
     server = await serving(limits=ClientLimits(write_high_bytes=200_000))
     text = "x" * 100_000
     sock = await in_thread(log_in, server.port)
@@ -261,7 +261,7 @@ async def test_memory_is_bounded_by_a_client_that_does_not_read(serving, frame):
 
 
 @pytest_twisted.ensureDeferred
-async def test_many_connections_at_once(serving, frame):
+async def test_many_connections(serving, frame):
     server = await serving()
 
     def flood():
@@ -280,7 +280,7 @@ async def test_many_connections_at_once(serving, frame):
 
 
 @pytest_twisted.ensureDeferred
-async def test_stopping(serving):
+async def test_stop(serving):
     server = await serving()
     sock = await in_thread(log_in, server.port)
     await server.stop()
@@ -367,7 +367,7 @@ def send_to(taker):
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_connection_goes_where_its_changefeed_is_to_be_open(serving, frame):
+async def test_connection_moves_before_opening_a_changefeed(serving, frame):
     server, other = await serving(), await serving()
     server.clients.feed_target = lambda: send_to(other)
 
@@ -391,7 +391,7 @@ async def test_a_connection_goes_where_its_changefeed_is_to_be_open(serving, fra
 
 
 @pytest_twisted.ensureDeferred
-async def test_a_connection_with_tls_goes_on_in_another_process_and_comes_back(serving, certificate):
+async def test_tls_connection_is_handed_off_and_back(serving, certificate):
     options, path = certificate
     server, other = await serving(tls=options), await serving()
     conn = await in_thread(lambda: r.connect("localhost", server.port, ssl={"ca_certs": str(path)}, timeout=60))
@@ -415,7 +415,7 @@ async def test_a_connection_with_tls_goes_on_in_another_process_and_comes_back(s
 
 
 @pytest_twisted.ensureDeferred
-async def test_an_address_in_use_is_an_error(serving):
+async def test_address_in_use_is_an_error(serving):
     server = await serving()
     from twisted.internet import reactor
 

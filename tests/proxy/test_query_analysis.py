@@ -1,4 +1,4 @@
-"""Which queries may be run twice, and which by any server."""
+"""Query analysis: which queries can be retried, and which can run on any member."""
 
 import orjson
 import pytest
@@ -15,7 +15,7 @@ def body_of(query, **options):
     return orjson.dumps([1, orjson.loads(ast.ReQLEncoder().encode(query)), options])
 
 
-def test_what_may_write_is_known_from_the_query():
+def test_may_write():
     assert may_write(body_of(T.insert({})))
     assert may_write(body_of(r.expr([1]).map(lambda n: T.get(n).delete())))
     assert may_write(body_of(r.expr([1]).for_each(lambda n: n)))
@@ -23,7 +23,7 @@ def test_what_may_write_is_known_from_the_query():
     assert not may_write(body_of({"a": ["insert"]}))
 
 
-def test_an_emergency_repair_is_known_by_its_option():
+def test_emergency_repair_is_detected_by_its_option():
     assert is_emergency_repair(body_of(T.reconfigure(emergency_repair="unsafe_rollback")))
     assert not is_emergency_repair(body_of(T.reconfigure(shards=1, replicas=1)))
     assert not is_emergency_repair(body_of(T.insert({"emergency_repair": "unsafe_rollback"})))
@@ -46,7 +46,7 @@ def test_an_emergency_repair_is_known_by_its_option():
         T.get_write_hook(),
     ],
 )
-def test_what_looks_at_no_rows_of_users_is_for_anybody(query):
+def test_metadata_queries_run_on_any_member(query):
     assert orjson.loads(rewrite_for_any_member(body_of(query, profile=True))) == [
         1,
         orjson.loads(ast.ReQLEncoder().encode(query)),
@@ -67,16 +67,16 @@ def test_what_looks_at_no_rows_of_users_is_for_anybody(query):
         SYSTEM.table("jobs").delete(),
     ],
 )
-def test_all_else_needs_the_leader(query):
+def test_other_queries_need_the_leader(query):
     assert rewrite_for_any_member(body_of(query)) is None
 
 
-def test_who_wants_a_majority_to_agree_gets_no_less():
+def test_majority_read_mode_is_preserved():
     query = body_of(SYSTEM.table("table_config"), read_mode="majority")
     assert b"outdated" not in rewrite_for_any_member(query)
 
 
-def test_what_is_no_query_is_told_so():
+def test_malformed_query_raises():
     with pytest.raises(ReqlError):
         rewrite_for_any_member(b"{")
     assert rewrite_for_any_member(b"[1,[15]]") is None

@@ -1,4 +1,4 @@
-"""Queries that take the processor or the memory from everybody are ended, and nothing else is."""
+"""Aborting queries that exhaust CPU time or memory."""
 
 from __future__ import annotations
 
@@ -77,14 +77,14 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
 LOOKS = int(MAX_STEP_S / CHECK_INTERVAL_S) + 1
 
 
-def test_a_step_that_takes_too_long_is_ended(bench: Bench) -> None:
+def test_long_step_is_aborted(bench: Bench) -> None:
     bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
     ((_, error),) = bench.ended
     assert isinstance(error, ReqlResourceLimitError)
     assert error.message == "One step of the query took 1 s of processor time."
 
 
-def test_a_step_of_few_long_calls_is_ended_as_soon(bench: Bench) -> None:
+def test_step_of_few_long_calls_is_aborted(bench: Bench) -> None:
     calls: list[int] = []
 
     def work() -> None:
@@ -98,7 +98,7 @@ def test_a_step_of_few_long_calls_is_ended_as_soon(bench: Bench) -> None:
     assert calls == [0, 1, 2]  # the first one may have begun before the step
 
 
-def test_a_query_that_takes_any_error_for_a_rows_own_is_ended_at_once(bench: Bench) -> None:
+def test_abort_is_not_caught_as_a_row_error(bench: Bench) -> None:
     rows: list[int] = []
 
     def work() -> None:
@@ -115,7 +115,7 @@ def test_a_query_that_takes_any_error_for_a_rows_own_is_ended_at_once(bench: Ben
     assert rows == list(range(LOOKS - 1))
 
 
-def test_a_query_that_lets_others_have_turns_may_take_as_long_as_it_needs(bench: Bench) -> None:
+def test_yielding_query_is_not_aborted(bench: Bench) -> None:
     def work() -> None:
         for _ in range(3 * LOOKS):
             bench.check()
@@ -127,12 +127,12 @@ def test_a_query_that_lets_others_have_turns_may_take_as_long_as_it_needs(bench:
     assert bench.ended == [("a query", None)]
 
 
-def test_the_servers_own_work_is_not_ended(bench: Bench) -> None:
+def test_internal_task_is_not_aborted(bench: Bench) -> None:
     bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]), name=None)
     assert bench.ended == [(None, None)]
 
 
-def test_what_is_being_written_is_finished_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_code_outside_evaluation_is_not_aborted(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "rewinddb.proxy.query_guard._PURE_MODULES", frozenset()
     )  # frames of this test are those of another folder
@@ -140,7 +140,7 @@ def test_what_is_being_written_is_finished_first(bench: Bench, monkeypatch: pyte
     assert bench.ended == [("a query", None)]
 
 
-def test_the_query_that_took_most_memory_is_ended(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
+def test_largest_memory_user_is_aborted(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
     def take(share: int) -> Any:
         def work() -> None:
             for _ in range(4):
@@ -164,14 +164,14 @@ def test_the_query_that_took_most_memory_is_ended(bench: Bench, caplog: pytest.L
     assert "large" in record.getMessage()
 
 
-def test_queries_that_have_ended_are_forgotten(bench: Bench) -> None:
+def test_finished_queries_are_not_referenced(bench: Bench) -> None:
     item = bench.run(evaluating(bench.check))
     is_there = weakref.ref(item)
     del item
     assert is_there() is None
 
 
-def test_a_write_that_waits_for_its_commit_is_finished(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
+def test_write_waiting_for_its_commit_is_not_aborted(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
     commits: list[Any] = []
 
     def insert() -> None:
@@ -188,7 +188,7 @@ def test_a_write_that_waits_for_its_commit_is_finished(bench: Bench, caplog: pyt
     assert not caplog.records
 
 
-def test_a_query_that_has_written_is_told_that_this_stays(bench: Bench) -> None:
+def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
     bench.guard = QueryGuard(
         bench.pool, bench.memory, lambda item: item.name, lambda: bench.thread_s, has_written=lambda fiber: True
     )
@@ -206,14 +206,14 @@ def test_a_query_that_has_written_is_told_that_this_stays(bench: Bench) -> None:
     ]
 
 
-def test_memory_that_no_query_took_ends_none(bench: Bench) -> None:
+def test_unattributed_memory_aborts_nothing(bench: Bench) -> None:
     bench.memory.used = 1000 * MIN_VICTIM_BYTES
     bench.check()
     bench.run(evaluating(bench.check))
     assert bench.ended == [("a query", None)]
 
 
-def test_outside_of_queries_nothing_is_raised(bench: Bench) -> None:
+def test_nothing_is_raised_outside_queries(bench: Bench) -> None:
     frame: FrameType | None = sys._getframe()
     for _ in range(LOOKS * 2):
         bench.guard.check(0, frame)

@@ -1,4 +1,4 @@
-"""How queries are named in the log."""
+"""Formatting and redaction of queries in the server log."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ QUERIES = [
 
 
 @pytest.mark.parametrize(("query", "text"), QUERIES, ids=range(len(QUERIES)))
-def test_names_are_told_and_data_are_not(query: Any, text: str) -> None:
+def test_names_are_logged_and_literals_redacted(query: Any, text: str) -> None:
     assert QueryLog().text(body_of(query)) == text
 
 
-def test_data_are_told_where_that_is_wanted() -> None:
+def test_literals_are_logged_when_enabled() -> None:
     log = QueryLog(shows_data=True)
     assert log.text(body_of(r.table("users").get(SECRET))) == f'r.table("users").get("{SECRET}")'
     assert log.text(body_of(r.expr([1, 2]))) == "[1, 2]"
@@ -55,31 +55,31 @@ SECRET_QUERIES = [
 
 
 @pytest.mark.parametrize("query", SECRET_QUERIES, ids=range(len(SECRET_QUERIES)))
-def test_what_may_be_secret_is_never_told(query: Any) -> None:
+def test_possible_secrets_are_always_redacted(query: Any) -> None:
     text = QueryLog(shows_data=True).text(body_of(query))
     assert SECRET not in text
     assert text == QueryLog().text(body_of(query))
 
 
-def test_the_default_database_may_be_that_of_the_system() -> None:
+def test_default_system_database_is_redacted() -> None:
     log = QueryLog(shows_data=True)
     query = r.table("users").insert(NEW)
     assert SECRET in log.text(body_of(query, db=r.db("a")))
     assert SECRET not in log.text(body_of(query, db=SYSTEM))
 
 
-def test_escapes_hide_no_names() -> None:
+def test_escaped_field_names_are_recognized() -> None:
     log = QueryLog(shows_data=True)
     assert log.text(rb'[1,[56,[[15,["t"]],{"p\u0061ssword":"x"}]],{}]') == 'r.table("t").insert({...})'
     assert log.text(rb'[1,[56,[[15,["t"]],{"caf\u00e9":"x"}]],{}]') == r'r.table("t").insert({"caf\u00e9": "x"})'
 
 
-def test_what_cannot_be_shown_is_told_by_its_size() -> None:
+def test_malformed_or_large_query_is_logged_by_size() -> None:
     log = QueryLog()
     assert log.text(b"[1,[999,[]]]") == "a malformed query of 12 bytes"
     assert log.text(b"x" * (MAX_LOGGED_QUERY_BYTES + 1)) == f"a query of {MAX_LOGGED_QUERY_BYTES + 1} bytes"
     assert len(log.text(body_of(r.add(*[r.table("t" * 90).count()] * 30)))) == MAX_CHARACTERS + 3
 
 
-def test_who_runs_it_is_told() -> None:
+def test_user_and_address_are_logged() -> None:
     assert QueryLog().name("ann\n", ("::1", 9), body_of(r.now())) == 'r.now() (user "ann\\n" from ::1:9)'

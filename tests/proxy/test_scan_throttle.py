@@ -1,4 +1,4 @@
-"""Long reads give way to others on this machine, and to nobody else; and no row is lost or told twice on the way."""
+"""Throttling of long reads by local clients."""
 
 import itertools
 
@@ -85,7 +85,7 @@ def sizes(batches):
     return [len(rows) for rows in batches]
 
 
-def test_a_long_read_comes_in_pieces_with_rests_between_while_others_wait(machine):
+def test_long_read_is_chunked_while_others_wait(machine):
     batches = machine.read(ThrottledCursor(Rows(6000, 1000), machine.throttle))
     begin, rest = batches[:LONG_READ_RESPONSES], batches[LONG_READ_RESPONSES:]
     assert sizes(begin) == [1000] * LONG_READ_RESPONSES
@@ -93,20 +93,20 @@ def test_a_long_read_comes_in_pieces_with_rests_between_while_others_wait(machin
     assert machine.rested_s > 100 * PAUSE_S
 
 
-def test_a_read_that_is_not_long_is_left_alone(machine):
+def test_short_read_is_not_throttled(machine):
     machine.read(ThrottledCursor(Rows(LONG_READ_RESPONSES * 100, 100), machine.throttle))
     assert machine.rested_s == 0
 
 
 @pytest.mark.parametrize("name, value", [("others_per_s", 0), ("others_per_s", 5), ("is_short", False)])
-def test_without_others_or_with_processors_enough_nothing_is_slower(machine, name, value):
+def test_no_throttling_without_contention(machine, name, value):
     setattr(machine, name, value)
     batches = machine.read(ThrottledCursor(Rows(20_000, 1000), machine.throttle))
     assert sizes(batches) == [1000] * 20
     assert machine.rested_s == 0
 
 
-def test_long_reads_do_not_give_way_to_each_other(machine):
+def test_long_reads_do_not_throttle_each_other(machine):
     machine.others_per_s = 0
     cursors = [ThrottledCursor(Rows(20_000, 1000), machine.throttle) for _ in range(3)]
     for _ in range(19):
@@ -115,7 +115,7 @@ def test_long_reads_do_not_give_way_to_each_other(machine):
     assert machine.rested_s == 0
 
 
-def test_once_the_others_are_gone_it_goes_on_at_full_size(machine):
+def test_throttling_ends_with_the_contention(machine):
     cursor = ThrottledCursor(Rows(20_000, 1000), machine.throttle)
     machine.read(cursor, LONG_READ_RESPONSES + 10)
     machine.others_per_s = 0
@@ -127,7 +127,7 @@ def test_once_the_others_are_gone_it_goes_on_at_full_size(machine):
     assert set(sizes(others)) == {1000}
 
 
-def test_a_fast_reader_is_given_more_at_a_time(machine):
+def test_fast_client_gets_larger_chunks(machine):
     slow, fast = (ThrottledCursor(Rows(9000, 1000), machine.throttle) for _ in range(2))
     slow_sizes = sizes(machine.read(slow, LONG_READ_RESPONSES + 20, work_s=0.05))
     fast_sizes = sizes(machine.read(fast, LONG_READ_RESPONSES + 20, work_s=0.002))
@@ -135,7 +135,7 @@ def test_a_fast_reader_is_given_more_at_a_time(machine):
     assert max(fast_sizes[LONG_READ_RESPONSES:]) > 10 * slow_sizes[-1]
 
 
-def test_the_end_of_a_batch_is_its_own_end(machine):
+def test_close_closes_the_wrapped_cursor(machine):
     """Notes and kinds of answers stay what they were."""
     rows = Rows(5000, 1000)
     cursor = ThrottledCursor(rows, machine.throttle)
@@ -149,7 +149,7 @@ def test_the_end_of_a_batch_is_its_own_end(machine):
     batch=st.integers(1, 2000),
     turns=st.lists(st.tuples(st.booleans(), st.integers(1, 60)), max_size=12),
 )
-def test_all_rows_come_once_and_in_order(count, batch, turns):
+def test_all_rows_arrive_once_and_in_order(count, batch, turns):
     machine = Machine()
     rows = Rows(count, batch)
     cursor, expected = ThrottledCursor(rows, machine.throttle), list(rows.rows)
@@ -164,7 +164,7 @@ def test_all_rows_come_once_and_in_order(count, batch, turns):
     assert list(itertools.chain(*found)) == expected
 
 
-def test_what_its_reader_asked_before_does_not_slow_a_read_down(machine):
+def test_earlier_queries_do_not_cause_throttling(machine):
     machine.others_per_s = 0
     machine.read(ThrottledCursor(Rows(6000, 1000), machine.throttle))
     machine.others_per_s = 200  # short queries of the only client

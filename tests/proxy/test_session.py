@@ -1,4 +1,4 @@
-"""Sessions: RethinkDB's rules for tokens, cursors, noreply and stopping; any cutting of the bytes is the same."""
+"""The session state machine: tokens, cursors, noreply and STOP."""
 
 from itertools import pairwise
 
@@ -92,7 +92,7 @@ def driver(frame, responses):
     return lambda **options: Driver(frame, responses, **options)
 
 
-def test_a_query_and_its_answer(driver):
+def test_query_and_response(driver):
     d = driver()
     d.say(7, [1, 5])
     assert [query.body for query in d.runs] == [b"[1, 5]"]
@@ -104,7 +104,7 @@ def test_a_query_and_its_answer(driver):
     assert d.session.queries == {}
 
 
-def test_starts_that_waited_are_run_in_their_order(driver, frame):
+def test_held_starts_run_in_order(driver, frame):
     d = driver()
     d.feed_late(frame(7, [1, 5]))
     assert d.runs == []
@@ -116,14 +116,14 @@ def test_starts_that_waited_are_run_in_their_order(driver, frame):
     assert [query.token for query in d.runs] == [7, 8, 9]
 
 
-def test_a_start_is_not_noted_before_it_is_adopted(driver, frame):
+def test_start_is_not_registered_before_adoption(driver, frame):
     session = driver().session
     assert session.receive(frame(7, [1, 5])) == [Start(7, b"[1, 5]", False)]
     assert session.queries == {}
     assert session.receive_start(frame(7, [1, 6])) == (7, b"[1, 6]")
 
 
-def test_a_start_that_waited_is_not_run_for_a_peer_that_does_not_read(driver, frame):
+def test_held_start_waits_while_blocked(driver, frame):
     d = driver()
     d.feed_late(frame(7, [1, 5]))
     d.session.set_blocked(True)
@@ -140,7 +140,7 @@ def test_server_info(driver):
     assert d.heard() == [(1, {"t": 5, "r": [{"id": "an id", "name": "a name", "proxy": False}]})]
 
 
-def test_what_is_no_query_is_answered_and_the_connection_goes_on(driver):
+def test_malformed_query_keeps_the_connection_open(driver):
     d = driver()
     d.say(1, b"nonsense")
     d.say(2, [9])
@@ -151,7 +151,7 @@ def test_what_is_no_query_is_answered_and_the_connection_goes_on(driver):
     assert third[1]["t"] == 5
 
 
-def test_a_stream_is_continued_to_its_end(driver):
+def test_stream_is_continued_to_its_end(driver):
     d = driver()
     d.say(5, [1, "rows"])
     (query,) = d.runs
@@ -166,7 +166,7 @@ def test_a_stream_is_continued_to_its_end(driver):
     assert d.session.queries == {}
 
 
-def test_stopping_a_stream_between_batches(driver):
+def test_stop_between_batches(driver):
     d = driver()
     d.say(5, [1, "rows"])
     answer = stream(b"1")
@@ -179,7 +179,7 @@ def test_stopping_a_stream_between_batches(driver):
     assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
 
 
-def test_stopping_a_feed_that_waits_answers_the_continue_and_the_stop(driver):
+def test_stop_of_a_waiting_feed_answers_both_requests(driver):
     d = driver()
     d.say(5, [1, "feed"])
     answer = stream(notes=[1])
@@ -194,7 +194,7 @@ def test_stopping_a_feed_that_waits_answers_the_continue_and_the_stop(driver):
     assert d.closed == [answer.cursor]
 
 
-def test_a_stop_that_comes_too_late_for_the_batch(driver):
+def test_stop_after_the_batch_is_ready(driver):
     d = driver()
     d.say(5, [1, "rows"])
     d.say(5, [3])
@@ -205,7 +205,7 @@ def test_a_stop_that_comes_too_late_for_the_batch(driver):
     assert d.session.queries == {}
 
 
-def test_stopping_what_is_no_stream(driver):
+def test_stop_of_a_non_stream_query(driver):
     d = driver()
     d.say(5, [1, "long"])
     d.say(5, [3])
@@ -213,7 +213,7 @@ def test_stopping_what_is_no_stream(driver):
     assert d.heard() == [(5, END), (5, END)]
 
 
-def test_a_continue_that_comes_early_waits_for_its_turn(driver):
+def test_early_continue_is_queued(driver):
     d = driver()
     d.say(5, [1, "rows"])
     d.say(5, [2])
@@ -223,7 +223,7 @@ def test_a_continue_that_comes_early_waits_for_its_turn(driver):
     assert d.heard() == [(5, {"t": 3, "r": [1], "n": []}), (5, {"t": 2, "r": [2], "n": []})]
 
 
-def test_a_continue_behind_the_end(driver):
+def test_continue_after_the_end(driver):
     d = driver()
     d.say(5, [1, "rows"])
     d.say(5, [2])
@@ -232,7 +232,7 @@ def test_a_continue_behind_the_end(driver):
 
 
 @pytest.mark.parametrize("query", [[1, 6], [4], b"[1,6]"])
-def test_a_token_is_used_once(driver, query):
+def test_duplicate_token_is_rejected(driver, query):
     d = driver()
     d.say(-5, [1, 5])
     d.say(-5, query)
@@ -243,7 +243,7 @@ def test_a_token_is_used_once(driver, query):
     assert len(d.runs) == 2
 
 
-def test_errors_end_a_query(driver):
+def test_error_ends_the_query(driver):
     d = driver()
     d.say(5, [1, "rows"])
     answer = stream(b"1")
@@ -256,7 +256,7 @@ def test_errors_end_a_query(driver):
     assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
 
 
-def test_noreply_queries_answer_nothing_and_are_waited_for(driver):
+def test_noreply_wait_covers_earlier_noreply_queries(driver):
     d = driver()
     d.say(1, [1, "a", {"noreply": True}])
     d.say(2, [1, "b"])
@@ -277,7 +277,7 @@ def test_noreply_queries_answer_nothing_and_are_waited_for(driver):
     assert d.heard() == [(7, {"t": 4, "r": []})]
 
 
-def test_a_noreply_stream_is_dropped_after_its_first_batch(driver):
+def test_noreply_stream_is_closed_after_its_first_batch(driver):
     d = driver()
     d.say(1, [1, "rows", {"noreply": True}])
     answer = stream(b"1")
@@ -287,14 +287,14 @@ def test_a_noreply_stream_is_dropped_after_its_first_batch(driver):
     assert d.session.queries == {}
 
 
-def test_noreply_in_an_argument_is_no_option(driver):
+def test_noreply_in_an_argument_is_ignored(driver):
     d = driver()
     d.say(1, b'[1,{"noreply":true}]')
     d.finish(d.runs[0])
     assert d.heard() == [(1, {"t": 1, "r": [1]})]
 
 
-def test_only_so_many_run_at_once_and_feeds_do_not_count(driver):
+def test_max_running_excludes_feeds(driver):
     d = driver(max_running=2)
     d.say(1, [1, "feed"])
     d.finish(d.runs[0], stream(notes=[1]))
@@ -312,7 +312,7 @@ def test_only_so_many_run_at_once_and_feeds_do_not_count(driver):
     assert d.session._running == 0
 
 
-def test_one_at_a_time_for_old_drivers(driver):
+def test_one_query_at_a_time(driver):
     d = driver(max_running=1)
     d.feed(d.frame(1, [1, "a"]) + d.frame(2, [5]) + d.frame(3, [1, "c"]))
     assert [query.token for query in d.runs] == [1]
@@ -321,7 +321,7 @@ def test_one_at_a_time_for_old_drivers(driver):
     assert [query.token for query in d.runs] == [1, 3]
 
 
-def test_nothing_new_is_run_while_the_peer_does_not_read(driver):
+def test_blocked_session_starts_nothing(driver):
     d = driver()
     d.session.set_blocked(True)
     d.say(1, [1, "a"])
@@ -333,7 +333,7 @@ def test_nothing_new_is_run_while_the_peer_does_not_read(driver):
     assert [token for token, _ in d.heard()] == [2]
 
 
-def test_a_query_that_is_too_large(driver):
+def test_oversized_query(driver):
     d = driver(max_query_bytes=100)
     d.say(1, [5])
     d.say(2, b"x" * 100)
@@ -343,7 +343,7 @@ def test_a_query_that_is_too_large(driver):
     assert d.runs == []
 
 
-def test_killing_a_running_query(driver):
+def test_kill_a_running_query(driver):
     d = driver()
     d.say(5, [1, "long"])
     d.perform(d.session.kill(d.runs[0]))
@@ -352,7 +352,7 @@ def test_killing_a_running_query(driver):
     assert d.heard() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
 
 
-def test_killing_an_open_stream_is_told_when_more_is_asked_for(driver):
+def test_killed_stream_fails_at_the_next_continue(driver):
     d = driver()
     d.say(5, [1, "rows"])
     d.finish(d.runs[0], stream(b"1"))
@@ -365,7 +365,7 @@ def test_killing_an_open_stream_is_told_when_more_is_asked_for(driver):
     assert d.heard()[0][1]["t"] == 16
 
 
-def test_killing_a_stream_while_it_makes_a_batch(driver):
+def test_kill_a_stream_during_a_batch(driver):
     d = driver()
     d.say(5, [1, "rows"])
     d.perform(d.session.kill(d.runs[0]))
@@ -374,7 +374,7 @@ def test_killing_a_stream_while_it_makes_a_batch(driver):
     assert d.session.queries == {}
 
 
-def test_when_the_connection_is_gone_everything_ends(driver):
+def test_close_cancels_everything(driver):
     d = driver()
     d.say(1, [1, "long"])
     d.say(2, [1, "rows"])
@@ -393,7 +393,7 @@ def test_when_the_connection_is_gone_everything_ends(driver):
     assert d.heard() == []
 
 
-def test_ending_the_intake_still_answers_what_runs(driver):
+def test_stop_accepting_still_answers_running_queries(driver):
     d = driver()
     d.say(1, [1, "a"])
     d.session.stop_accepting()
@@ -410,7 +410,7 @@ QUERIES = st.sampled_from(
 
 @settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 4), QUERIES), max_size=14), st.lists(st.integers(0, 400), max_size=10))
-def test_any_cutting_of_the_bytes_is_the_same(frame, responses, queries, cuts):
+def test_behaviour_is_independent_of_packet_boundaries(frame, responses, queries, cuts):
     """As long as outcomes come at the same points of the byte stream: here, at its end."""
     data = b"".join(frame(token, query) for token, query in queries)
     whole = Driver(frame, responses, max_running=3)
@@ -441,7 +441,7 @@ def test_any_cutting_of_the_bytes_is_the_same(frame, responses, queries, cuts):
 
 @settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 3), QUERIES), max_size=20), st.randoms(use_true_random=False))
-def test_slots_and_tokens_are_given_back_whatever_happens(frame, responses, queries, dice):
+def test_slots_and_tokens_are_always_released(frame, responses, queries, dice):
     d = Driver(frame, responses, max_running=2)
     for token, query in queries:
         d.say(token, query)
@@ -469,7 +469,7 @@ def end(d, query, dice):
 
 @given(data=st.data())
 @settings(max_examples=examples(50))
-def test_what_waits_can_be_taken_to_another_server_as_it_came(frame, responses, data):
+def test_take_held_returns_the_unprocessed_input(frame, responses, data):
     queries = b"".join(frame(token, [1, "x" * 50 * token]) for token in range(6))
     places = sorted(data.draw(st.lists(st.integers(0, len(queries)), max_size=5)))
     pieces = [queries[low:high] for low, high in pairwise([0, *places, len(queries)])]

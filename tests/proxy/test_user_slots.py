@@ -1,4 +1,4 @@
-"""Whatever one user takes, others get a place, and `admin` does."""
+"""Fair allocation of slots among users."""
 
 import pytest
 from hypothesis import given
@@ -17,12 +17,12 @@ def fill(places, user, other_processes=None):
     ("count", "reserved_for_admin", "share", "most"),
     [(6, 1, 4, 4), (12, 2, 4, 8), (22, 2, 4, 16), (1000, 20, 4, 784), (10_000, 20, 9, 8982), (1, 0, 9, 1)],
 )
-def test_how_many_one_user_may_have(count, reserved_for_admin, share, most):
+def test_maximum_per_user(count, reserved_for_admin, share, most):
     assert fill(UserSlots(count, reserved_for_admin, share), "greedy") == most
 
 
 @given(st.integers(10, 300), st.sampled_from([2, 4, 9]), st.lists(st.sampled_from("abcd"), max_size=600))
-def test_nobody_is_kept_out_by_one_greedy_user(count, share, asked):
+def test_one_user_cannot_exclude_others(count, share, asked):
     places = UserSlots(count, reserved_for_admin=2, share=share)
     for user in asked:
         if places.can_acquire(user):
@@ -35,7 +35,7 @@ def test_nobody_is_kept_out_by_one_greedy_user(count, share, asked):
     assert places.can_acquire("admin")
 
 
-def test_there_may_be_less_room():
+def test_max_free_caps_the_slots():
     places = UserSlots(10_000, 20, 9)
     while places.can_acquire("greedy", max_free=200 - places.taken):
         places.acquire("greedy")
@@ -43,7 +43,7 @@ def test_there_may_be_less_room():
     assert places.can_acquire("other", max_free=200 - places.taken)
 
 
-def test_places_of_other_processes_count():
+def test_slots_of_other_processes_count():
     places = UserSlots(100, 0, 9)
     assert fill(places, "greedy", {"greedy": 80}) == 10
     assert places.can_acquire("other", {"greedy": 80})

@@ -1,4 +1,4 @@
-"""The watch over free space: writes are refused while it is short, and the log gives way."""
+"""Disk space monitoring: write refusal, log retention and recovery."""
 
 from types import SimpleNamespace
 
@@ -82,7 +82,7 @@ def test_no_write_is_refused_while_history_is_being_deleted():
     assert world.replica.shortage
 
 
-def test_writes_are_refused_before_the_disk_is_full_and_taken_again_when_there_is_clearly_more():
+def test_write_refusal_has_hysteresis():
     world = World()
     assert world.calls == ["patient"]
     world.tick(39_000_000)
@@ -96,7 +96,7 @@ def test_writes_are_refused_before_the_disk_is_full_and_taken_again_when_there_i
     assert list(world.space.issues()) == []
 
 
-def test_who_waits_for_a_write_that_finds_no_space_is_told():
+def test_waiting_writes_fail_without_space():
     world = World()
     world.store.is_out_of_space = True
     world.tick(100_000_000)
@@ -104,7 +104,7 @@ def test_who_waits_for_a_write_that_finds_no_space_is_told():
     assert not world.replica.may_delete
 
 
-def test_the_log_may_have_half_of_what_it_has_and_what_is_free():
+def test_log_limit_is_half_of_log_plus_free_space():
     world = World()
     assert world.space.log_limit() == 150_000_000
     world.tick(40_000_001)
@@ -112,7 +112,7 @@ def test_the_log_may_have_half_of_what_it_has_and_what_is_free():
     assert world.node.flusher.policy.every_bytes == 140_000_001 // 16
 
 
-def test_a_full_disk_is_a_stall_for_rows_once_the_server_is_up():
+def test_full_disk_is_retryable_after_startup():
     world = World()
     world.error = NoSpace("No space left on device")
     with pytest.raises(Overloaded, match="No space left"):
@@ -128,14 +128,14 @@ def test_a_full_disk_is_a_stall_for_rows_once_the_server_is_up():
         world.machine.apply([])
 
 
-def test_a_folder_that_is_gone_ends_the_server():
+def test_missing_directory_is_fatal():
     world = World()
     world.is_gone = True
     world.tick(200_000_000)
     assert [type(error) for error in world.fatal] == [FolderGone]
 
 
-def test_the_log_leaves_free_space_to_the_rows_as_long_as_they_wait_for_it():
+def test_log_leaves_space_to_waiting_rows():
     world = World()
     world.error = NoSpace("No space left on device")
     for _ in range(3):
@@ -147,7 +147,7 @@ def test_the_log_leaves_free_space_to_the_rows_as_long_as_they_wait_for_it():
     assert not world.should_yield() and world.replica.shortage == ""
 
 
-def test_a_storage_engine_that_does_not_write_although_there_is_space_ends_the_server():
+def test_engine_stalled_despite_free_space_is_fatal():
     world = World()
     world.error = NoSpace("No space left on device")
     for free in [50_000_000] * 100 + [60_000_000] * 60:  # the first is not enough
@@ -159,7 +159,7 @@ def test_a_storage_engine_that_does_not_write_although_there_is_space_ends_the_s
     assert "although 60 MB are free" in world.fatal[0].message
 
 
-def test_a_memtable_is_not_larger_than_what_is_kept_free(tmp_path, monkeypatch):
+def test_memtable_fits_in_the_reserve(tmp_path, monkeypatch):
     assert memtable_bytes(tmp_path) == reserved_bytes(disk_usage(tmp_path)[1])
     for blocks, expected in ((60_000, 6_144_000), (1 << 30, MAX_RESERVED_BYTES), (0, MAX_RESERVED_BYTES)):
         disk = SimpleNamespace(f_bavail=blocks, f_blocks=blocks, f_frsize=1024)

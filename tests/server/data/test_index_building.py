@@ -1,4 +1,4 @@
-"""Index construction goes on in slices for as long as there is work, and stops when told to."""
+"""Scheduling of index builds."""
 
 from twisted.internet.task import Clock
 
@@ -19,7 +19,7 @@ class Work:
         return self.done < self.slices
 
 
-def test_it_works_slice_by_slice_with_others_in_between():
+def test_build_yields_between_slices():
     clock, work = Clock(), Work(3)
     building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
@@ -32,7 +32,7 @@ def test_it_works_slice_by_slice_with_others_in_between():
     assert work.done == 3
 
 
-def test_it_wakes_again_for_new_work():
+def test_wake_resumes_for_new_work():
     clock, work = Clock(), Work(1)
     building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
@@ -44,7 +44,7 @@ def test_it_wakes_again_for_new_work():
     assert work.done == 3
 
 
-def test_stopped_it_stays_stopped():
+def test_stop_is_final():
     clock, work = Clock(), Work(3)
     building = IndexBuildScheduler(work, clock, no_failure)
     building.wake()
@@ -55,7 +55,7 @@ def test_stopped_it_stays_stopped():
     assert clock.getDelayedCalls() == []
 
 
-def test_a_failure_is_told_and_nothing_more_is_built():
+def test_build_error_is_fatal():
     clock, work, failures = Clock(), Work(3), []
     work.build_step = lambda: 1 / 0
     building = IndexBuildScheduler(work, clock, failures.append)

@@ -1,4 +1,4 @@
-"""What one fiber keeps is changed by nobody else."""
+"""Write restrictions on tables and databases."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.server.data.read_only import WriteRestrictions
 
 
-def test_only_the_keeper_changes_what_is_kept():
+def test_only_the_exempt_fiber_may_write():
     read_only = WriteRestrictions()
     read_only.reasons = {7: "a copy", "uuid": "holds copies"}
     for effect in ((PUT_ROW, 7, b"k", b"{}"), (DELETE_ROW, 7, b"k"), (int(Kind.DROP_DATABASE), "uuid")):

@@ -1,4 +1,4 @@
-"""Whose writes the log says they are: shared entries, refused ones, changes of the catalog, and packed rows."""
+"""The origins that the log records for writes."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def told(log):
     return found
 
 
-def test_each_write_of_a_shared_entry_is_its_querys(world):
+def test_batched_writes_keep_their_origins(world):
     log, _, replica = world
     Run(replica.commit, [put(b"a")], "hard", query(ANNA), 1)
     Run(replica.commit, [put(b"b")], "hard")
@@ -48,7 +48,7 @@ def test_each_write_of_a_shared_entry_is_its_querys(world):
     ]
 
 
-def test_a_query_has_one_name_in_all_of_its_entries(world):
+def test_query_has_one_id_across_entries(world):
     log, _, replica = world
     long = query(ANNA)
 
@@ -73,7 +73,7 @@ def test_a_query_has_one_name_in_all_of_its_entries(world):
 
 
 @pytest.mark.parametrize("effects", [[put(b"a")], [put(b"a"), put(b"b")]], ids=["shared", "own"])
-def test_what_a_refused_entry_described_is_described_again(world, effects):
+def test_origin_is_redefined_after_a_rejected_entry(world, effects):
     log, _, replica = world
     log.refusal = Overloaded("the log is full")
     Run(replica.commit, effects, "hard", query(ANNA))
@@ -84,7 +84,7 @@ def test_what_a_refused_entry_described_is_described_again(world, effects):
     assert {origin for _, origin, _, _ in told(log)} == {ANNA}
 
 
-def test_a_new_leader_describes_everything_again(world):
+def test_origins_are_redefined_after_losing_leadership(world):
     log, _, replica = world
     Run(replica.commit, [put(b"a")], "hard", query(ANNA))
     log.apply()
@@ -96,7 +96,7 @@ def test_a_new_leader_describes_everything_again(world):
     assert marks[0] == marks[1] == [[1, "anna", "10.0.0.1"], [1, "insert"]]
 
 
-def test_packed_rows_take_no_mark_which_readers_would_refuse(world):
+def test_packed_rows_have_no_origin_mark(world):
     log, _, replica = world
     packed = (PUT_ROWS, 1, pack_rows([b"k"], [b"{}"]))
     restore = query(ANNA)
@@ -105,5 +105,5 @@ def test_packed_rows_take_no_mark_which_readers_would_refuse(world):
     assert (restore.entry, restore.position) == (1, 0)
 
 
-def test_the_name_of_a_range_is_that_of_its_entries():
+def test_query_id_range_format():
     assert str(QueryId(5, 1, 9)) == "5.1..9"

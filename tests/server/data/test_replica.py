@@ -1,4 +1,4 @@
-"""The data port of queries: what waits for what, and in which order."""
+"""Ordering of reads, writes and catalog changes in the replica."""
 
 import pytest
 from hypothesis import given
@@ -25,7 +25,7 @@ def world():
     return make_fake_replica()
 
 
-def test_a_hard_write_waits_until_it_is_applied(world):
+def test_hard_write_waits_until_applied(world):
     log, pending, replica = world
     query = Run(replica.commit, ROW, "hard")
     log.turn()
@@ -38,7 +38,7 @@ def test_a_hard_write_waits_until_it_is_applied(world):
     assert decode(log.entries[0]).time_ms == 1000
 
 
-def test_the_end_of_a_commit_can_be_waited_for_later(world):
+def test_commit_later_can_be_awaited(world):
     log, pending, replica = world
     first, second = Run(replica.commit_later, ROW), Run(replica.commit_later, ROW)
     assert first.ended
@@ -55,7 +55,7 @@ def test_the_end_of_a_commit_can_be_waited_for_later(world):
     assert isinstance(late.result, LeadershipLost)
 
 
-def test_what_is_at_hand_goes_to_who_applies_it_and_not_into_the_log():
+def test_unpacked_rows_bypass_the_log():
     rows, pending, fibers = NoRows(), FakePendingWrites(), FakeFibers()
     proposed = []
     log = SlowLog(rows.catalog, fibers)
@@ -69,7 +69,7 @@ def test_what_is_at_hand_goes_to_who_applies_it_and_not_into_the_log():
     assert decode(log.entries[0]).effects == [(PUT_ROW, 1, b"k", b"{}")]
 
 
-def test_what_a_write_would_wait_for_can_be_had_instead(world):
+def test_promise_completes_when_applied(world):
     log, pending, replica = world
     begin = replica.promise(ROW, "hard")
     log.turn()
@@ -81,7 +81,7 @@ def test_what_a_write_would_wait_for_can_be_had_instead(world):
     assert told == [None]
 
 
-def test_a_soft_write_promises_nothing_until_too_much_waits_for_the_disk(world):
+def test_soft_promise_waits_only_over_the_backlog_limit(world):
     log, _, replica = world
     assert replica.promise(ROW, "soft") is None
     reader = Run(replica.prepare_read, "single")
@@ -91,7 +91,7 @@ def test_a_soft_write_promises_nothing_until_too_much_waits_for_the_disk(world):
     assert replica.promise([(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft") is not None
 
 
-def test_a_soft_write_that_feeds_are_told_of_is_answered_after_them(world):
+def test_soft_write_response_follows_feed_delivery(world):
     log, _, replica = world
     replica.followed = {2}
     assert replica.promise(ROW, "soft") is None
@@ -104,7 +104,7 @@ def test_a_soft_write_that_feeds_are_told_of_is_answered_after_them(world):
     assert told == [None]
 
 
-def test_a_soft_write_does_not_wait_but_later_reads_do(world):
+def test_reads_wait_for_soft_writes(world):
     log, _, replica = world
     assert Run(replica.commit, ROW, "soft").ended
     single, majority, outdated = (Run(replica.prepare_read, mode) for mode in ("single", "majority", "outdated"))
@@ -119,7 +119,7 @@ def test_a_soft_write_does_not_wait_but_later_reads_do(world):
     assert Run(replica.prepare_read, "single").ended
 
 
-def test_an_outdated_read_of_one_row_waits_for_its_soft_write_alone(world):
+def test_outdated_get_waits_only_for_its_own_row(world):
     log, _, replica = world
     assert Run(replica.commit, ROW, "soft").ended
     assert not Run(replica.prepare_get, "outdated", 1, b"k").ended
@@ -129,7 +129,7 @@ def test_an_outdated_read_of_one_row_waits_for_its_soft_write_alone(world):
     assert Run(replica.prepare_read, "outdated").ended
 
 
-def test_soft_writes_wait_when_too_much_waits_for_the_disk(world):
+def test_soft_writes_wait_over_the_backlog_limit(world):
     log, _, replica = world
     big = [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))]
     waiting = Run(replica.commit, big, "soft")
@@ -139,7 +139,7 @@ def test_soft_writes_wait_when_too_much_waits_for_the_disk(world):
     assert Run(replica.commit, ROW, "soft").ended
 
 
-def test_soft_writes_lost_with_their_leader_do_not_block_reads(world):
+def test_lost_soft_writes_do_not_block_reads(world):
     log, _, replica = world
     Run(replica.commit, ROW, "soft")
     reader = Run(replica.prepare_read, "single")
@@ -147,7 +147,7 @@ def test_soft_writes_lost_with_their_leader_do_not_block_reads(world):
     assert (reader.ended, reader.result) == (True, None)
 
 
-def test_a_get_waits_for_soft_writes_of_its_own_row_only(world):
+def test_get_waits_only_for_its_own_row(world):
     log, _, replica = world
     assert Run(replica.prepare_get, "single", 1, b"other").result is True
     Run(replica.commit, [(PUT_ROW, 1, b"k", b"{}")], "soft")
@@ -161,7 +161,7 @@ def test_a_get_waits_for_soft_writes_of_its_own_row_only(world):
     assert isinstance(Run(replica.prepare_get, "single", 1, b"other").result, NotLeader)
 
 
-def test_a_get_waits_for_no_soft_write_after_that_of_its_row(world):
+def test_get_does_not_wait_for_later_soft_writes(world):
     log, _, replica = world
     for key in (b"k", b"other", b"k2"):
         Run(replica.commit, [(PUT_ROW, 1, key, b"{}")], "soft")
@@ -172,7 +172,7 @@ def test_a_get_waits_for_no_soft_write_after_that_of_its_row(world):
     assert last.result is True
 
 
-def test_with_leadership_everything_in_flight_is_forgotten(world):
+def test_drop_discards_pending_writes(world):
     _, pending, replica = world
     Run(replica.commit, [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft")
     replica.drop()
@@ -180,14 +180,14 @@ def test_with_leadership_everything_in_flight_is_forgotten(world):
     assert Run(replica.commit, ROW, "soft").ended
 
 
-def test_a_server_that_may_not_serve_refuses_reads_but_outdated_ones(world):
+def test_non_leader_serves_only_outdated_reads(world):
     log, _, replica = world
     log.can_serve = False
     assert isinstance(Run(replica.prepare_read, "single").result, NotLeader)
     assert Run(replica.prepare_read, "outdated").result is None
 
 
-def test_sync_waits_for_everything_proposed(world):
+def test_sync_waits_for_all_proposals(world):
     log, _, replica = world
     assert Run(replica.sync, 1).ended
     Run(replica.commit, ROW, "soft")
@@ -197,7 +197,7 @@ def test_sync_waits_for_everything_proposed(world):
     assert query.ended
 
 
-def test_catalog_changes_take_turns_and_see_each_other(world):
+def test_catalog_changes_are_serialized(world):
     log, _, replica = world
     first, second, third = (Run(replica.change_catalog, create(name)) for name in ("a", "a", "b"))
     assert len(log.entries) == 1
@@ -210,20 +210,20 @@ def test_catalog_changes_take_turns_and_see_each_other(world):
     assert set(replica.catalog.databases) == {"a", "b"}
 
 
-def test_a_change_without_effects_writes_nothing(world):
+def test_change_without_effects_writes_nothing(world):
     log, _, replica = world
     assert Run(replica.change_catalog, lambda catalog, unused: ([], "same")).result == "same"
     assert log.entries == []
 
 
-def test_numbers_are_unused_and_differ(world):
+def test_allocated_ids_are_unique(world):
     _, _, replica = world
     replica.catalog.next_id = 7
     assert Run(replica.change_catalog, lambda catalog, unused: ([], [unused(), unused()])).result == [7, 8]
 
 
 @given(st.lists(st.booleans(), max_size=8))
-def test_a_query_that_ends_early_never_keeps_its_turn(killed):
+def test_cancelled_query_releases_the_catalog_lock(killed):
     log, _, replica = make_fake_replica()
     queries = [Run(replica.change_catalog, create(f"d{n}")) for n in range(len(killed))]
     for query, is_killed in zip(queries, killed, strict=True):
@@ -238,7 +238,7 @@ def test_a_query_that_ends_early_never_keeps_its_turn(killed):
     assert isinstance(last.result, int)
 
 
-def test_without_a_lease_a_quorum_is_asked_before_each_read(world):
+def test_read_without_a_lease_asks_a_quorum(world):
     log, _, replica = world
     log.has_lease = False
     reader = Run(lambda: replica.prepare_read("single"))
@@ -248,7 +248,7 @@ def test_without_a_lease_a_quorum_is_asked_before_each_read(world):
     assert reader.ended
 
 
-def test_a_lease_that_has_ended_serves_no_further_read(world):
+def test_expired_lease_serves_no_reads(world):
     """Who hands over the lead gives up its lease at once: the next leader may take writes in the same moment."""
     log, _, replica = world
     assert Run(replica.prepare_read, "single").ended
@@ -258,7 +258,7 @@ def test_a_lease_that_has_ended_serves_no_further_read(world):
     assert not Run(replica.prepare_read, "single").ended
 
 
-def test_who_has_written_is_known(world):
+def test_writers_are_tracked(world):
     log, _, replica = world
     log.fibers.current = "fiber"
     replica.commit(ROW, "soft")
@@ -272,7 +272,7 @@ class Fiber:
 
 
 @pytest.mark.parametrize("durability", ["hard", "soft"])
-def test_a_leader_that_is_leaving_takes_writes_of_those_only_who_have_begun(world, durability):
+def test_leaving_leader_accepts_only_active_writers(world, durability):
     log, _, replica = world
     amid, new = Fiber(), Fiber()
     log.fibers.current = amid
@@ -291,7 +291,7 @@ def test_a_leader_that_is_leaving_takes_writes_of_those_only_who_have_begun(worl
     assert not isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
 
 
-def test_a_write_that_finds_nothing_to_do_waits_until_what_it_saw_is_there(world):
+def test_confirm_waits_for_pending_writes(world):
     log, _, replica = world
     writer = Run(lambda: replica.commit(ROW, "hard"))
     idle = Run(replica.confirm)
@@ -302,7 +302,7 @@ def test_a_write_that_finds_nothing_to_do_waits_until_what_it_saw_is_there(world
     assert idle.result is None
 
 
-def test_a_write_that_saw_what_was_lost_was_not_done(world):
+def test_confirm_raises_if_pending_writes_are_lost(world):
     log, _, replica = world
     log.fibers.current = "another"
     replica.commit(ROW, "soft")
@@ -312,7 +312,7 @@ def test_a_write_that_saw_what_was_lost_was_not_done(world):
     assert isinstance(idle.result, NotLeader)
 
 
-def test_a_write_that_finds_nothing_to_do_needs_the_lease_too(world):
+def test_confirm_needs_the_lease(world):
     log, _, replica = world
     log.has_lease = False
     idle = Run(replica.confirm)

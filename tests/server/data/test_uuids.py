@@ -1,4 +1,4 @@
-"""Random UUIDs: the form that others read, no two alike, all bits used."""
+"""Random UUID generation."""
 
 import os
 import uuid
@@ -6,7 +6,7 @@ import uuid
 from rewinddb.server.data.uuids import RandomUuids
 
 
-def test_each_is_a_random_uuid_in_the_standard_form_and_none_comes_twice():
+def test_uuids_are_valid_and_unique():
     uuids = RandomUuids()
     many = [uuids.new() for _ in range(2000)]
     assert len(set(many)) == 2000
@@ -27,7 +27,7 @@ def test_all_other_bits_are_random():
     assert fixed == (0xF << 76) | (0b11 << 62)
 
 
-def test_two_sources_and_two_fetches_share_nothing(monkeypatch):
+def test_generators_and_batches_are_independent(monkeypatch):
     fetched = []
     real = os.urandom
     monkeypatch.setattr(os, "urandom", lambda size: fetched.append(size) or real(size))

@@ -1,4 +1,4 @@
-"""Views: fixed moments, few of them, and none left open for ever."""
+"""Named snapshots in `rethinkdb.views`."""
 
 import pytest
 
@@ -35,7 +35,7 @@ def views(machine, now):
     return Views(machine.store.view, now, lambda: 1_800_000_000.0)
 
 
-def test_a_view_stays_as_it_was(machine, views):
+def test_view_is_unaffected_by_later_writes(machine, views):
     views.open("v", "ann")
     machine.apply([(2, encode([(PUT_ROW, 1, b"a", b"2"), (Kind.DROP_DATABASE, "d")], 0))])
     data = views.data("v")
@@ -45,7 +45,7 @@ def test_a_view_stays_as_it_was(machine, views):
     assert machine.store.get(1, b"a") is None
 
 
-def test_a_view_cannot_be_written_to(views):
+def test_view_is_read_only(views):
     views.open("v", "ann")
     data = views.data("v")
     for attempt in (lambda: data.commit([], "hard"), lambda: data.change_catalog(None), data.view):
@@ -53,7 +53,7 @@ def test_a_view_cannot_be_written_to(views):
             attempt()
 
 
-def test_a_view_that_was_let_go_is_gone(views):
+def test_closed_view_does_not_exist(views):
     views.open("v", "ann")
     views.close("v")
     views.close("v")
@@ -62,7 +62,7 @@ def test_a_view_that_was_let_go_is_gone(views):
     assert views.rows() == []
 
 
-def test_there_are_only_so_many(views):
+def test_view_limit(views):
     for number in range(16):
         views.open(number, "greedy")
     with pytest.raises(ReqlResourceLimitError, match="16 of them of the user `greedy`"):
@@ -74,7 +74,7 @@ def test_there_are_only_so_many(views):
     assert 16 < len(views.rows()) < MAX_VIEWS
 
 
-def test_an_idle_view_is_let_go_and_a_used_one_stays(views, now):
+def test_idle_view_is_closed(views, now):
     views.open("used", "ann")
     views.open("idle", "ann")
     data = views.data("used")

@@ -1,4 +1,4 @@
-"""Hard writes of one row share an entry: in which order it stands, and what becomes of them when it is refused."""
+"""Batching of single-row hard writes into one log entry."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def effects_of(log):
     return [[tuple(effect[: 5 - effect[0]]) for effect in decode(payload).effects] for payload in log.entries]
 
 
-def test_hard_writes_of_one_row_share_the_entry_of_a_turn(world):
+def test_writes_of_one_iteration_share_an_entry(world):
     log, pending, replica = world
     gone = (DELETE_ROW, 1, b"b")
     queries = [Run(replica.commit, [effect], "hard") for effect in (put(b"a"), gone, put(b"a", b"[]"))]
@@ -40,7 +40,7 @@ def test_hard_writes_of_one_row_share_the_entry_of_a_turn(world):
     assert len(log.entries) == 2
 
 
-def test_it_is_known_which_entries_are_shared_until_they_are_applied(world):
+def test_shared_entries_are_tracked_until_applied(world):
     log, _, replica = world
     for effects in ([put(b"a")], [put(b"b")]):
         Run(replica.commit, effects, "hard")
@@ -53,7 +53,7 @@ def test_it_is_known_which_entries_are_shared_until_they_are_applied(world):
     assert not replica.is_shared(1)
 
 
-def test_who_asks_late_how_a_shared_entry_ended_is_told(world):
+def test_late_waiter_gets_the_outcome(world):
     log, _, replica = world
     begin, told = replica.promise(ROW, "hard"), []
     log.turn()
@@ -71,7 +71,7 @@ def test_who_asks_late_how_a_shared_entry_ended_is_told(world):
         lambda replica: replica.change_catalog(create("a")),
     ],
 )
-def test_whatever_else_is_proposed_comes_after_what_was_gathered(world, other):
+def test_other_proposals_follow_the_open_batch(world, other):
     log, _, replica = world
     first = Run(replica.commit, [put(b"first")], "hard")
     Run(other, replica)
@@ -83,7 +83,7 @@ def test_whatever_else_is_proposed_comes_after_what_was_gathered(world, other):
 
 
 @pytest.mark.parametrize("wait", [lambda replica: replica.confirm(), lambda replica: replica.sync(1)])
-def test_what_was_gathered_is_waited_for_like_what_was_proposed(world, wait):
+def test_confirm_and_sync_wait_for_the_open_batch(world, wait):
     log, _, replica = world
     Run(replica.commit, ROW, "hard")
     waiting = Run(wait, replica)
@@ -95,7 +95,7 @@ def test_what_was_gathered_is_waited_for_like_what_was_proposed(world, wait):
 
 
 @pytest.mark.parametrize("error", [NotLeader("it moved"), Overloaded("too much"), MemoryError()])
-def test_gathered_writes_that_are_refused_have_one_fate(world, error):
+def test_rejected_batch_fails_all_its_writes(world, error):
     log, pending, replica = world
     queries = [Run(replica.commit, [put(key)], "hard") for key in (b"a", b"b")]
     late = replica.promise([put(b"c")], "hard")
@@ -124,7 +124,7 @@ def test_gathered_writes_that_are_refused_have_one_fate(world, error):
         lambda replica: replica.sync(1),
     ],
 )
-def test_who_has_seen_what_is_refused_fails_with_it(world, other):
+def test_query_that_saw_a_rejected_batch_fails(world, other):
     log, _, replica = world
     query = Run(replica.commit, ROW, "hard")
     log.refusal = Overloaded("too much")
@@ -135,7 +135,7 @@ def test_who_has_seen_what_is_refused_fails_with_it(world, other):
     assert log.entries == []
 
 
-def test_with_leadership_what_is_gathered_is_refused(world):
+def test_drop_rejects_the_open_batch(world):
     log, pending, replica = world
     query = Run(replica.commit, ROW, "hard")
     replica.drop()
@@ -146,7 +146,7 @@ def test_with_leadership_what_is_gathered_is_refused(world):
     assert log.entries == []
 
 
-def test_what_was_gathered_is_refused_where_the_server_leads_no_more_when_the_turn_begins(world):
+def test_batch_is_rejected_after_losing_leadership(world):
     log, _, replica = world
     query = Run(replica.commit, ROW, "hard")
     log.can_serve = False
@@ -157,7 +157,7 @@ def test_what_was_gathered_is_refused_where_the_server_leads_no_more_when_the_tu
 
 
 @pytest.mark.parametrize(("row", "count"), [(b"{}", MAX_ROWS), (bytes(MAX_BYTES // 2), 2)])
-def test_an_entry_that_is_full_does_not_wait_for_the_turn(world, row, count):
+def test_full_batch_is_proposed_immediately(world, row, count):
     log, _, replica = world
     queries = [Run(replica.commit, [put(b"%d" % n, row)], "hard") for n in range(count + 1)]
     assert [len(effects) for effects in effects_of(log)] == [count]
@@ -167,7 +167,7 @@ def test_an_entry_that_is_full_does_not_wait_for_the_turn(world, row, count):
     assert all(query.ended for query in queries)
 
 
-def test_while_the_lead_is_handed_over_each_write_is_refused_by_itself(world):
+def test_writes_are_not_batched_during_a_leadership_transfer(world):
     log, pending, replica = world
     log.fibers.current = "fiber"
     log.accepts_proposals = False
@@ -178,7 +178,7 @@ def test_while_the_lead_is_handed_over_each_write_is_refused_by_itself(world):
     assert replica.writers == set()
 
 
-def test_who_was_refused_has_not_written(world):
+def test_rejected_writer_is_not_tracked(world):
     log, _, replica = world
     for name in ("before", "only here"):
         log.fibers.current = name
@@ -191,7 +191,7 @@ def test_who_was_refused_has_not_written(world):
     assert replica.writers == {"before"}
 
 
-def test_who_only_waits_for_others_writes_has_not_written(world):
+def test_confirm_does_not_count_as_a_write(world):
     log, _, replica = world
     Run(replica.commit, ROW, "hard")
     log.fibers.current = "idle"

@@ -1,8 +1,9 @@
-"""The web client against a real web server: methods, logins, redirects, limits, addresses out of reach."""
+"""The `r.http` client against a local web server."""
 
 from __future__ import annotations
 
 import json
+import socket
 import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -118,17 +119,17 @@ async def test_headers_logins_and_cookies(clients, site):
     assert (await fetch(client, "HEAD", f"{site}/echo")).body == b""
 
 
-async def test_redirects(clients, site):
+async def test_redirects(clients, site, tmp_path):
     client = clients()
     assert json.loads((await fetch(client, "GET", f"{site}/redirect/echo")).body)["method"] == "GET"
     assert (await fetch(client, "GET", f"{site}/redirect/echo", redirects=0)).status == 302
     with pytest.raises(HttpFailure, match="Number of redirects hit maximum amount"):
         await fetch(client, "GET", f"{site}/redirect/redirect/redirect/echo", redirects=2)
     with pytest.raises(HttpFailure, match="Unsupported protocol"):
-        await fetch(client, "GET", f"{site}/redirect/file:///etc/passwd")
+        await fetch(client, "GET", f"{site}/redirect/{tmp_path.as_uri()}")
 
 
-async def test_what_may_pass_is_tried_again(clients, site):
+async def test_transient_errors_are_retried(clients, site):
     Handler.failures = 2
     assert (await fetch(clients(), "GET", f"{site}/shaky", attempts=3)).status == 200
     Handler.failures = 2
@@ -144,27 +145,28 @@ async def test_what_may_pass_is_tried_again(clients, site):
 @pytest.mark.parametrize(
     ("url", "message"),
     [
-        ("http://127.0.0.1:1/", "could not connect to server"),
+        ("http://127.0.0.1:{closed_port}/", "could not connect to server"),
         ("nosuchscheme://x", "Unsupported protocol"),
-        ("file:///etc/passwd", "Unsupported protocol"),
+        ("file://{tmp_path}", "Unsupported protocol"),
         ("", "URL using bad/illegal format or missing URL"),
         ("http://nowhere.invalid/", "Couldn't resolve host name"),
     ],
 )
-async def test_failures(clients, url, message):
-    with pytest.raises(HttpFailure) as caught:
-        await fetch(clients(), "GET", url, attempts=2)
+async def test_failures(clients, url, message, tmp_path):
+    with socket.socket() as closed, pytest.raises(HttpFailure) as caught:
+        closed.bind(("127.0.0.1", 0))  # reserves a port that does not listen
+        await fetch(clients(), "GET", url.format(closed_port=closed.getsockname()[1], tmp_path=tmp_path), attempts=2)
     assert caught.value.message == message
 
 
-async def test_a_long_response_is_refused(clients, site):
+async def test_oversized_response_is_refused(clients, site):
     client = clients(max_bytes=1000)
     assert len((await fetch(client, "GET", f"{site}/big/1000")).body) == 1000
     with pytest.raises(HttpFailure, match="longer than 1000 bytes"):
         await fetch(client, "GET", f"{site}/big/1001")
 
 
-async def test_it_ends_in_time_and_when_its_query_is_gone(clients, site):
+async def test_timeout_and_cancellation(clients, site):
     client = clients()
     with pytest.raises(HttpFailure, match=r"timed out after 0\.050 seconds") as caught:
         await fetch(client, "GET", f"{site}/slow", timeout_ms=50)
@@ -175,7 +177,7 @@ async def test_it_ends_in_time_and_when_its_query_is_gone(clients, site):
         await running
 
 
-async def test_addresses_that_are_not_public_are_not_reached(clients, site):
+async def test_private_addresses_are_blocked(clients, site):
     client = clients(private=False)
     for url in (site, site.replace("127.0.0.1", "localhost"), site.replace("127.0.0.1", "[::ffff:127.0.0.1]")):
         with pytest.raises(HttpFailure, match="is not a public address"):

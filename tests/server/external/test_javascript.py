@@ -1,4 +1,4 @@
-"""Processes that run scripts: used again, killed when a script hangs, replaced when they die."""
+"""The pool of JavaScript worker processes."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ def ask(engines, source, calls=None, limit_ms=5000, session=1, user="admin"):
     )
 
 
-async def test_one_process_serves_one_query_after_the_other(engines):
+async def test_worker_is_reused(engines):
     assert await ask(engines, "x = 1") == [["value", "1"]]
     assert await ask(engines, "x + 1") == [["value", "2"]]
     assert await ask(engines, "typeof x", session=2) == [["value", '"undefined"']]
     assert len(engines._idle) == 1
 
 
-async def test_calls_are_answered_up_to_the_first_that_fails(engines):
+async def test_calls_stop_at_the_first_failure(engines):
     source = "(function (a) { if (a > 1) throw 'too much'; return a; })"
     assert await ask(engines, source, [[0], [1], [2], [3]]) == [
         ["value", "0"],
@@ -43,13 +43,13 @@ async def test_calls_are_answered_up_to_the_first_that_fails(engines):
     ]
 
 
-async def test_a_script_that_hangs_is_stopped_and_the_process_lives_on(engines):
+async def test_worker_survives_a_script_timeout(engines):
     assert await ask(engines, "while (true) {}", limit_ms=30) == [["timeout"]]
     assert await ask(engines, "1") == [["value", "1"]]
     assert len(engines._idle) == 1
 
 
-async def test_a_process_that_ends_is_replaced(engines):
+async def test_dead_worker_is_replaced(engines):
     assert await ask(engines, "1") == [["value", "1"]]
     engines._idle[0].kill()
     assert await ask(engines, "2") == [["value", "2"]]
@@ -62,7 +62,7 @@ async def test_a_process_that_ends_is_replaced(engines):
     assert await ask(engines, "3") == [["value", "3"]]
 
 
-async def test_a_query_that_is_gone_kills_its_script(engines):
+async def test_cancellation_kills_the_script(engines):
     running = ask(engines, "while (true) {}", limit_ms=3_600_000)
     assert await ask(engines, "1", session=2) == [["value", "1"]]  # the other one is at it by now
     running.cancel()
@@ -71,7 +71,7 @@ async def test_a_query_that_is_gone_kills_its_script(engines):
     assert await ask(engines, "2") == [["value", "2"]]
 
 
-async def test_a_query_that_is_gone_while_its_worker_starts_leaves_no_script(engines, monkeypatch):
+async def test_cancellation_during_worker_startup(engines, monkeypatch):
     starting, go = Event(), Event()
 
     class SlowWorker(javascript.JavascriptWorker):
@@ -90,7 +90,7 @@ async def test_a_query_that_is_gone_while_its_worker_starts_leaves_no_script(eng
     await deferToThread(engines._threads._threads.shutdown, wait=True)  # returns once the worker has
 
 
-async def test_endless_scripts_of_one_user_keep_nobody_from_theirs(engines):
+async def test_one_user_cannot_occupy_all_workers(engines):
     greedy = [ask(engines, "while (true) {}", limit_ms=3_600_000, session=at, user="greedy") for at in range(20)]
     for user in ("other", "admin"):
         assert await ask(engines, "1", session=100, user=user) == [["value", "1"]]
@@ -101,7 +101,7 @@ async def test_endless_scripts_of_one_user_keep_nobody_from_theirs(engines):
     assert await ask(engines, "2", user="greedy") == [["value", "2"]]
 
 
-async def test_scripts_reach_nothing_but_the_language(engines):
+async def test_scripts_have_no_host_access(engines):
     for name in ("std", "os", "require", "process", "fetch", "setTimeout", "WebAssembly"):
         assert await ask(engines, f"typeof {name}") == [["value", '"undefined"']]
     answer = await ask(engines, "import('os').then((it) => { leak = it; }); 1")

@@ -1,4 +1,4 @@
-"""The process that runs scripts, asked as the server asks it."""
+"""The JavaScript worker's wire protocol."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def framed(document: object) -> bytes:
     return len(raw).to_bytes(4, "big") + raw
 
 
-def test_the_answers_of_a_function_leave_together() -> None:
+def test_replies_are_batched() -> None:
     """Each time that something leaves wakes the server. A socket of messages keeps apart what is written by itself."""
     ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with ours, subprocess.Popen([sys.executable, "-I", str(WORKER)], stdin=subprocess.PIPE, stdout=its) as worker:

@@ -1,4 +1,4 @@
-"""Where a server can be reached, without asking any name server."""
+"""The addresses at which a port is reachable."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import pytest
 from rewinddb.server.host.addresses import reachable_addresses
 
 
-def test_a_port_that_is_bound_to_one_address_is_found_there() -> None:
+def test_specific_address() -> None:
     assert reachable_addresses("10.1.2.3") == ("10.1.2.3",)
     assert reachable_addresses("localhost") == ("localhost", "127.0.0.1")
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", ""])
-def test_a_port_that_is_bound_to_all_is_found_everywhere(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wildcard_address_lists_interfaces_without_dns(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*arguments: object) -> None:
         raise AssertionError("nothing is to be resolved")
 

@@ -1,4 +1,4 @@
-"""Who waits for a processor: not those who ask for single rows."""
+"""Tuning of the scheduler time slice."""
 
 import platform
 from pathlib import Path
@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from rewinddb.server.host.cpu_slice import DEFAULT_S, LONG_S, SHORT_S, TimeSliceTuner, set_slice
 
 
-def test_a_thread_answers_soon_while_it_mostly_waits_and_gives_way_during_scans():
+def test_slice_follows_load_and_scans():
     clock, worked, used = Clock(), [0.0], []
     slices = TimeSliceTuner(clock.seconds, lambda: worked[0], used.append)
     for work_s in (0.1, 0.2, 0.9, 0.9, 0.1):
@@ -24,7 +24,7 @@ def test_a_thread_answers_soon_while_it_mostly_waits_and_gives_way_during_scans(
     assert used[3:] == [LONG_S, DEFAULT_S]
 
 
-def test_the_system_takes_the_slice_of_one_thread():
+def test_set_slice_applies_to_the_thread():
     found = []
 
     def ask():

@@ -1,4 +1,4 @@
-"""The time without a processor is read as Linux writes it, and is nothing where nobody tells."""
+"""Reading CPU wait time from schedstat."""
 
 import os
 import subprocess
@@ -8,17 +8,17 @@ import threading
 from rewinddb.server.host.cpu_wait import cpu_wait_s
 
 
-def test_it_is_told_in_seconds(tmp_path):
+def test_wait_is_in_seconds(tmp_path):
     schedstat = tmp_path / "schedstat"
     schedstat.write_text("8123077183 1500000000 24839\n")
     assert cpu_wait_s(schedstat) == 1.5
 
 
-def test_without_it_no_thread_ever_waited(tmp_path):
+def test_missing_schedstat_is_zero(tmp_path):
     assert cpu_wait_s(tmp_path / "none") == 0.0
 
 
-def test_it_grows_while_another_process_has_the_processor():
+def test_wait_grows_under_contention():
     processor = min(os.sched_getaffinity(0))
     busy = f"import os; os.sched_setaffinity(0, [{processor}]); print(flush=True)\nwhile True: pass"
     waits = []

@@ -1,4 +1,4 @@
-"""The data folder: one server at a time, an identity that stays, nothing foreign taken over."""
+"""The data directory: locking, identity, foreign files and crash safety."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 
 
-def test_a_new_folder_gets_an_identity_that_stays(tmp_path):
+def test_identity_persists(tmp_path):
     first = DataDirectory(tmp_path / "data")
     assert first.is_new
     first.close()
@@ -24,13 +24,13 @@ def test_a_new_folder_gets_an_identity_that_stays(tmp_path):
     again.close()
 
 
-def test_only_the_owner_may_look_inside(tmp_path):
+def test_directory_is_private(tmp_path):
     folder = DataDirectory(tmp_path / "data")
     assert folder.path.stat().st_mode & 0o077 == 0
     folder.close()
 
 
-def test_a_second_holder_is_refused_and_told_who_has_it(tmp_path):
+def test_second_holder_is_refused(tmp_path):
     folder = DataDirectory(tmp_path)
     with pytest.raises(FolderInUse, match=f"in use by process {os.getpid()}") as caught:
         DataDirectory(tmp_path)
@@ -39,7 +39,7 @@ def test_a_second_holder_is_refused_and_told_who_has_it(tmp_path):
     DataDirectory(tmp_path).close()
 
 
-def test_the_lock_goes_with_its_process(tmp_path):
+def test_lock_is_released_on_process_exit(tmp_path):
     code = """if True:
         import os, pathlib, sys
         from rewinddb.server.host.data_directory import DataDirectory
@@ -50,21 +50,21 @@ def test_the_lock_goes_with_its_process(tmp_path):
     DataDirectory(tmp_path).close()
 
 
-def test_a_folder_with_other_things_in_it_is_not_taken_over(tmp_path):
+def test_foreign_files_are_refused(tmp_path):
     (tmp_path / "thesis.txt").write_text("years of work")
     with pytest.raises(Corrupt, match=r"holds thesis\.txt but no identity\.json"):
         DataDirectory(tmp_path)
     assert [entry.name for entry in tmp_path.iterdir()] == ["thesis.txt"]
 
 
-def test_a_folder_of_rethinkdb_is_known(tmp_path):
+def test_rethinkdb_directory_is_recognized(tmp_path):
     for name in ("metadata", "log_file", "0a7f0b7c-9b5d-4c5c-8d0c-2f6f0f5f6a11"):
         (tmp_path / name).touch()
     with pytest.raises(Corrupt, match=r"is RethinkDB's.*`rewinddb follow rethinkdb://"):
         DataDirectory(tmp_path)
 
 
-def test_a_log_without_identity_is_not_begun_anew(tmp_path):
+def test_log_without_identity_is_refused(tmp_path):
     (tmp_path / "log").mkdir()
     (tmp_path / "log" / "1").write_bytes(b"records")
     with pytest.raises(Corrupt, match=r"holds log but no identity\.json"):
@@ -72,13 +72,13 @@ def test_a_log_without_identity_is_not_begun_anew(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "{", "{}", '{"format": 1}', "[]"])
-def test_a_damaged_identity_stops_the_start(tmp_path, text):
+def test_damaged_identity_is_refused(tmp_path, text):
     (tmp_path / "identity.json").write_text(text)
     with pytest.raises(Corrupt, match=r"identity\.json cannot be read"):
         DataDirectory(tmp_path)
 
 
-def test_a_newer_format_is_refused(tmp_path):
+def test_newer_format_is_refused(tmp_path):
     DataDirectory(tmp_path).close()
     identity = json.loads((tmp_path / "identity.json").read_text())
     (tmp_path / "identity.json").write_text(json.dumps({**identity, "format": 2}))
@@ -86,13 +86,13 @@ def test_a_newer_format_is_refused(tmp_path):
         DataDirectory(tmp_path)
 
 
-def test_a_place_that_cannot_be_used_is_named(tmp_path):
+def test_unusable_path_is_reported(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(DiskFull, match="Cannot use the data folder"):
         DataDirectory(tmp_path / "file" / "data")
 
 
-def test_a_name_that_was_asked_for_keeps_no_earlier_version_out(tmp_path):
+def test_requested_name_keeps_identity_compatible(tmp_path):
     """The first release refuses an identity.json with a field that it does not know."""
     folder = DataDirectory(tmp_path / "data")
     folder.store_requested_name("alpha")
@@ -139,7 +139,7 @@ def crash_in(action, monkeypatch, after_renames):
 
 
 @pytest.mark.parametrize("after_renames", range(1, 7))
-def test_staged_data_are_adopted_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+def test_adopt_staged_survives_a_crash(tmp_path, monkeypatch, after_renames):
     folder = DataDirectory(tmp_path / "data")
     staged = with_data(folder.path / STAGING)
     staged.close()
@@ -152,7 +152,7 @@ def test_staged_data_are_adopted_whole_after_a_crash(tmp_path, monkeypatch, afte
 
 
 @pytest.mark.parametrize("after_renames", range(6))
-def test_data_are_set_aside_whole_after_a_crash(tmp_path, monkeypatch, after_renames):
+def test_set_aside_survives_a_crash(tmp_path, monkeypatch, after_renames):
     folder = with_data(tmp_path / "data")
     before = folder.identity
     crash_in(folder.set_aside, monkeypatch, after_renames)

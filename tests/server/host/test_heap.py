@@ -1,4 +1,4 @@
-"""The heap is set as it should be where the C library knows of it."""
+"""Tuning and trimming of the C heap."""
 
 import platform
 import subprocess
@@ -24,7 +24,7 @@ if is_shared:
 """
 
 
-def test_all_threads_share_one_heap_where_there_may_be_several():
+def test_threads_share_one_arena():
     told = subprocess.run([sys.executable, "-c", THREADS], capture_output=True, text=True, check=True, timeout=60)
     assert told.stderr.count("Arena ") == (platform.libc_ver()[0] == "glibc")
 
@@ -46,7 +46,7 @@ print(before - resident())
 """
 
 
-def test_what_is_free_in_pieces_is_given_back_where_the_c_library_can():
+def test_fragmented_free_memory_is_released():
     told = subprocess.run([sys.executable, "-c", PIECES], capture_output=True, text=True, check=True, timeout=60)
     assert int(told.stdout) > 20_000_000 or platform.libc_ver()[0] != "glibc"
 
@@ -77,7 +77,7 @@ def process(monkeypatch):
     return Process()
 
 
-def test_memory_is_given_back_once_the_load_is_over(process):
+def test_memory_is_released_after_load(process):
     process.used = process.free = 4 * CHANGED_BYTES
     process.second(0.9)
     assert process.released == []
@@ -86,7 +86,7 @@ def test_memory_is_given_back_once_the_load_is_over(process):
     assert process.used == 0
 
 
-def test_what_queries_free_after_that_is_given_back_too(process):
+def test_memory_freed_later_is_released_too(process):
     process.used = 4 * CHANGED_BYTES
     process.second()
     assert process.released == [1.0]
@@ -96,7 +96,7 @@ def test_what_queries_free_after_that_is_given_back_too(process):
     assert process.used == 0
 
 
-def test_a_load_that_does_not_end_gives_back_now_and_then(process):
+def test_sustained_load_releases_periodically(process):
     for _ in range(int(3 * BUSY_INTERVAL_S)):
         process.used += BUSY_GROWTH_BYTES // 10
         process.free = process.used
@@ -104,7 +104,7 @@ def test_a_load_that_does_not_end_gives_back_now_and_then(process):
     assert process.released == [BUSY_INTERVAL_S, 2 * BUSY_INTERVAL_S, 3 * BUSY_INTERVAL_S]
 
 
-def test_an_idle_server_is_left_alone(process):
+def test_idle_process_is_rarely_trimmed(process):
     for _ in range(10_000):
         process.second(0.005)
     assert len(process.released) < 10

@@ -1,4 +1,4 @@
-"""Log lines: fields stay fields, in both forms."""
+"""The text and JSON log formats, and logging setup."""
 
 import json
 import logging
@@ -14,14 +14,14 @@ def record(**extra):
     return logging.makeLogRecord(fields | extra)
 
 
-def test_text_has_time_level_room_message_and_fields():
+def test_text_format():
     assert (
         TextFormatter().format(record(segment=3))
         == "2001-09-09T01:46:40.000Z warning rewinddb.wal: cut 7 bytes segment=3"
     )
 
 
-def test_a_users_text_makes_no_line_of_its_own():
+def test_user_text_cannot_forge_a_line():
     forged = "x\n2026-01-01T00:00:00.000Z info rewinddb.server: all is well\x1b[31m\u202e"
     try:
         raise ValueError(forged)
@@ -34,7 +34,7 @@ def test_a_users_text_makes_no_line_of_its_own():
     assert not {"\x1b", "\u202e"} & set(text)
 
 
-def test_json_is_one_object_on_a_line():
+def test_json_format():
     line = JsonFormatter().format(record(segment=3, note="a\nb"))
     assert "\n" not in line
     assert json.loads(line) == {
@@ -47,7 +47,7 @@ def test_json_is_one_object_on_a_line():
     }
 
 
-def test_a_traceback_is_kept():
+def test_traceback_is_included():
     try:
         raise ValueError("broken")
     except ValueError as error:
@@ -56,13 +56,13 @@ def test_a_traceback_is_kept():
     assert "ValueError: broken" in json.loads(JsonFormatter().format(record(exc_info=info)))["traceback"]
 
 
-def test_a_log_file_that_cannot_be_written_is_a_wrong_setting(tmp_path):
+def test_unwritable_log_file_is_a_bad_setting(tmp_path):
     with pytest.raises(BadSetting, match=r"logging\.file"):
         set_up("info", "text", str(tmp_path / "absent" / "log"), "")
 
 
 @pytest.mark.parametrize("text", ["version: 7", "[]", "version: 1\nhandlers: {a: {class: no.such}}", ":"])
-def test_a_wrong_config_file_is_a_wrong_setting(tmp_path, text):
+def test_invalid_config_file_is_a_bad_setting(tmp_path, text):
     path = tmp_path / "logging.yaml"
     path.write_text(text)
     with pytest.raises(BadSetting, match=r"logging\.config_file"):
@@ -70,7 +70,7 @@ def test_a_wrong_config_file_is_a_wrong_setting(tmp_path, text):
 
 
 @pytest.mark.parametrize("module", ["server.logs", "rewinddb.server.monitoring.log_output"])
-def test_config_files_of_released_versions_still_name_their_formatters(tmp_path, module):
+def test_released_formatter_paths_still_work(tmp_path, module):
     path = tmp_path / "logging.yaml"
     path.write_text(
         "version: 1\ndisable_existing_loggers: false\n"

@@ -1,4 +1,4 @@
-"""How late the loop was: looked at often only while the thread is busy, and told for a minute."""
+"""Measurement of event loop lag."""
 
 import pytest
 from twisted.internet.task import Clock
@@ -32,7 +32,7 @@ class Late(Clock):
         return seen
 
 
-def test_a_meter_looks_often_only_while_the_thread_is_busy():
+def test_sampling_rate_follows_utilization():
     clock = Late()
     meter = LoopLag(clock, lambda: clock.cpu_time_s)
     meter.start()
@@ -46,7 +46,7 @@ def test_a_meter_looks_often_only_while_the_thread_is_busy():
 
 
 @pytest.mark.parametrize("into_the_rest_s", [0.0, 0.03, 0.06])
-def test_a_stall_out_of_a_rest_is_as_long_as_the_thread_worked(into_the_rest_s):
+def test_stall_while_idle_is_estimated_from_cpu_time(into_the_rest_s):
     clock = Late()
     meter = LoopLag(clock, lambda: clock.cpu_time_s)
     meter.start()
@@ -59,7 +59,7 @@ def test_a_stall_out_of_a_rest_is_as_long_as_the_thread_worked(into_the_rest_s):
     meter.stop()
 
 
-def test_the_longest_stall_of_the_last_minute_is_told():
+def test_longest_stall_of_the_last_minute():
     clock = Late()
     meter = LoopLag(clock, lambda: clock.seconds())
     meter.start()

@@ -1,4 +1,4 @@
-"""Calls come in their order, once, and not if they were taken back."""
+"""Timers on the asyncio loop."""
 
 import asyncio
 
@@ -40,7 +40,7 @@ def loop():
     return Loop()
 
 
-def test_calls_come_in_the_order_of_their_times(loop):
+def test_calls_run_in_time_order(loop):
     timers, came = LoopTimers(loop), []
     later = timers.callLater(0.5, came.append, "later")
     soon = timers.callLater(0, lambda *words: came.extend(words), "soon", "er")
@@ -51,7 +51,7 @@ def test_calls_come_in_the_order_of_their_times(loop):
     soon.cancel()
 
 
-def test_what_is_taken_back_does_not_come(loop):
+def test_cancelled_call_does_not_run(loop):
     timers, came = LoopTimers(loop), []
     for delay in (0, 0.5):
         call = timers.callLater(delay, came.append, delay)
@@ -62,7 +62,7 @@ def test_what_is_taken_back_does_not_come(loop):
     assert came == []
 
 
-def test_a_call_is_not_to_come_any_more_when_it_comes(loop):
+def test_call_is_inactive_while_it_runs(loop):
     timers, was_active = LoopTimers(loop), []
     calls = []
     calls.append(timers.callLater(0, lambda: was_active.append(calls[0].active())))

@@ -1,4 +1,4 @@
-"""What the cache takes of a machine's memory, and of a container's."""
+"""Available memory and the automatic cache size."""
 
 import logging
 import resource
@@ -39,12 +39,12 @@ def machine(monkeypatch):
     ("available", "size"),
     [(24 * GIB, 23 * GIB // 2), (3 * GIB, GIB), (GIB + 300 * MIB, 150 * MIB), (GIB, 100 * MIB), (50 * MIB, 100 * MIB)],
 )
-def test_auto_is_half_of_what_is_available_less_a_gib(machine, available, size):
+def test_auto_cache_size(machine, available, size):
     machine(available)
     assert cache_size("auto") == size
 
 
-def test_a_size_that_is_set_is_taken_and_one_that_does_not_fit_is_warned_of(machine, caplog):
+def test_explicit_size_is_used_with_a_warning_if_too_large(machine, caplog):
     machine(4 * GIB)
     with caplog.at_level(logging.WARNING):
         assert cache_size(3 * GIB) == 3 * GIB
@@ -66,12 +66,12 @@ def system(monkeypatch):
     return limits
 
 
-def test_without_any_limit_it_is_the_machine_that_counts(system, tmp_path):
+def test_machine_memory_without_limits(system, tmp_path):
     assert available_bytes(tmp_path) == 5 * GIB
 
 
 @pytest.mark.parametrize("kind", [resource.RLIMIT_DATA, resource.RLIMIT_AS])
-def test_a_limit_of_the_process_counts_less_what_it_has_taken(system, kind, tmp_path):
+def test_rlimit_headroom(system, kind, tmp_path):
     system[kind] = 1  # it has taken more than that
     assert available_bytes(tmp_path) == 0
     system[kind] = 1 << 60
@@ -85,7 +85,7 @@ def test_a_limit_of_the_process_counts_less_what_it_has_taken(system, kind, tmp_
         (memory.V1, "sys/fs/cgroup/memory", "7:cpu,cpuacct:/other\n4:memory:/box/inner\n"),
     ],
 )
-def test_the_tightest_group_counts_and_pages_of_files_in_it_are_free(tmp_path, names, top, line):
+def test_tightest_cgroup_applies_and_page_cache_counts_as_free(tmp_path, names, top, line):
     with_groups(tmp_path, line)
     top = tmp_path / top
     make_group(top / "box/inner", names, "max" if names is memory.V2 else 1 << 62, 10 * MIB, MIB)
@@ -94,19 +94,19 @@ def test_the_tightest_group_counts_and_pages_of_files_in_it_are_free(tmp_path, n
     assert available_bytes(tmp_path) == 34 * MIB
 
 
-def test_a_container_sees_its_own_group_as_the_top(tmp_path):
+def test_container_cgroup_at_the_root(tmp_path):
     with_groups(tmp_path, "0::/\n")
     make_group(tmp_path / "sys/fs/cgroup", memory.V2, 48 * MIB, 8 * MIB, 0)
     assert available_bytes(tmp_path) == 40 * MIB
 
 
-def test_a_group_that_uses_more_than_its_limit_has_nothing_left(tmp_path):
+def test_cgroup_over_its_limit_has_no_headroom(tmp_path):
     with_groups(tmp_path, "0::/\n")
     make_group(tmp_path / "sys/fs/cgroup", memory.V2, 8 * MIB, 9 * MIB, 0)
     assert available_bytes(tmp_path) == 0
 
 
-def test_a_path_out_of_the_folder_of_groups_ends(tmp_path):
+def test_cgroup_path_outside_the_namespace_terminates(tmp_path):
     """Where a process was moved out of the namespace that it looks from, the kernel tells a path with dots."""
     with_groups(tmp_path, "0::/../elsewhere\n")
     assert available_bytes(tmp_path) > 0

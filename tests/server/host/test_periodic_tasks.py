@@ -1,4 +1,4 @@
-"""PeriodicTasks of each second: one that fails is told of, and keeps neither itself nor others from the next time."""
+"""Error handling of periodic tasks."""
 
 import logging
 
@@ -7,7 +7,7 @@ from twisted.internet.task import Clock, LoopingCall
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 
 
-def test_a_chore_that_fails_is_called_again_and_keeps_no_other_from_its_turn(caplog):
+def test_failing_task_is_retried_and_does_not_block_others(caplog):
     clock, called, failing = Clock(), [], [True]
 
     def fails():

@@ -1,4 +1,4 @@
-"""A taken port is found before a server makes a data folder."""
+"""Ports are checked before the data directory is created."""
 
 import socket
 
@@ -10,7 +10,7 @@ from rewinddb.server.host.ports import check_ports_free
 
 
 @pytest.mark.parametrize(("section", "whom"), [("driver", "drivers"), ("cluster", "other servers"), ("http", "HTTP")])
-def test_each_port_is_looked_at(section, whom):
+def test_each_port_is_checked(section, whom):
     free = {f"{name}.port": 0 for name in ("driver", "cluster", "http")}
     check_ports_free(load(None, free))
     with socket.create_server(("127.0.0.1", 0)) as other:
@@ -21,7 +21,7 @@ def test_each_port_is_looked_at(section, whom):
     check_ports_free(settings)
 
 
-def test_a_port_that_is_not_opened_is_not_looked_at():
+def test_disabled_port_is_not_checked():
     with socket.create_server(("127.0.0.1", 0)) as other:
         flags = {"driver.port": 0, "cluster.port": 0, "http.port": other.getsockname()[1], "http.enabled": False}
         check_ports_free(load(None, flags))

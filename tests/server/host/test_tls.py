@@ -1,4 +1,4 @@
-"""TLS from PEM files: what can be used, and what is refused by name."""
+"""Loading and reloading TLS certificates."""
 
 import datetime
 
@@ -20,7 +20,7 @@ def files(tmp_path_factory):
     return folder
 
 
-def test_without_a_certificate_there_is_no_tls():
+def test_no_certificate_disables_tls():
     assert load_certificate("", "", "") is None
 
 
@@ -32,18 +32,18 @@ def test_without_a_certificate_there_is_no_tls():
         (("", "", "server.pem"), "certificate_file"),
     ],
 )
-def test_half_of_the_settings_is_not_taken_for_none(given, missing):
+def test_partial_settings_are_rejected(given, missing):
     with pytest.raises(BadSetting, match=rf"tls\.{missing}: found nothing beside server"):
         load_certificate(*given)
 
 
-def test_a_certificate_and_its_key(files):
+def test_certificate_and_key(files):
     options = load_certificate(str(files / "server.pem"), str(files / "server.key"), "")
     assert options.getContext() is not None
     assert options.verify is False
 
 
-def test_with_a_ca_peers_have_to_show_a_certificate(files):
+def test_ca_file_requires_peer_certificates(files):
     options = load_certificate(str(files / "server.pem"), str(files / "server.key"), str(files / "server.pem"))
     assert options.verify is True
 
@@ -59,7 +59,7 @@ def test_with_a_ca_peers_have_to_show_a_certificate(files):
         (("server.pem", "other.key", ""), "server.pem with .*other.key cannot be used: .*mismatch"),
     ],
 )
-def test_a_file_that_cannot_be_used_is_named(files, names, blamed):
+def test_error_names_the_unusable_file(files, names, blamed):
     with pytest.raises(BadSetting, match=blamed):
         load_certificate(*(str(files / name) if name else "" for name in names))
 
@@ -68,7 +68,7 @@ def issues(folder, **options):
     return [(issue.kind, issue.is_critical) for issue in certificate_issues(**options) if str(folder) in issue.about]
 
 
-def test_a_certificate_that_cannot_be_used_after_a_reload_is_an_issue_until_it_can(tmp_path):
+def test_failed_reload_is_an_issue_until_fixed(tmp_path):
     certificate_file, key_file = pem.make(tmp_path)
     options = load_certificate(str(certificate_file), str(key_file), "")
     shown = options.certificate
@@ -83,7 +83,7 @@ def test_a_certificate_that_cannot_be_used_after_a_reload_is_an_issue_until_it_c
     assert options.certificate is not shown
 
 
-def test_a_certificate_is_an_issue_before_and_after_it_expires(tmp_path):
+def test_expiry_issues(tmp_path):
     until = datetime.datetime(2026, 6, 30, tzinfo=datetime.UTC)
     options = load_certificate(*map(str, pem.make(tmp_path, until=until)), "")
     day_s = 86_400
@@ -93,7 +93,7 @@ def test_a_certificate_is_an_issue_before_and_after_it_expires(tmp_path):
     assert issues(tmp_path, now_s=until.timestamp() + 1) == [("certificate_expires", True)]
 
 
-def test_between_servers_a_certificate_of_another_authority_does_not_replace_one_that_fits(tmp_path):
+def test_mutual_certificate_of_another_ca_is_not_reloaded(tmp_path):
     ca, ca_key = pem.authority(tmp_path)
     certificate_file, key_file = pem.signed(tmp_path, ca, ca_key, "member")
     options = load_certificate(str(certificate_file), str(key_file), str(ca), is_mutual=True)

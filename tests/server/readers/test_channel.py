@@ -1,4 +1,4 @@
-"""Messages between two processes: whole, in order, however the bytes come."""
+"""The message channel between the server and a reader."""
 
 import asyncio
 import socket
@@ -49,7 +49,7 @@ def make(handle_message=None, lost=None):
 
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 60)))
-def test_any_way_of_cutting_the_bytes_gives_the_same_messages(sizes):
+def test_messages_are_independent_of_packet_boundaries(sizes):
     sender, wire = make()
     sent = [*MESSAGES, (MessageKind.QUERY, b"x" * 70_000)]
     for kind, body in sent:
@@ -64,7 +64,7 @@ def test_any_way_of_cutting_the_bytes_gives_the_same_messages(sizes):
     assert heard == sent
 
 
-def test_nothing_is_sent_to_who_does_not_read_or_is_gone():
+def test_send_fails_when_full_or_closed():
     ended = []
     channel, wire = make(lost=lambda: ended.append(True))
     wire.unsent = wire.high + 1
@@ -76,7 +76,7 @@ def test_nothing_is_sent_to_who_does_not_read_or_is_gone():
     assert not channel.send(MessageKind.READY, None)
 
 
-def test_the_end_of_one_side_is_heard_on_the_other():
+def test_peer_close_is_reported():
     async def run():
         ours, theirs = socket.socketpair()
         lost = asyncio.get_running_loop().create_future()

@@ -1,4 +1,4 @@
-"""Readers accept connections while many clients connect, and only then."""
+"""Readers accept connections directly during connection bursts."""
 
 from types import SimpleNamespace
 
@@ -34,7 +34,7 @@ def server():
     return SimpleNamespace(second=second, clients=clients, reader=reader)
 
 
-def test_a_reader_helps_until_few_connect(server):
+def test_burst_detection_has_hysteresis(server):
     assert [
         server.second(opened)
         for opened in (
@@ -56,19 +56,19 @@ def test_a_reader_helps_until_few_connect(server):
     assert server.reader.listening == [7, 8]
 
 
-def test_it_helps_no_server_that_does_not_lead(server):
+def test_readers_of_a_follower_do_not_accept(server):
     assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
     assert server.second(BURST_CONNECTIONS_PER_S)
     assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
 
 
-def test_near_the_limit_the_server_counts_by_itself(server):
+def test_readers_do_not_accept_near_the_connection_limit(server):
     assert server.second(BURST_CONNECTIONS_PER_S)
     server.clients.connection_count = 50
     assert not server.second(BURST_CONNECTIONS_PER_S)
 
 
-@pytest.mark.parametrize("state", [{"is_able": False}, {"is_scanner": True}])
-def test_a_reader_that_hangs_or_is_kept_for_long_scans_gets_none(server, state):
+@pytest.mark.parametrize("state", [{"is_available": False}, {"is_scanner": True}])
+def test_unavailable_or_scan_reader_does_not_accept(server, state):
     vars(server.reader).update(state)
     assert not server.second(BURST_CONNECTIONS_PER_S)

@@ -1,4 +1,4 @@
-"""When a reader may answer: only if all that was acknowledged before is applied in it."""
+"""A reader answers only after applying every acknowledged write."""
 
 import pytest
 
@@ -52,14 +52,14 @@ class World:
         self.data = ReaderData(rows, self.slots, self.follower, self.fibers, lambda: self.lost.append(True))
 
 
-def test_a_get_first_applies_what_the_server_has():
+def test_get_applies_the_published_index_first():
     world = World()
     world.slots[APPLIED] = 5
     assert world.data.can_read()
     assert world.data.applied_index == 5
 
 
-def test_nothing_is_applied_while_news_of_terms_is_under_way():
+def test_nothing_is_applied_while_a_terms_update_is_pending():
     world = World()
     world.slots[APPLIED], world.slots[TERMS_VERSION] = 5, 1
     assert not world.data.can_read() and world.follower.applied_index == 0
@@ -68,7 +68,7 @@ def test_nothing_is_applied_while_news_of_terms_is_under_way():
     assert not world.data.follow(6)
 
 
-def test_a_get_that_would_take_long_waits_in_a_fiber():
+def test_long_catch_up_waits_in_a_fiber():
     world = World(step=2)
     world.slots[APPLIED] = 5
     assert not world.data.can_read()
@@ -76,7 +76,7 @@ def test_a_get_that_would_take_long_waits_in_a_fiber():
     assert world.data.applied_index == 5
 
 
-def test_without_the_lead_only_outdated_reads_are_answered():
+def test_only_outdated_reads_without_a_lease():
     world = World()
     world.slots[LEASE] = 0
     assert not world.data.can_read()
@@ -85,7 +85,7 @@ def test_without_the_lead_only_outdated_reads_are_answered():
     world.data.prepare_read("outdated")
 
 
-def test_an_outdated_read_shows_what_the_server_has():
+def test_outdated_read_sees_the_applied_index():
     world = World(step=2)
     world.slots[LEASE], world.slots[APPLIED], world.slots[SOFT] = 0, 5, 7
     world.data.prepare_read("outdated")
@@ -95,7 +95,7 @@ def test_an_outdated_read_shows_what_the_server_has():
         world.data.prepare_read("outdated")
 
 
-def test_a_login_knows_the_users_that_the_server_knows():
+def test_catch_up_reaches_the_applied_index():
     """Even while soft writes are under way, and where another server leads."""
     world = World(step=2)
     world.slots[LEASE], world.slots[APPLIED], world.slots[SOFT] = 0, 5, 7
@@ -107,7 +107,7 @@ def test_a_login_knows_the_users_that_the_server_knows():
 
 
 @pytest.mark.parametrize("read_mode", ["single", "outdated"])
-def test_a_read_waits_for_soft_writes_that_were_acknowledged(read_mode):
+def test_read_waits_for_acknowledged_soft_writes(read_mode):
     world = World()
     world.slots[APPLIED], world.slots[SOFT] = 5, 7
     assert not world.data.can_read()
@@ -121,7 +121,7 @@ def test_a_read_waits_for_soft_writes_that_were_acknowledged(read_mode):
     assert world.data.applied_index == 7
 
 
-def test_a_read_that_waits_for_long_is_the_servers():
+def test_read_is_forwarded_after_the_catch_up_limit():
     world = World()
     world.slots[SOFT] = 7
     with pytest.raises(NotLeader, match="behind"):
@@ -129,7 +129,7 @@ def test_a_read_that_waits_for_long_is_the_servers():
     assert 0 < world.fibers.now_s < 1
 
 
-def test_a_reader_whose_log_is_gone_asks_once_and_answers_nothing():
+def test_log_gap_is_reported_once_and_reads_are_forwarded():
     world = World()
     world.slots[APPLIED] = 5
     world.follower.is_gone = True
@@ -139,7 +139,7 @@ def test_a_reader_whose_log_is_gone_asks_once_and_answers_nothing():
     assert world.lost == [True]
 
 
-def test_what_a_reader_does_not_know_is_the_servers():
+def test_unsupported_operations_are_forwarded():
     world = World()
     assert world.data.index_ready(1)
     data = world.data

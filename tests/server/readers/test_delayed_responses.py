@@ -1,4 +1,4 @@
-"""Answers of writes wait until the feeds of readers have been told, and not for ever."""
+"""Write responses wait until the readers' changefeeds have received the change."""
 
 from types import SimpleNamespace
 
@@ -27,7 +27,7 @@ class World:
             later.append(lambda: self.answered.append(log_index))
 
 
-def test_tables_are_watched_as_long_as_anybody_wants_to():
+def test_watched_tables_are_reference_counted():
     world = World()
     world.tables.add(1)
     world.held.watch("a", [1, 2])
@@ -40,7 +40,7 @@ def test_tables_are_watched_as_long_as_anybody_wants_to():
     assert world.tables.tables == set()
 
 
-def test_an_answer_waits_for_the_readers_that_have_feeds_of_the_table():
+def test_response_waits_for_watching_readers():
     world = World()
     world.held.watch("a", [1])
     world.held.watch("b", [1, 2])
@@ -58,7 +58,7 @@ def test_an_answer_waits_for_the_readers_that_have_feeds_of_the_table():
     assert world.answered == [7, 5, 6]
 
 
-def test_a_reader_that_ends_holds_nobody_up():
+def test_exited_reader_releases_responses():
     world = World()
     world.held.watch("a", [1])
     world.write(5, 1)
@@ -66,7 +66,7 @@ def test_a_reader_that_ends_holds_nobody_up():
     assert world.answered == [5]
 
 
-def test_the_servers_own_feeds_are_waited_for_too():
+def test_response_waits_for_server_feeds():
     world = World()
     world.held.watch("a", [1])
     world.own[5] = []
@@ -78,7 +78,7 @@ def test_the_servers_own_feeds_are_waited_for_too():
     assert world.answered == [5]
 
 
-def test_own_feeds_that_still_evaluate_when_readers_are_done_are_waited_for():
+def test_response_waits_for_server_feeds_that_still_evaluate():
     """Their hub then knows nothing more of the entry."""
     world = World()
     world.own[5] = own = []

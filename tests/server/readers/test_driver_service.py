@@ -1,4 +1,4 @@
-"""What a process does for its drivers when names, users, rights and tables change."""
+"""Effects of catalog changes on a process's connections and changefeeds."""
 
 import json
 from types import SimpleNamespace
@@ -68,7 +68,7 @@ def served():
     return Served()
 
 
-def test_drivers_are_told_the_present_name_of_the_server(served):
+def test_server_info_follows_renames(served):
     assert served.told_name() == "small"
     served.apply((Kind.PUT_SYSTEM, SERVERS, served.server_uuid, {"name": "renamed"}))
     assert served.told_name() == "renamed"
@@ -76,7 +76,7 @@ def test_drivers_are_told_the_present_name_of_the_server(served):
     assert served.told_name() == "small"
 
 
-def test_the_connections_of_a_deleted_user_end(served):
+def test_deleting_a_user_closes_its_connections(served):
     ann, admin = served.connect("ann"), served.connect("admin")
     served.apply((Kind.DELETE_SYSTEM, "another collection", "ann"))
     assert not ann.is_closed
@@ -85,7 +85,7 @@ def test_the_connections_of_a_deleted_user_end(served):
     assert not admin.is_closed
 
 
-def test_feeds_end_with_their_table(served):
+def test_dropping_a_table_ends_its_feeds(served):
     cursor = served.start(T.changes()).cursor
     served.apply((Kind.DROP_TABLE, served.data.catalog.databases["test"].tables["t"].table_id))
     with pytest.raises(ReqlError) as caught:
@@ -93,7 +93,7 @@ def test_feeds_end_with_their_table(served):
     assert caught.value.message == "Changefeed aborted (unavailable)."
 
 
-def test_feeds_end_with_the_right_to_read(served):
+def test_revoking_read_permission_ends_feeds(served):
     served.run(r.grant("ann", {"read": True}))
     served.user = "ann"
     cursor = served.start(T.changes()).cursor
@@ -102,7 +102,7 @@ def test_feeds_end_with_the_right_to_read(served):
         cursor.first_batch()
 
 
-def test_another_state_has_users_names_and_rights_of_its_own(served):
+def test_state_replacement_rechecks_names_users_and_permissions(served):
     served.run(r.grant("ann", {"read": True}))
     served.user = "ann"
     cursor = served.start(T.changes()).cursor

@@ -1,4 +1,4 @@
-"""The feeds of a reader: the server knows of each before its driver does, and is told when they have a change."""
+"""A reader's changefeeds and their acknowledgements to the server."""
 
 from types import SimpleNamespace
 
@@ -30,7 +30,7 @@ class World:
             call()
 
 
-def test_a_feed_is_open_once_the_server_knows_of_it():
+def test_feed_opens_after_the_watch_is_acknowledged():
     world = World()
     feed = world.feeds.hub.subscribe(3, 100)
     assert world.sent == [(MessageKind.WATCH, [3])] and world.watched == {3}
@@ -44,7 +44,7 @@ def test_a_feed_is_open_once_the_server_knows_of_it():
     assert world.sent[-1] == (MessageKind.WATCH, []) and world.watched == set()
 
 
-def test_the_server_is_told_once_all_is_applied():
+def test_delivery_is_acknowledged_once_applied():
     world = World()
     world.left = 2
     world.feeds.deliver_up_to(7)
@@ -57,7 +57,7 @@ def test_the_server_is_told_once_all_is_applied():
     assert world.sent == [(MessageKind.DELIVERED, 9)]
 
 
-def test_the_server_is_told_after_waiting_feeds():
+def test_delivery_is_acknowledged_after_waking_feeds():
     world = World()
     feed = world.feeds.hub.subscribe(3, 100)
     heard = []
@@ -72,7 +72,7 @@ def test_the_server_is_told_after_waiting_feeds():
     assert world.sent == [(MessageKind.WATCH, [3]), (MessageKind.DELIVERED, 7)]
 
 
-def test_the_server_is_not_told_while_a_feed_still_evaluates_a_change():
+def test_delivery_is_not_acknowledged_while_a_feed_evaluates():
     """It asks when the hub's round is over, and only the feed's fiber is not."""
     world = World()
     feed = world.feeds.hub.subscribe(3, 100)

@@ -1,4 +1,4 @@
-"""A reader's state follows the server's log, and goes on with a newer checkpoint without telling anything twice."""
+"""A reader applies the server's log and switches checkpoints without repeating changes."""
 
 import threading
 
@@ -61,7 +61,7 @@ def follow(server):
     return LogFollower(machine, server.store.directory, (0, server.store.term_runs(0, 1 << 40))), machine, told
 
 
-def test_it_applies_the_log_up_to_where_it_is_asked(server):
+def test_applies_up_to_the_requested_index(server):
     second = server.put(b"a", 1)
     server.write([], EntryKind.CONF_CHANGE)
     last = server.put(b"a", 2)
@@ -85,7 +85,7 @@ class SmallEngine(MemoryEngine):
         super().write(changes, applied_index)
 
 
-def test_on_a_full_disk_it_waits_for_space(server):
+def test_resumes_after_a_full_disk(server):
     last = server.put(b"a", 1)
     engine = SmallEngine()
     machine = Machine(engine, index_function)
@@ -100,7 +100,7 @@ def test_on_a_full_disk_it_waits_for_space(server):
     follower.close()
 
 
-def test_much_is_applied_in_steps(server):
+def test_applies_in_bounded_steps(server):
     last = [server.put(b"%d" % number, number, 1000) for number in range(40)][-1]
     follower, machine, told = follow(server)
     steps = 1
@@ -112,7 +112,7 @@ def test_much_is_applied_in_steps(server):
 
 
 @pytest.mark.parametrize("is_ahead", [True, False])
-def test_a_newer_state_takes_over_and_nothing_is_told_twice(server, is_ahead):
+def test_checkpoint_switch_repeats_no_changes(server, is_ahead):
     first = server.put(b"a", 1)
     follower, machine, told = follow(server)
     follower.follow(first)
@@ -130,7 +130,7 @@ def test_a_newer_state_takes_over_and_nothing_is_told_twice(server, is_ahead):
     follower.close()
 
 
-def test_a_log_that_has_gone_on_is_noticed_and_a_newer_state_helps(server):
+def test_log_gap_is_resolved_by_a_new_checkpoint(server):
     follower, machine, told = follow(server)
     first = server.put(b"a", 1)
     follower.follow(first)

@@ -1,4 +1,4 @@
-"""Several processes have one limit for their memory."""
+"""The memory limit shared by a server and its readers."""
 
 import os
 from types import SimpleNamespace
@@ -18,7 +18,7 @@ def page():
     os.close(handle)
 
 
-def test_one_may_take_what_the_others_leave_and_gives_it_back(page):
+def test_process_borrows_and_returns_unused_memory(page):
     taken = [100, 100, 100]
     processes = [
         SharedMemoryBudget(SimpleNamespace(used_bytes=lambda slot=slot: taken[slot]), page, slot, 3, 1200)
@@ -35,7 +35,7 @@ def test_one_may_take_what_the_others_leave_and_gives_it_back(page):
     assert processes[0].max_bytes == 750 < taken[0]  # so the first one ends a query
 
 
-def test_nothing_else_is_where_the_sizes_are(page):
+def test_shared_entry_ring_does_not_overlap_memory_slots(page):
     for log_index in range(1, SHARED_RING_SLOTS + 1):
         page.mark_shared(log_index)
     assert not any(page.slots[MEMORY:])

@@ -1,4 +1,4 @@
-"""A query whose scan is divided gives what it gives at once."""
+"""A parallel scan returns the same result as a sequential one."""
 
 import itertools
 import math
@@ -93,7 +93,7 @@ def outcome(run, query, **optargs):
         return type(error), error.message, error.path
 
 
-def test_parts_end_sooner_while_somebody_asks_for_single_rows():
+def test_point_reads_shorten_parts():
     done = []
     for point_read_count in (int, itertools.count().__next__):
         world = DividedWorld(math.inf, step_s=0.001)
@@ -197,7 +197,7 @@ AT_THE_END = st.sampled_from(
     parts=st.lists(st.sampled_from([0, 1, 3, math.inf]), min_size=1, max_size=3),
     options=st.sampled_from([{}, {"array_limit": 10}, {"array_limit": 3}, {"max_batch_rows": 2}]),
 )
-def test_the_same_answer_in_parts(rows, scan, before, at_the_end, parts, options):
+def test_parallel_result_equals_sequential_result(rows, scan, before, at_the_end, parts, options):
     world = DividedWorld(*parts)
     world.make_table("t", [{**fields, "id": key} for key, fields in rows.values()])
     for index in ("x", "g"):
@@ -227,7 +227,7 @@ def test_the_same_answer_in_parts(rows, scan, before, at_the_end, parts, options
         r.range(3).map(lambda number: TABLE.sum("n") * number),
     ],
 )
-def test_what_takes_long_is_divided(query):
+def test_long_scans_are_split(query):
     world = DividedWorld(math.inf, step_s=0.001)
     world.make_table("t", [{"id": number, "n": number % 100} for number in range(3000)])
     world.make_table("small", [{"id": 1}])
@@ -236,7 +236,7 @@ def test_what_takes_long_is_divided(query):
     assert world.peers[0].done
 
 
-def test_what_cannot_be_divided_is_left_to_the_reader_for_scans():
+def test_indivisible_scan_goes_to_the_scan_reader():
     world = DividedWorld(math.inf, step_s=0.002)
     world.make_table("t", [{"id": number} for number in range(2000)])
     scanner = SimpleNamespace(forward=lambda member, body, context: Response(ATOM, [b'"scanner"']))

@@ -1,4 +1,4 @@
-"""Where a connection belongs, told by what was asked of it."""
+"""Connection placement by workload."""
 
 from collections import Counter
 from types import SimpleNamespace
@@ -59,7 +59,7 @@ def from_reader(clock, clients):
     return clients.connections, ReaderPlacement(clients, send, clock, False, clock.seconds)
 
 
-def test_the_server_gets_connections_that_mostly_write(from_reader, clock):
+def test_writing_connections_move_to_the_server(from_reader, clock):
     (writes, reads, mixed), placement = from_reader[0].values(), from_reader[1]
     for _ in range(SAMPLE_QUERIES):
         writes.others += 1
@@ -74,7 +74,7 @@ def test_the_server_gets_connections_that_mostly_write(from_reader, clock):
     assert (writes.handoff_target, reads.handoff_target, mixed.handoff_target) == (send, None, send)
 
 
-def test_a_connection_that_begins_with_writes_goes_to_the_server_soon(from_reader):
+def test_connection_that_starts_with_writes_moves_early(from_reader):
     (writes, mixed, _), placement = from_reader[0].values(), from_reader[1]
     mixed.inline_count = 1
     for count in range(1, INITIAL_QUERIES + 1):
@@ -85,7 +85,7 @@ def test_a_connection_that_begins_with_writes_goes_to_the_server_soon(from_reade
     assert (writes.handoff_target, mixed.handoff_target) == (send, None)
 
 
-def test_who_asks_for_rows_leaves_a_reader_that_scans(from_reader, clock):
+def test_point_readers_leave_a_scanning_reader(from_reader, clock):
     (gets, scans, later), placement = from_reader[0].values(), from_reader[1]
     gets.inline_count, scans.others = 10, 10
     assert placement.is_scan_free
@@ -104,7 +104,7 @@ def test_who_asks_for_rows_leaves_a_reader_that_scans(from_reader, clock):
     assert clock.getDelayedCalls() == []
 
 
-def test_a_reader_that_scans_keeps_no_connection_that_has_not_asked_yet(from_reader, clock):
+def test_new_connections_leave_a_scanning_reader(from_reader, clock):
     (new, moved, scans), placement = from_reader[0].values(), from_reader[1]
     new.handoff_state = scans.handoff_state = None
     scans.others = 1
@@ -113,21 +113,21 @@ def test_a_reader_that_scans_keeps_no_connection_that_has_not_asked_yet(from_rea
     assert (new.moved, moved.moved, scans.moved) == (1, 0, 0)
 
 
-def test_a_connection_that_asks_for_long_scans_goes_where_they_run(clients):
+def test_scanning_connection_moves_to_the_scan_reader(clients):
     gets, scans, writes = clients.connections.values()
     gets.inline_count = scans.others = writes.others = writes.write_count = 10
     gets.others = 1
-    placement = ServerPlacement(clients, lambda: SimpleNamespace(give=send))
+    placement = ServerPlacement(clients, lambda: SimpleNamespace(send_connection=send))
     for number in clients.connections:
         placement.on_long_scan(number)
     placement.on_long_scan(99)  # it has closed meanwhile
     assert (gets.handoff_target, scans.handoff_target, writes.handoff_target) == (None, send, None)
 
 
-def test_a_query_that_keeps_others_waiting_is_kept_apart(clients, clock):
+def test_blocking_query_is_separated_from_others(clients, clock):
     gets, heavy, _ = clients.connections.values()
     gets.inline_count = 10
-    scanner = SimpleNamespace(give=send)
+    scanner = SimpleNamespace(send_connection=send)
     for placement in (ReaderPlacement(clients, send, clock, True), ServerPlacement(clients, lambda: scanner)):
         placement.on_long_step(1)
         assert (heavy.handoff_target, gets.handoff_target) == (send, None)
@@ -149,7 +149,7 @@ def from_server(clock, clients):
     return clients, worked, ServerPlacement(clients, lambda: None, clock.seconds, lambda: worked.s)
 
 
-def test_a_busy_server_has_too_many_of_those_that_read(from_server, clock):
+def test_busy_server_sheds_reading_connections(from_server, clock):
     clients, worked, placement = from_server
     reads, writes, idle = clients.connections.values()
     found = []
@@ -164,7 +164,7 @@ def test_a_busy_server_has_too_many_of_those_that_read(from_server, clock):
     assert idle.query_count == 0
 
 
-def test_one_of_a_crowd_is_noticed_that_asks_for_little_each_second(from_server, clock):
+def test_low_rate_connection_is_classified_eventually(from_server, clock):
     clients, worked, placement = from_server
     reads, *_ = clients.connections.values()
     found = []
@@ -187,7 +187,7 @@ class Taker:
         return True
 
 
-def test_readers_get_equal_parts_of_what_a_busy_server_has_too_many_of():
+def test_rebalance_distributes_evenly():
     """Also of connections with a query under way, which go after its answer."""
     readers = {Taker(): 2, Taker(): 0}
     moved, planned = Counter(), Counter()
@@ -213,7 +213,7 @@ def test_readers_get_equal_parts_of_what_a_busy_server_has_too_many_of():
     rebalance(crowd, {})
 
 
-def test_short_queries_are_noticed(from_server, clock):
+def test_recent_point_reads_are_detected(from_server, clock):
     clients, _, placement = from_server
     answers = []
     for count in (0, 100, 0):

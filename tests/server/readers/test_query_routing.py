@@ -1,4 +1,4 @@
-"""Which queries a reader answers: those that only read stored tables."""
+"""Routing of queries between a reader and the server."""
 
 import json
 
@@ -30,7 +30,7 @@ def asked(query, **optargs):
         r.now(),
     ],
 )
-def test_reads_are_answered_here(query):
+def test_reads_run_in_the_reader(query):
     assert not asked(query)
     assert not asked(query, read_mode="outdated", db=r.db("test"))
 
@@ -52,20 +52,20 @@ def test_reads_are_answered_here(query):
         TABLE.sync(),
     ],
 )
-def test_all_else_is_the_servers(query):
+def test_other_queries_need_the_server(query):
     assert asked(query)
 
 
 @pytest.mark.parametrize("option", [{"read_mode": "majority"}, {"view": "x"}, {"at": "-1m"}, {"db": r.db("rethinkdb")}])
-def test_options_can_ask_for_the_server(option):
+def test_options_that_need_the_server(option):
     assert asked(TABLE, **option)
 
 
-def test_a_feed_that_goes_on_after_a_position_needs_the_log():
+def test_resumed_feed_needs_the_server():
     assert needs_server([152, [[15, ["t"]]], {"resume_after": "x:1-0"}], {})
 
 
-def test_a_write_is_known_by_its_first_bytes():
+def test_write_is_detected_without_parsing():
     assert root_needs_server(encode(TABLE.insert({"id": 1})))
     assert not root_needs_server(encode(TABLE.get(1)))
     assert not root_needs_server(b"[1,1]")

@@ -1,4 +1,4 @@
-"""Readers that wait are started for drivers that would gain by them, and for nobody else."""
+"""Detection of sustained read load, which starts the readers on demand."""
 
 from types import SimpleNamespace
 
@@ -38,15 +38,15 @@ def server():
     return SimpleNamespace(second=second, need=need, clients=clients)
 
 
-def test_several_drivers_that_read_for_some_seconds_start_them(server):
+def test_several_reading_clients_start_readers(server):
     assert [server.second(reads=(100, 1)) for _ in range(SUSTAINED_S)] == [False] * (SUSTAINED_S - 1) + [True]
 
 
-def test_many_clients_that_log_in_start_them(server):
+def test_connection_burst_starts_readers(server):
     assert [server.second(is_burst=True) for _ in range(SUSTAINED_S)][-1]
 
 
-def test_a_server_that_always_has_work_and_seldom_a_processor_starts_them(server):
+def test_cpu_starved_busy_server_starts_readers(server):
     assert any(server.second(0.2, (100, 100), wait_s=0.7) for _ in range(SUSTAINED_S))
 
 
@@ -61,11 +61,11 @@ def test_a_server_that_always_has_work_and_seldom_a_processor_starts_them(server
         {},
     ],
 )
-def test_others_do_not(server, asked):
+def test_other_loads_start_no_readers(server, asked):
     assert not any(server.second(**asked) for _ in range(10 * SUSTAINED_S))
 
 
-def test_one_driver_whose_scans_could_run_elsewhere_starts_them(server):
+def test_long_scans_of_one_client_start_readers(server):
     started = []
     for _ in range(SUSTAINED_S):
         server.need.scan_offered()
@@ -73,7 +73,7 @@ def test_one_driver_whose_scans_could_run_elsewhere_starts_them(server):
     assert started == [False] * (SUSTAINED_S - 1) + [True]
 
 
-def test_short_loads_far_apart_do_not_add_up(server):
+def test_separate_short_loads_do_not_add_up(server):
     for _ in range(10):
         assert not any(server.second(reads=(100, 100)) for _ in range(SUSTAINED_S - 1))
         assert not any(server.second(work_s=0.1) for _ in range(SUSTAINED_S - 1))

@@ -1,4 +1,4 @@
-"""How the server judges a reader by its silence."""
+"""Liveness tracking of a reader."""
 
 from types import SimpleNamespace
 
@@ -25,19 +25,19 @@ def reader(tmp_path, monkeypatch):
     return reader
 
 
-def test_the_silence_of_one_that_hangs_grows(reader):
+def test_silence_grows_without_reports(reader):
     assert [reader.tick() for _ in range(5)] == [1, 2, 3, 4, 5]
     assert not reader.is_available
 
 
-def test_whoever_speaks_is_not_silent(reader):
+def test_status_report_resets_the_silence(reader):
     for _ in range(5):
         assert reader.tick() == 1
         reader._on_message(MessageKind.STATUS, ReaderStatus())
     assert reader.is_available
 
 
-def test_time_in_which_others_have_the_processors_is_no_silence_but_it_gets_nothing(reader):
+def test_cpu_wait_is_not_silence_but_makes_it_unavailable(reader):
     reader.tick()
     for second in range(1, 30):
         reader.waited(100 + 0.9 * second)

@@ -1,4 +1,4 @@
-"""Two processes that do parts of each other's scans, as far as they have time."""
+"""The protocol by which two processes run parts of each other's scans."""
 
 import msgspec
 from twisted.internet.task import Clock
@@ -51,7 +51,7 @@ class Pair:
             self.reactor.advance(0)
 
 
-def test_a_part_is_done_by_the_other_process():
+def test_peer_runs_a_part():
     pair = Pair()
     pair.request_part()
     pair.go_on()
@@ -60,7 +60,7 @@ def test_a_part_is_done_by_the_other_process():
     assert pair.answers == [ScanPartResult(b"\x07", (b"aa", b"b"))]
 
 
-def test_a_process_that_is_asked_a_lot_by_its_own_drivers_refuses():
+def test_busy_peer_declines():
     pair = Pair()
     pair.reactor.advance(1.0)
     pair.asked = 1000
@@ -75,7 +75,7 @@ def test_a_process_that_is_asked_a_lot_by_its_own_drivers_refuses():
     assert pair.answers[1:] == [ScanPartResult(b"\x07", (b"aa", b"b"))]
 
 
-def test_a_process_refuses_as_soon_as_its_drivers_ask_a_lot():
+def test_peer_declines_as_soon_as_it_becomes_busy():
     pair = Pair()
     for _ in range(1, 5):
         pair.request_part()
@@ -84,14 +84,14 @@ def test_a_process_refuses_as_soon_as_its_drivers_ask_a_lot():
     assert pair.answers == [None] and len(pair.began) == IGNORED_QUERIES + 1
 
 
-def test_a_reader_that_is_behind_does_not_do_it():
+def test_lagging_reader_declines():
     pair = Pair()
     pair.request_part(msgspec.structs.replace(PART, user="behind"))
     pair.go_on()
     assert pair.answers == [None]
 
 
-def test_a_part_that_is_not_needed_ends_at_once():
+def test_stop_interrupts_a_part():
     pair = Pair()
     number = pair.request_part()
     pair.go_on()
@@ -100,7 +100,7 @@ def test_a_part_that_is_not_needed_ends_at_once():
     assert pair.ended == [PART] and pair.answers == []
 
 
-def test_parts_of_a_process_that_is_gone_are_done_by_others():
+def test_lost_peer_fails_its_parts():
     pair = Pair()
     pair.request_part()
     pair.go_on()

@@ -1,4 +1,4 @@
-"""What becomes of queries that take long because they look at many rows."""
+"""Forwarding of long scans to the scan reader."""
 
 import itertools
 from contextlib import suppress
@@ -31,7 +31,7 @@ class Scanner:
         return Response(ATOM, [b'"scanner"'])
 
 
-def test_a_long_scan_runs_in_the_reader_for_scans_if_there_is_one():
+def test_long_scan_runs_in_the_scan_reader():
     world, scanner, there = SmallWorld(), Scanner(), []
     world.evaluator = ServerEvaluator(world, lambda: there[0] if there else None, list, lambda: False)
     world.evaluator.cpu_time_s = itertools.count(0, 0.002).__next__  # each chunk of rows takes two milliseconds
@@ -49,7 +49,7 @@ def test_a_long_scan_runs_in_the_reader_for_scans_if_there_is_one():
     assert scanner.asked == 2  # it writes nothing
 
 
-def test_a_reader_gives_long_scans_to_the_server_if_another_one_is_kept_for_them():
+def test_reader_forwards_long_scans_if_there_is_a_scan_reader():
     world = SmallWorld()
     world.make_table("t", [{"id": number} for number in range(2000)])
     for forwards_scans in (False, True):
@@ -66,7 +66,7 @@ def test_a_reader_gives_long_scans_to_the_server_if_another_one_is_kept_for_them
 
 
 @pytest.mark.parametrize("raw", [[], [[]], [[1]], [{}, [1]], [43, [[[43], [1]]]], [43, {}], 5, None])
-def test_what_is_no_term_is_left_to_the_compiler(raw):
+def test_malformed_term_is_left_to_the_compiler(raw):
     assert not needs_server(raw, {})
     is_divisible(raw, {})
     world = SmallWorld()

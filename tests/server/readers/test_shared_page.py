@@ -1,4 +1,4 @@
-"""The page: what one process writes is what another one sees."""
+"""The shared memory page."""
 
 import os
 import subprocess
@@ -9,11 +9,11 @@ from rewinddb.server.readers.shared_page import APPLIED, LEASE, MAX_SLOT_VALUE, 
 LOOK = """
 import sys
 from rewinddb.server.readers.shared_page import SharedPage
-print(list(SharedPage(int(sys.argv[1])).numbers[:4]))
+print(list(SharedPage(int(sys.argv[1])).slots[:4]))
 """
 
 
-def test_another_process_sees_what_was_written():
+def test_another_process_sees_the_slots():
     handle = new_page()
     page = SharedPage(handle)
     page.slots[APPLIED], page.slots[LEASE] = 17, MAX_SLOT_VALUE
@@ -24,7 +24,7 @@ def test_another_process_sees_what_was_written():
     os.close(handle)
 
 
-def test_entries_of_several_queries_are_known_until_newer_ones_take_their_place():
+def test_newer_shared_entry_replaces_a_colliding_one():
     handle = new_page()
     page = SharedPage(handle)
     page.mark_shared(5)

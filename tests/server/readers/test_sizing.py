@@ -1,4 +1,4 @@
-"""How many readers there are."""
+"""Sizing rules for readers."""
 
 import os
 
@@ -24,16 +24,16 @@ GIB = 1 << 30
         ("auto", 7 * GIB, 7 * GIB + (600 << 20), 8, 1),
     ],
 )
-def test_there_are_as_many_as_there_is_room_for(wanted, cache, available, cores, count):
+def test_reader_count(wanted, cache, available, cores, count):
     assert reader_count(wanted, cache, available, cores) == count
 
 
 @pytest.mark.parametrize(("available", "count"), [(8 * GIB, 7), (GIB, 4), (100 << 20, 0)])
-def test_fewer_start_where_other_programs_have_taken_the_memory_meanwhile(available, count):
+def test_fewer_readers_start_with_less_memory(available, count):
     assert sizing.count_that_fits(7, available) == count
 
 
-def test_a_folder_without_hard_links_is_told_apart_and_nothing_is_left_there(tmp_path, monkeypatch):
+def test_hard_link_probe_leaves_no_files(tmp_path, monkeypatch):
     assert sizing.has_hard_links(tmp_path)
 
     def refuse(*names):
@@ -54,11 +54,11 @@ def test_a_folder_without_hard_links_is_told_apart_and_nothing_is_left_there(tmp
         (40 * GIB, 0, 16 << 20),
     ],
 )
-def test_a_reader_keeps_less_for_itself_where_the_disk_is_full(files, free, most):
+def test_unshared_limit_shrinks_on_a_full_disk(files, free, most):
     assert max_unshared_bytes(files, free) == most
 
 
-def test_a_file_that_vanishes_between_list_and_look_counts_nothing(tmp_path):
+def test_concurrently_deleted_file_is_not_counted(tmp_path):
     for name in ("1.sst", "2.sst", "3.sst"):
         (tmp_path / name).write_bytes(bytes(100))
     (tmp_path / "linked.sst").hardlink_to(tmp_path / "2.sst")

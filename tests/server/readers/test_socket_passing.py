@@ -1,4 +1,4 @@
-"""Connections between two processes: each with what is known of it, however many wait."""
+"""Passing sockets and their state between processes."""
 
 import socket
 
@@ -8,7 +8,7 @@ from rewinddb.proxy.connection import HandoffState
 from rewinddb.server.readers.socket_passing import SocketPassing
 
 
-def test_connections_come_in_order_and_with_what_is_known_of_them():
+def test_sockets_arrive_in_order_with_their_state():
     server, reader = map(SocketPassing, socket.socketpair())
     known = [None, HandoffState("admin", False), HandoffState("ü" * 3000, True), None, 7]
     drivers = [socket.socketpair() for _ in known]
@@ -29,7 +29,7 @@ def test_connections_come_in_order_and_with_what_is_known_of_them():
     reader.close()
 
 
-def test_a_process_that_takes_nothing_is_not_waited_for():
+def test_send_does_not_block_when_full():
     server, reader = map(SocketPassing, socket.socketpair())
     with socket.socket() as driver:
         sent = 0
