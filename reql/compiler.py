@@ -12,7 +12,7 @@ Compile time is linear in the number of terms, whatever their shape, and the com
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
@@ -28,11 +28,13 @@ from rewinddb.reql.nodes import (
     Parameter,
     RawWithPath,
     Run,
+    combined_determinism,
     constant_node,
     convert_at_path,
     convert_value,
 )
 from rewinddb.reql.profile import add_timer
+from rewinddb.reql.query_parser import never_yield
 from rewinddb.reql.registry import TERMS, TermSpec, has_trait
 from rewinddb.reql.traits import (
     ADMINISTERS,
@@ -69,17 +71,13 @@ IMPLICIT_ROW: Final = None
 """Stands for `r.row` among the names of variables."""
 
 
-def _run_on() -> None:
-    """A no-op `maybe_yield`, for callers that cannot yield."""
-
-
 class Compiler:
     """Compiles one query, index function or write hook, and counts its slots, functions and writes.
 
     `maybe_yield` is called periodically. Setting `is_profiled` adds timers to the terms outside functions.
     """
 
-    def __init__(self, maybe_yield: Callable[[], object] = _run_on) -> None:
+    def __init__(self, maybe_yield: Callable[[], object] = never_yield) -> None:
         self.is_profiled = False
         self.scope = Scope()
         self.slot_count = 0  # of variables
@@ -143,8 +141,7 @@ class Compiler:
             number = int(number)
         spec = TERMS.get(number)
         if spec is None:
-            self._refuse(number, path)
-            raise AssertionError("refused")
+            self._reject_unknown(number, path)
         self._check_placement(spec, path)
         if spec.compile is not None:
             return spec.compile(self, raw, path)  # type: ignore[no-any-return]
@@ -154,7 +151,7 @@ class Compiler:
         at = raw[1]
         return Node(lambda env: env.params[at], Term.DATUM, path, raw)
 
-    def _refuse(self, number: int, path: Path) -> None:
+    def _reject_unknown(self, number: int, path: Path) -> NoReturn:
         if number in Term._value2member_map_:
             raise ReqlCompileError(f"{Term(number).name} is not supported by this server.", path)
         raise ReqlCompileError(f"Unrecognized TermType: {number}.", path)
@@ -262,7 +259,7 @@ class Compiler:
                 return convert_at_path(_object, env, out, path)
             return out
 
-        return Node(run, Term.MAKE_OBJ, path, raw, _combined_determinism(nodes.values()), optargs=nodes)
+        return Node(run, Term.MAKE_OBJ, path, raw, combined_determinism(nodes.values()), optargs=nodes)
 
     def compile_call(
         self, spec: TermSpec, raw: list[Any], path: Path, run_with: Callable[[list[Node]], Run] | None = None
@@ -279,7 +276,7 @@ class Compiler:
         if not has_args and not spec.takes_count(len(arguments)):
             raise ReqlCompileError(f"Expected {spec.arity()} but found {len(arguments)}.", path)
         optargs = self.compile_optargs(spec, raw_optargs, path)
-        determinism = spec.determinism | _combined_determinism(arguments) | _combined_determinism(optargs.values())
+        determinism = spec.determinism | combined_determinism(arguments) | combined_determinism(optargs.values())
         if run_with is None or has_args:
             run = call_runner(spec, arguments, optargs, path, has_args)
         else:
@@ -372,13 +369,6 @@ def _source_of(node: Node) -> Node:
     while node.term in (Term.LIMIT, Term.SLICE, Term.SKIP):
         node = node.arguments[0]
     return node
-
-
-def _combined_determinism(nodes: Any) -> int:
-    determinism = 0
-    for node in nodes:
-        determinism |= node.determinism
-    return determinism
 
 
 def _canonical_of(env: Env, value: Any) -> Any:

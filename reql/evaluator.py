@@ -22,7 +22,7 @@ from rewinddb.reql.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_per_row
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.feeds.cursor import FeedCursor
-from rewinddb.reql.feeds.projections import is_shareable, projection_of
+from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_at_path

@@ -101,7 +101,7 @@ def mixed_containers(raw: Any) -> set[int]:
     mixed: list[int] = []  # indexes of the containers that directly contain a term
     for at, (container, _) in enumerate(inside):
         for value in container.values() if container.__class__ is dict else container[1]:
-            if value.__class__ is dict or (value.__class__ is list and _is_plain_array(value)):
+            if value.__class__ is dict or (value.__class__ is list and is_make_array(value)):
                 inside.append((value, at))
             elif isinstance(value, list) and literal(value) is MISSING:
                 mixed.append(at)
@@ -113,7 +113,7 @@ def mixed_containers(raw: Any) -> set[int]:
     return found
 
 
-def _is_plain_array(raw: list[Any]) -> bool:
+def is_make_array(raw: list[Any]) -> bool:
     return len(raw) == 2 and raw[0] == _MAKE_ARRAY and raw[1].__class__ is list
 
 

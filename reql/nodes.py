@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import THE_TERM, Frame, Path, ReqlError
@@ -113,6 +113,14 @@ class RawWithPath:
 def constant_node(value: Any, path: Path, raw: Any, determinism: int = 0) -> Node:
     """`determinism` is that of the expression that produced the value, if it was evaluated."""
     return Node(lambda env: value, Term.DATUM, path, raw, determinism, constant=value)
+
+
+def combined_determinism(nodes: Iterable[Node]) -> int:
+    """Returns the determinism of a term that depends on all of these nodes."""
+    determinism = 0
+    for node in nodes:
+        determinism |= node.determinism
+    return determinism
 
 
 def producer_path(env: Any, node: Node) -> Path:

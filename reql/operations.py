@@ -39,10 +39,10 @@ class Operation:
         self.func = func
 
     def apply(self, env: Env, rows: Rows) -> Any:
-        raise AssertionError(f"{self.kind} does not say how to apply it")
+        raise NotImplementedError
 
     def expand(self, env: Env, rows: Rows) -> Iterator[Rows]:
-        raise AssertionError(f"{self.kind} does not expand")
+        raise NotImplementedError
 
     def reads(self) -> Fields | None:
         """Returns the row fields that it reads; None for all or unknown."""
@@ -104,10 +104,10 @@ class Terminal:
         """Receives the source stream, for terminals that retain some of its rows."""
 
     def begin(self, env: Env) -> Any:
-        raise AssertionError("a terminal must say how it begins")
+        raise NotImplementedError
 
     def step(self, env: Env, accumulator: Any, rows: Rows) -> Any:
-        raise AssertionError("a terminal must say how it goes on")
+        raise NotImplementedError
 
     def end(self, env: Env, accumulator: Any) -> Any:
         return accumulator

@@ -15,9 +15,15 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.nodes import convert_at_path
 from rewinddb.reql.operations import NO_ROWS, MapRows, Operation, RowOperation, Rows, Terminal
 from rewinddb.reql.parallel_scan import read_all
-from rewinddb.reql.partial_decoding import decode_all
-from rewinddb.reql.read_limits import check_batch_options, check_group_count
-from rewinddb.reql.stream_base import FIRST_CHUNK, INFINITE_FEED_MESSAGE, INFINITE_STREAM_MESSAGE, MAX_CHUNK, Stream
+from rewinddb.reql.stream_base import (
+    FIRST_CHUNK,
+    INFINITE_FEED_MESSAGE,
+    INFINITE_STREAM_MESSAGE,
+    MAX_CHUNK,
+    Stream,
+    check_batch_options,
+    check_group_count,
+)
 from rewinddb.reql.values import (
     DATUM_TYPES,
     Grouped,
@@ -135,10 +141,6 @@ class TextArrayStream(Stream):
             return None
         self._at = at + MAX_CHUNK
         return self._texts[at : at + MAX_CHUNK]
-
-    def source_chunk(self, env: Env) -> Rows | None:
-        texts = self.source_texts(env)
-        return None if texts is None else decode_all(texts)
 
 
 class IteratorStream(Stream):

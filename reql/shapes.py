@@ -15,7 +15,7 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.reql.ids import Term
-from rewinddb.reql.literals import MAX_INT, literal
+from rewinddb.reql.literals import MAX_INT, is_make_array, literal
 from rewinddb.reql.nodes import MISSING, Parameter
 from rewinddb.reql.registry import TERMS
 from rewinddb.reql.traits import ADMINISTERS, FIRST, KEEPS_RAW, NONE
@@ -31,7 +31,6 @@ _RULES: Final[dict[int, range | int]] = {
     int(Term.VAR): _VARIABLE, int(Term.FUNC): _FUNCTION, int(Term.DATUM): _DATUM,
 }  # fmt: skip
 _NAMES: Final = frozenset({int(Term.IMPLICIT_VAR), int(Term.DB), int(Term.TABLE)})
-_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
 _NEVER_LITERAL: Final = frozenset(map(int, Term)) - {int(Term.MAKE_ARRAY), int(Term.DATUM), int(Term.ISO8601)}
 _SCALARS: Final = frozenset({str, int, float})
 
@@ -145,7 +144,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
 def _lift_inside(inside: Any, place: Any, is_lifted: bool, parameters: _Lifted, names: dict[int, int]) -> None:
     """Lifts literals out of one argument. With `is_lifted`, an array or object without terms is lifted whole."""
     raw = inside[place]
-    if raw.__class__ is dict or (raw.__class__ is list and _is_plain_array(raw)):
+    if raw.__class__ is dict or (raw.__class__ is list and is_make_array(raw)):
         if not _lift_mixed(raw, parameters, names) and is_lifted:
             _lift(inside, place, parameters)
     elif raw.__class__ is list and not (raw and raw[0] in _NAMES and _is_name(raw)):
@@ -180,7 +179,7 @@ def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
         kind = value.__class__
         if kind in _SCALARS:
             literals.append(place)
-        elif kind is dict or (kind is list and _is_plain_array(value)):
+        elif kind is dict or (kind is list and is_make_array(value)):
             if _lift_mixed(value, parameters, names):
                 has_terms = True
             else:
@@ -202,10 +201,6 @@ def _lift(inside: Any, place: Any, parameters: _Lifted) -> None:
     if value is not MISSING:
         inside[place] = Parameter((0, len(parameters)))
         parameters.append(value)
-
-
-def _is_plain_array(raw: list[Any]) -> bool:
-    return len(raw) == 2 and raw[0] == _MAKE_ARRAY and raw[1].__class__ is list
 
 
 def _renumber_variables(arguments: Any, names: dict[int, int]) -> dict[int, int]:

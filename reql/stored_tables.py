@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
@@ -155,7 +154,7 @@ class RangeScan(Stream):
     @property
     def scan_id(self) -> tuple[int, int]:
         """The table ID and the index ID."""
-        raise AssertionError("a child says it")
+        raise NotImplementedError
 
     @property
     def rest(self) -> Range | None:
@@ -172,7 +171,7 @@ class RangeScan(Stream):
 
     def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
         """The first key of a range, or the last one; empty if there is none."""
-        raise AssertionError("a child says how")
+        raise NotImplementedError
 
     def expect(self, rows: int) -> None:
         self._limit = max(1, min(rows, MAX_CHUNK))
@@ -203,10 +202,6 @@ class RangeScan(Stream):
 
     def is_exhausted(self) -> bool:
         return self.part.is_empty
-
-    def source_chunk(self, env: Env) -> Rows | None:
-        texts = self.source_texts(env)
-        return None if texts is None else list(map(d.loads, texts))
 
 
 class TableScan(RangeScan):
@@ -309,10 +304,6 @@ class PrimaryKeyLookup(Stream):
     def is_over(self) -> bool:
         return self._at >= len(self._encoded) and not self._expanding
 
-    def source_chunk(self, env: Env) -> Rows | None:
-        texts = self.source_texts(env)
-        return None if texts is None else list(map(d.loads, texts))
-
 
 def _entry_range(key: Any) -> Range:
     """The range of an index's entries under a key."""
@@ -413,10 +404,6 @@ class IndexLookup(Stream):
 
     def is_over(self) -> bool:
         return not self._low and not self._ranges and not self._expanding
-
-    def source_chunk(self, env: Env) -> Rows | None:
-        texts = self.source_texts(env)
-        return None if texts is None else list(map(d.loads, texts))
 
 
 class FailingStream(Stream):

@@ -6,6 +6,7 @@ They are lazy references; no rows are read until they are needed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Any
 
 from rewinddb.model import datum as d
@@ -25,34 +26,33 @@ class Value:
         return f"VALUE {self.type_label}"
 
 
+@dataclass(slots=True, eq=False)
 class Db(Value):
-    __slots__ = ("name", "uuid")
     type_label = "DATABASE"
 
-    def __init__(self, name: str, uuid: str) -> None:
-        self.name = name
-        self.uuid = uuid
+    name: str
+    uuid: str
 
     def describe(self) -> str:
         return f'db("{self.name}")'
 
 
+@dataclass(slots=True, eq=False)
 class Table(Value):
     """A whole table, read through `source`. `path` is that of the term that named it, for errors."""
 
-    __slots__ = ("db", "name", "path", "source")
     type_label = "TABLE"
 
-    def __init__(self, db: Db, name: str, source: TableSource, path: Path | None = None) -> None:
-        self.db = db
-        self.name = name
-        self.source = source
-        self.path = path
+    db: Db
+    name: str
+    source: TableSource
+    path: Path | None = None
 
     def describe(self) -> str:
         return f'table("{self.name}")'
 
 
+@dataclass(slots=True, eq=False)
 class TableSlice(Value):
     """A range of a table by primary key or index.
 
@@ -60,26 +60,15 @@ class TableSlice(Value):
     1 (ascending) or -1 (descending).
     """
 
-    __slots__ = ("high", "high_open", "index", "low", "low_open", "sorting", "table")
     type_label = "TABLE_SLICE"
 
-    def __init__(
-        self,
-        table: Table,
-        index: str | None = None,
-        low: Any = d.MINVAL,
-        high: Any = d.MAXVAL,
-        low_open: bool = True,
-        high_open: bool = True,
-        sorting: int = 0,
-    ) -> None:
-        self.table = table
-        self.index = index
-        self.low = low
-        self.high = high
-        self.low_open = low_open
-        self.high_open = high_open
-        self.sorting = sorting
+    table: Table
+    index: str | None = None
+    low: Any = d.MINVAL
+    high: Any = d.MAXVAL
+    low_open: bool = True
+    high_open: bool = True
+    sorting: int = 0
 
     @property
     def bounded(self) -> bool:
@@ -98,15 +87,14 @@ class TableSlice(Value):
         return f"SELECTION ON table({self.table.name})"
 
 
+@dataclass(slots=True, eq=False)
 class Selection(Value):
     """Rows of one table, which may be written to."""
 
-    __slots__ = ("stream", "table")
     type_label = "SELECTION"
 
-    def __init__(self, table: Table, stream: Any) -> None:
-        self.table = table
-        self.stream = stream
+    table: Table
+    stream: Any
 
     def describe(self) -> str:
         return f"SELECTION ON table({self.table.name})"

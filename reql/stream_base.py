@@ -12,7 +12,7 @@ from math import inf, prod
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.index_function import Decode, Fields
 from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
 from rewinddb.reql.chunk_size import FULL_CHUNKS, ChunkSize
@@ -20,7 +20,6 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.missing_field import MissingFieldError
 from rewinddb.reql.operations import Operation, Rows
 from rewinddb.reql.partial_decoding import NO_FIELDS, PartialRows, decode_all, decoder
-from rewinddb.reql.read_limits import check_batch_options
 from rewinddb.reql.values import Value
 
 FIRST_CHUNK: Final = 16
@@ -38,7 +37,7 @@ INFINITE_FEED_MESSAGE: Final = (
 
 
 class Stream(Value):
-    """Base class of streams. Subclasses implement `source_chunk`, and `operations` are applied to its output.
+    """Base class of streams. `operations` are applied to the rows of `source_chunk` or `source_texts`.
 
     Attributes:
         is_array: The stream is backed by an array, so the term's value is an ARRAY (RethinkDB's as_array).
@@ -88,11 +87,12 @@ class Stream(Value):
 
     def source_chunk(self, env: Env) -> Rows | None:
         """Returns the next rows before operations, or None at the end. An empty list means none yet."""
-        raise AssertionError("a stream must say where its rows come from")
+        texts = self.source_texts(env)
+        return None if texts is None else list(map(d.loads, texts))
 
     def source_texts(self, env: Env) -> list[bytes] | None:
         """The next rows as JSON texts, where the source has them; only called when `has_texts`."""
-        raise AssertionError("this stream has no texts")
+        raise NotImplementedError
 
     def source_count(self, env: Env) -> int | None:
         """Skips the next rows and returns their count, or None at the end. Only called when `has_texts`."""
@@ -366,3 +366,16 @@ def _texts_of(left: Rows, rows: Rows, texts: list[bytes]) -> list[bytes]:
         return texts
     ids = set(map(id, left))
     return [text for text, row in zip(texts, rows, strict=True) if id(row) in ids]
+
+
+def check_batch_options(env: Env) -> None:
+    """Raises any error in the batch options as an error of the term that reads the stream."""
+    if env.batch_error is not None:
+        env.batch_error.path = None
+        raise env.batch_error
+
+
+def check_group_count(env: Env, count: int) -> None:
+    """Enforces the array limit on groups that RethinkDB gathers in one place, including its off-by-one."""
+    if count >= env.array_limit:
+        raise ReqlResourceLimitError(f"Too many groups (> {env.array_limit}).", ())

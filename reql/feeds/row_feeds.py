@@ -15,9 +15,13 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription, pair_text
 from rewinddb.reql.feeds.resume import position_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Node
+from rewinddb.reql.registry import ALWAYS, has_trait
 from rewinddb.reql.responses import ATOM_FEED, partial_body
 from rewinddb.reql.row_sources import Operation, Rows, Stream
 from rewinddb.reql.row_writer import is_changed
+from rewinddb.reql.traits import PASSES_CHANGES
 
 ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
 CHUNK_BYTES: Final = 1 << 20
@@ -144,10 +148,11 @@ class RangeFeed(RowChangeFeed):
         env: Env,
         feed: Subscription,
         options: FeedOptions,
+        *,
         copies: Callable[[bytes, bytes | None], int] | None,
         transformations: list[Operation],
         initial: Stream | None,
-        at: Any,
+        view: Any,
         projection: Hashable,
     ) -> None:
         is_literal = copies is None and not transformations
@@ -155,7 +160,7 @@ class RangeFeed(RowChangeFeed):
         self._copies = copies
         self._transformations = transformations
         self._initial_rows = initial
-        self._at = at  # the view that the initial rows are read from
+        self._view = view  # the view that the initial rows are read from
         self._env = env
 
     def close(self) -> None:
@@ -164,9 +169,9 @@ class RangeFeed(RowChangeFeed):
         super().close()
 
     def _release_view(self) -> None:
-        at, self._at = self._at, None
-        if at is not None:
-            at.close()
+        view, self._view = self._view, None
+        if view is not None:
+            view.close()
 
     def initial_chunks(self, env: Env) -> Any:
         if self._initial_rows is None:
@@ -177,7 +182,7 @@ class RangeFeed(RowChangeFeed):
         live = env.data
         try:
             while True:
-                env.data = self._at
+                env.data = self._view
                 try:
                     rows = stream.chunk(env)
                 finally:
@@ -283,3 +288,35 @@ class PointFeed(RowChangeFeed):
 
     def elements(self, changes: list[Any]) -> Rows:
         return [self.pair(change.old(), change.new(), change) for change in changes if change.key == self._key]
+
+
+# ---- sharing output ----------------------------------------------------------------------------------------------
+
+
+def is_shareable(root: Node) -> bool:
+    """Whether all queries of this shape with equal literals produce the same output for a change.
+
+    The output must depend on nothing but the shape, its literals and the change. When in doubt, a feed shares nothing.
+    """
+    if root.term != Term.CHANGES or not root.arguments:
+        return False
+    node = root.arguments[0]
+    while node.term != Term.TABLE:
+        if not has_trait(node.term, PASSES_CHANGES) or not _exposes_all_arguments(node):
+            return False
+        if any(part.determinism != ALWAYS for part in (*node.arguments[1:], *node.optargs.values())):
+            return False
+        node = node.arguments[0]
+    return True
+
+
+def _exposes_all_arguments(node: Node) -> bool:
+    """Whether a node exposes all of its term's arguments and optargs; some terms keep them private."""
+    arguments = node.raw[1] if len(node.raw) > 1 else []
+    optargs = node.raw[2] if len(node.raw) > 2 else {}
+    return len(node.arguments) == len(arguments) > 0 and set(node.optargs) == set(optargs)
+
+
+def projection_of(shape: Hashable, parameters: list[Any]) -> Hashable:
+    """The projection of a query of such a shape."""
+    return shape, d.dumps(parameters)

@@ -6,6 +6,7 @@ A feed stream never blocks; an empty chunk means that there are no changes yet. 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Any
 
 from rewinddb.model import order
@@ -33,6 +34,7 @@ def skipped_element(count: int) -> dict[str, str]:
     return {"error": f"Changefeed cache over array size limit, skipped {count} elements."}
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FeedOptions:
     """The optargs of `changes`.
 
@@ -42,36 +44,14 @@ class FeedOptions:
         resume_after: The position to resume from.
     """
 
-    __slots__ = (
-        "include_initial",
-        "include_offsets",
-        "include_states",
-        "include_types",
-        "lineage",
-        "queue_size",
-        "resume_after",
-        "squash_s",
-    )
-
-    def __init__(
-        self,
-        squash_s: float | None,
-        queue_size: int,
-        include_initial: bool,
-        include_states: bool,
-        include_offsets: bool,
-        include_types: bool,
-        lineage: str | None = None,
-        resume_after: FeedPosition | None = None,
-    ) -> None:
-        self.lineage = lineage
-        self.resume_after = resume_after
-        self.squash_s = squash_s
-        self.queue_size = queue_size
-        self.include_initial = include_initial
-        self.include_states = include_states
-        self.include_offsets = include_offsets
-        self.include_types = include_types
+    squash_s: float | None
+    queue_size: int
+    include_initial: bool
+    include_states: bool
+    include_offsets: bool
+    include_types: bool
+    lineage: str | None = None
+    resume_after: FeedPosition | None = None
 
     @property
     def format_key(self) -> tuple[bool, bool]:
@@ -161,17 +141,17 @@ class FeedStream(Stream):
 
     def elements(self, changes: list[Any]) -> Rows:
         """Converts changes to feed elements."""
-        raise AssertionError("a feed without elements cannot be resumed")
+        raise NotImplementedError
 
     def _end_initial(self) -> Rows:
         return [self._typed({"state": "ready"}, "state")] if self.options.include_states else []
 
     def initial_chunks(self, env: Env) -> Any:
         """An iterator of lists of initial elements, or None if there are none."""
-        raise AssertionError("a feed must say what it begins with")
+        raise NotImplementedError
 
     def _new_changes(self, env: Env) -> Rows:
-        raise AssertionError("a feed must say what is new")
+        raise NotImplementedError
 
     def _typed(self, element: dict[str, Any], type_name: str) -> dict[str, Any]:
         return {**element, "type": type_name} if self.options.include_types else element

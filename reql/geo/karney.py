@@ -82,7 +82,8 @@ class Geodesics:
         phi = latitude * DEGREE
         return _unit(self._f1 * math.sin(phi), TINY if abs(latitude) == 90 else math.cos(phi))
 
-    def _eps(self, calp0: float) -> float:
+    def eps(self, calp0: float) -> float:
+        """The small parameter of the geodesic that crosses the equator at an azimuth of this cosine."""
         k2 = calp0 * calp0 * self._ep2
         return k2 / (2 * (1 + math.sqrt(1 + k2)) + k2)
 
@@ -100,7 +101,7 @@ class Geodesics:
         somg1 = salp0 * sbet1
         comg1 = cbet1 * calp1 if sbet1 != 0 or calp1 != 0 else 1.0
         ssig1, csig1 = _unit(sbet1, comg1)
-        eps = self._eps(calp0)
+        eps = self.eps(calp0)
         sig12 = self._arc(ssig1, csig1, eps, distance, calp0)
         ssig12, csig12 = math.sin(sig12), math.cos(sig12)
         ssig2 = ssig1 * csig12 + csig1 * ssig12
@@ -275,7 +276,7 @@ class _PointPair:
     def _start_near_antipode(self, sum12: float) -> Pair:
         """Returns the initial azimuth for nearly antipodal points, where the geodesics' envelope is an astroid."""
         sbet1, cbet1 = self.sbet1, self.cbet1
-        scale = self.f * cbet1 * self.earth.a3(self.earth_eps(sbet1)) * math.pi
+        scale = self.f * cbet1 * self.earth.a3(self.earth.eps(sbet1)) * math.pi
         x = (self.lam12 - math.pi) / scale
         y = sum12 / (scale * cbet1)
         if y > -200 * EPSILON and x > -1 - 1000 * ROOT_EPSILON:
@@ -285,11 +286,6 @@ class _PointPair:
         omg12 = scale * (-x * k / (1 + k))
         somg12, comg12 = math.sin(omg12), -math.cos(omg12)
         return self.cbet2 * somg12, sum12 - self.cbet2 * sbet1 * (somg12 * somg12) / (1 - comg12)
-
-    def earth_eps(self, calp0: float) -> float:
-        """The small parameter of the geodesic that crosses the equator at an azimuth of this cosine."""
-        k2 = calp0 * calp0 * self.ep2
-        return k2 / (2 * (1 + math.sqrt(1 + k2)) + k2)
 
 
 def _astroid(x: float, y: float) -> float:

@@ -1,4 +1,4 @@
-"""Terms that create, drop and list databases and tables (terms/db_table.cc)."""
+"""Terms that create, drop and list databases and tables, and `grant` (terms/db_table.cc, auth/grant.cc)."""
 
 from __future__ import annotations
 
@@ -13,12 +13,21 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.layouts import LAYOUT_OPTARGS, check_name, parse_layout
 from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
+from rewinddb.reql.permissions import (
+    ADMIN,
+    SYSTEM_DB,
+    SYSTEM_DB_UUID,
+    apply_grant,
+    require_config,
+    require_config_of_all,
+    scope_at,
+    with_scope,
+)
 from rewinddb.reql.registry import NEVER, term, unevaluated
-from rewinddb.reql.terms.select import default_db
-from rewinddb.reql.terms.write_options import as_durability
+from rewinddb.reql.terms.select import default_db, find_table
+from rewinddb.reql.terms.writes import as_durability
 from rewinddb.reql.traits import ADMINISTERS, INLINABLE, NEEDS_MAIN_PROCESS
-from rewinddb.reql.values import Db, as_db, as_string, check_array_size
+from rewinddb.reql.values import Db, as_datum, as_db, as_string, as_table, check_array_size
 
 
 def db_and_name(env: Env, arguments: tuple[Any, ...], optargs: dict[str, Any]) -> tuple[Db, str]:
@@ -164,3 +173,44 @@ def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
         return _names(env, env.world.system.names())
     stored = env.data.catalog.databases_by_uuid.get(found.uuid)
     return [] if stored is None else _names(env, stored.tables)
+
+
+@term(Term.GRANT, "grant", "2..3", determinism=NEVER, traits=ADMINISTERS)
+def grant(env: Env, *arguments: Any) -> dict[str, Any]:
+    """Grants, denies or unsets permissions. Those not mentioned are unchanged."""
+    user = convert_argument(as_string, env, arguments[-2], len(arguments) - 2)
+    wanted = as_datum(env, arguments[-1])
+    target: tuple[str, ...] = ()
+    if len(arguments) == 3:
+        scope = arguments[0]
+        if isinstance(scope, Db):
+            target = (scope.uuid,)
+        else:
+            table = convert_argument(as_table, env, scope, 0)
+            target = (table.db.uuid, table.source.uuid)
+    if user == ADMIN:
+        raise ReqlOpFailedError(f"The permissions of the user `{user}` can't be modified.")
+    _require_grant_permission(env)
+
+    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], tuple[Any, Any]]:
+        document = catalog.documents("users").get(user)
+        if document is None:
+            raise ReqlOpFailedError(f"User `{user}` not found.")
+        granted = document.get("permissions", {})
+        old = scope_at(granted, target)
+        new = apply_grant(old, wanted, not target)
+        if new == old:
+            return [], (old, new)
+        document = {**document, "permissions": with_scope(granted, target, new)}
+        return [(int(Kind.PUT_SYSTEM), "users", user, document)], (old, new)
+
+    old, new = env.data.change_catalog(change, env.query)
+    return {"granted": 1, "permissions_changes": [{"old_val": old or None, "new_val": new or None}]}
+
+
+def _require_grant_permission(env: Env) -> None:
+    """Granting requires read and write permission on the `permissions` table."""
+    if env.permissions is not None:
+        uuid = find_table(env, Db(SYSTEM_DB, SYSTEM_DB_UUID), "permissions").source.uuid
+        env.permissions.require("read", SYSTEM_DB_UUID, uuid)
+        env.permissions.require("write", SYSTEM_DB_UUID, uuid)

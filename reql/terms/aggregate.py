@@ -19,9 +19,9 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.partial_decoding import NO_FIELDS
-from rewinddb.reql.read_limits import check_batch_options
 from rewinddb.reql.registry import fail, fail_non_existence, term
 from rewinddb.reql.row_sources import NO_ROWS, CollectRows, Rows, Stream, Terminal, as_rows, as_stream, run_terminal
+from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.traits import AGGREGATES, FINDS_ROWS, FORBIDS_WRITES, INLINABLE, NONE, SIZE_OF_FIRST, SIZE_SCALAR
@@ -38,7 +38,6 @@ from rewinddb.reql.values import (
 )
 
 _NUMBERS: Final = frozenset({int, float})
-_STRINGS: Final = frozenset({str})
 
 
 class PartialResult(Terminal):

@@ -118,14 +118,14 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
             fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
         resume_after = parse_position(optargs["resume_after"], env.world.lineage)
     return FeedOptions(
-        squash_s,
-        queue_size,
-        optargs.get("include_initial", False),
-        optargs.get("include_states", False),
-        optargs.get("include_offsets", False),
-        optargs.get("include_types", False),
-        env.world.lineage if optargs.get("include_positions") or resume_after is not None else None,
-        resume_after,
+        squash_s=squash_s,
+        queue_size=queue_size,
+        include_initial=optargs.get("include_initial", False),
+        include_states=optargs.get("include_states", False),
+        include_offsets=optargs.get("include_offsets", False),
+        include_types=optargs.get("include_types", False),
+        lineage=env.world.lineage if optargs.get("include_positions") or resume_after is not None else None,
+        resume_after=resume_after,
     )
 
 
@@ -219,11 +219,20 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     check_resumption(env, options)
     feed = _subscribe(env, source, options)
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
-    at = env.data.view() if options.include_initial else None
-    initial = stream if at is not None else None
+    view = env.data.view() if options.include_initial else None
+    initial = stream if view is not None else None
     # Index feeds are not shared: the index may be redefined before the next query.
     projection = env.projection if isinstance(stream, (TableScan, PrimaryKeyLookup)) else None
-    return RangeFeed(env, feed, options, _copies(stream), list(operations), initial, at, projection)
+    return RangeFeed(
+        env,
+        feed,
+        options,
+        copies=_copies(stream),
+        transformations=list(operations),
+        initial=initial,
+        view=view,
+        projection=projection,
+    )
 
 
 def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:

@@ -18,7 +18,7 @@ from rewinddb.reql.compiler import Compiler, make_func
 from rewinddb.reql.env import NO_ENV, Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.literals import is_func
-from rewinddb.reql.nodes import MISSING, Node, constant_node, convert_at_path, convert_value
+from rewinddb.reql.nodes import MISSING, Node, combined_determinism, constant_node, convert_at_path, convert_value
 from rewinddb.reql.registry import TERMS, special, term
 from rewinddb.reql.row_sources import grouped_value, over_groups
 from rewinddb.reql.traits import (
@@ -69,9 +69,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     for name in optargs:
         raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
     nodes = [compiler.child(argument, (*path, at), Term.MAKE_ARRAY, at == 0) for at, argument in enumerate(arguments)]
-    determinism = 0
-    for node in nodes:
-        determinism |= node.determinism
+    determinism = combined_determinism(nodes)
     has_limit = "array_limit" in compiler.global_optargs
     if all(node.constant is not MISSING for node in nodes) and len(nodes) <= 100_000:
         constant = [node.constant for node in nodes]
@@ -124,7 +122,7 @@ def args(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return over_groups(env, grouped, lambda held: convert_at_path(as_array, env, held, path))
         return convert_at_path(as_array, env, convert_value(as_datum, env, value, node, path), path)
 
-    return Node(run, Term.ARGS, path, raw, _determinism(nodes), arguments=nodes)
+    return Node(run, Term.ARGS, path, raw, combined_determinism(nodes), arguments=nodes)
 
 
 @special(Term.FUNC, "func", "2", traits=RETURNS_ROWS | RETURNS_NON_DATUM)
@@ -220,9 +218,7 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         compiler.child(argument, (*path, at), Term.FUNCALL, at == 0, False if is_func(argument) else None)
         for at, argument in enumerate(arguments)
     ]
-    determinism = 0
-    for node in nodes:
-        determinism |= node.determinism
+    determinism = combined_determinism(nodes)
     target = nodes[0]
     spreads_target = target.term == Term.ARGS
     plan = [(node.run, node.term == Term.ARGS, node) for node in nodes[1:]]
@@ -297,13 +293,6 @@ def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]
     return out
 
 
-def _determinism(nodes: list[Node]) -> int:
-    determinism = 0
-    for node in nodes:
-        determinism |= node.determinism
-    return determinism
-
-
 @special(Term.BRANCH, "branch", "3..*", traits=INLINABLE | SIZE_OF_ALL, lifts=ALL)
 def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     nodes = _lazy_nodes(compiler, raw, path, Term.BRANCH)
@@ -335,7 +324,7 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         env.slots[taken_slot] = choice
         return value
 
-    made = Node(run, Term.BRANCH, path, raw, _determinism(nodes), arguments=nodes)
+    made = Node(run, Term.BRANCH, path, raw, combined_determinism(nodes), arguments=nodes)
     made.producer = lambda env: env.slots[taken_slot]
     return made
 
@@ -369,7 +358,7 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
                     return value
             return value
 
-        made = Node(run, id, path, raw, _determinism(nodes), arguments=nodes)
+        made = Node(run, id, path, raw, combined_determinism(nodes), arguments=nodes)
         made.producer = lambda env: env.slots[taken_slot]
         return made
 
@@ -412,7 +401,7 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 raise absent from None
             return value
 
-    made = Node(run, Term.DEFAULT, path, raw, _determinism(nodes), arguments=nodes)
+    made = Node(run, Term.DEFAULT, path, raw, combined_determinism(nodes), arguments=nodes)
     made.producer = lambda env: env.slots[taken_slot]
     return made
 
@@ -442,7 +431,7 @@ def literal_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             out["value"] = convert_value(as_datum, env, node.run(env), node, path)
         return out
 
-    return Node(run, Term.LITERAL, path, raw, _determinism(nodes), arguments=nodes)
+    return Node(run, Term.LITERAL, path, raw, combined_determinism(nodes), arguments=nodes)
 
 
 @term(Term.ASC, "asc", "1", grouped="never", traits=RETURNS_NON_DATUM | INLINABLE, lifts=NONE)

@@ -27,7 +27,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.row_code import RowCode
 from rewinddb.reql.terms.emit_core import prepared
-from rewinddb.reql.terms.geo_constructors import parse_ellipsoid, parse_unit
+from rewinddb.reql.terms.geo import parse_ellipsoid, parse_unit
 
 
 @emitter(Term.INTERSECTS, Term.INCLUDES)

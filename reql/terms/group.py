@@ -16,10 +16,10 @@ from rewinddb.reql.index_functions import compile_function, index_values, values
 from rewinddb.reql.missing_field import MissingFieldError
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.partial_decoding import PartialRows, decode_all, decoder, fields_read
-from rewinddb.reql.read_limits import check_group_count
 from rewinddb.reql.registry import fail, term, unevaluated
 from rewinddb.reql.row_sources import Operation, Rows, Stream, as_stream, grouped_value
 from rewinddb.reql.stored_tables import FailingStream, IndexScan, StoredTable
+from rewinddb.reql.stream_base import check_group_count
 from rewinddb.reql.terms.fields import FieldFunc, each_or, fields_of, func_or_field
 from rewinddb.reql.traits import FORBIDS_WRITES, PROPAGATES_ROWS
 from rewinddb.reql.values import Func, Table, TableSlice, as_bool, as_string, as_table, check_array_size, wrong_kind

@@ -124,8 +124,9 @@ class _RequestState:
     def fetch(self, env: Env) -> tuple[dict[str, Any], Any]:
         """Returns the (header, body) of one response. Any failure raises a non-existence error."""
         request = HttpRequest(
-            self.method, full_url(self.url, self.params), self.header, self.body, self.login, self.cookies,
-            self.timeout_ms, self.attempts, self.redirects, self.verify,
+            self.method, full_url(self.url, self.params), header=self.header, body=self.body, login=self.login,
+            cookies=self.cookies, timeout_ms=self.timeout_ms, attempts=self.attempts, redirects=self.redirects,
+            verify=self.verify,
         )  # fmt: skip
         try:
             response = env.world.http.fetch(env, request)

@@ -14,13 +14,12 @@ from rewinddb.model.rethinkdb import function_blob, pretty_query
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import compile_function
-from rewinddb.reql.nodes import convert_argument
+from rewinddb.reql.nodes import RawWithPath, convert_argument
 from rewinddb.reql.permissions import require_config
 from rewinddb.reql.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term
 from rewinddb.reql.stored_tables import StoredTable
 from rewinddb.reql.traits import ADMINISTERS, KEEPS_RAW, NEEDS_MAIN_PROCESS, READS_NO_ROWS
 from rewinddb.reql.values import Func, SingleSelection, Table, as_bool, as_datum, as_func, as_string, as_table
-from rewinddb.reql.variable_capture import close_over_variables
 
 TERM_NAMES: Callable[[int], str] = {int(id): id.name for id in Term}.__getitem__
 INDEX_FUNCTIONS: Final = "Index functions"
@@ -294,3 +293,48 @@ def write_hook_row(hook: dict[str, Any] | None) -> dict[str, Any] | None:
         "function": pseudo_binary.make_binary(function_blob.encode_write_hook(blob)),
         "query": pretty_query.write_hook_query(blob, TERM_NAMES),
     }
+
+
+# ---- closing over variables --------------------------------------------------------------------------------------
+
+
+def close_over_variables(function: Func) -> list[Any]:
+    """Returns a raw FUNC term in which captured variables are replaced by their values (func.cc's captures).
+
+    It has no free variables, so it can be stored and compiled outside its query.
+    """
+    if function.raw is None:
+        raise ReqlQueryLogicError("This function cannot be stored.")
+    captured = {name: function.env.slots[slot] for name, slot in function.captured.variables.items()}
+    closed = _substitute(function.raw, captured)
+    assert isinstance(closed, list)
+    return closed
+
+
+def _substitute(raw: Any, captured: dict[int, Any]) -> Any:
+    if raw.__class__ is dict:
+        return {key: _substitute(value, captured) for key, value in raw.items()}
+    if raw.__class__ is RawWithPath:
+        return _substitute(raw.raw, captured)
+    if raw.__class__ is not list or not raw:
+        return raw
+    if raw[0] == Term.DATUM:
+        return raw
+    if raw[0] == Term.VAR and len(raw) > 1 and raw[1] and raw[1][0].__class__ is int and raw[1][0] in captured:
+        return [int(Term.DATUM), captured[raw[1][0]]]
+    if raw[0] == Term.FUNC and len(raw) > 1 and len(raw[1]) == 2:
+        names = _variable_names(raw[1][0])
+        inner = {name: value for name, value in captured.items() if name not in names}
+        return [raw[0], [raw[1][0], _substitute(raw[1][1], inner)]]
+    out: list[Any] = [raw[0]]
+    for part in raw[1:]:
+        if part.__class__ is list:
+            out.append([_substitute(item, captured) for item in part])
+        else:
+            out.append({key: _substitute(value, captured) for key, value in part.items()})
+    return out
+
+
+def _variable_names(raw: Any) -> set[int]:
+    items = raw[1] if raw.__class__ is list and len(raw) > 1 else []
+    return {int(item) for item in items if item.__class__ in (int, float)}

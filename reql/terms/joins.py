@@ -14,7 +14,7 @@ from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.nodes import Node, combined_determinism, convert_argument, convert_at_path
 from rewinddb.reql.partial_decoding import decode_all, decoder
 from rewinddb.reql.registry import TERMS, fail, special, term
 from rewinddb.reql.row_sources import (
@@ -126,7 +126,7 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
                 lambda env, joined: materialize_if_array(env, joined), env, stream.add(pairs.operation(path)), path
             )
 
-        determinism = nodes[0].determinism | nodes[1].determinism | nodes[2].determinism
+        determinism = combined_determinism(nodes)
         return Node(run, id, path, raw, determinism, arguments=nodes)
 
 

@@ -22,7 +22,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import MISSING, Node, convert_at_path, convert_value, producer_path
+from rewinddb.reql.nodes import MISSING, Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.output_size import constant_growth, growth_of
 from rewinddb.reql.registry import ALWAYS, NEVER, TERMS, Converter, fail, has_trait, special
 from rewinddb.reql.row_code import is_worth_generating, row_code, run_loop
@@ -90,7 +90,9 @@ def obj_or_seq(
 
     def declare(prepare: Prepare) -> Prepare:
         def compile(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-            plan = ObjectTermPlan(compiler, id, raw, path, prepare, poly, takes, ptypes, literal_ok)
+            plan = ObjectTermPlan(
+                compiler, id, raw, path, prepare, poly=poly, takes=takes, ptypes=ptypes, literal_ok=literal_ok
+            )
             node = Node(plan.run, id, path, raw, plan.determinism | determinism, arguments=plan.nodes)
             node.plan = plan if plan.no_recurse is None else None
             return node
@@ -129,10 +131,11 @@ class ObjectTermPlan:
         raw: list[Any],
         path: Path,
         prepare: Prepare,
+        *,
         poly: str,
         takes: Sequence[Converter | None],
-        ptypes: frozenset[str],
-        literal_ok: bool,
+        ptypes: frozenset[str] = frozenset(),
+        literal_ok: bool = False,
     ) -> None:
         arguments, raw_optargs = compiler.split(raw, path)
         self.id = id
@@ -149,12 +152,8 @@ class ObjectTermPlan:
         self._prepare = prepare
         self._kinds = tuple(takes)
         self._ptypes = ptypes
-        self.determinism = 0
-        self.row_determinism = 0  # of the per-row work, excluding the sequence itself
-        for at, node in enumerate(self.nodes):
-            self.determinism |= node.determinism
-            if at:
-                self.row_determinism |= node.determinism
+        self.determinism = combined_determinism(self.nodes)
+        self.row_determinism = combined_determinism(self.nodes[1:])  # excluding the sequence itself
         self.row_body = self._row_body(compiler, raw) if id is Term.MERGE else None
         # The value of a function argument is the same function each time, whatever its body does.
         self.has_stable_arguments = all(node.determinism != NEVER or node.term == Term.FUNC for node in self.nodes[1:])

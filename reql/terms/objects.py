@@ -81,7 +81,7 @@ obj_or_seq(Term.GET_FIELD, "get_field", "2", poly=SKIP_MAP, takes=(as_string,), 
 )
 def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """`x['field']` on objects and sequences of them, `x[number]` as `nth`."""
-    plan = ObjectTermPlan(compiler, Term.BRACKET, raw, path, _field_getter, SKIP_MAP, (as_string,), frozenset(), False)
+    plan = ObjectTermPlan(compiler, Term.BRACKET, raw, path, _field_getter, poly=SKIP_MAP, takes=(as_string,))
     nodes = plan.nodes
     node = Node(lambda env: None, Term.BRACKET, path, raw, plan.determinism, arguments=nodes)
     plan.nodes = nodes[:1]  # the key is evaluated here and passed to the plan

@@ -15,10 +15,9 @@ from rewinddb.model.keys import key_end, key_from_bytes
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_at_path
+from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path
 from rewinddb.reql.parallel_scan import NotParallelizable, read_all
 from rewinddb.reql.partial_decoding import decoder
-from rewinddb.reql.read_limits import check_batch_options
 from rewinddb.reql.registry import TERMS, fail, fail_limit, special
 from rewinddb.reql.row_sources import (
     ArrayStream,
@@ -31,6 +30,7 @@ from rewinddb.reql.row_sources import (
     ungrouped_stream,
 )
 from rewinddb.reql.stored_tables import IndexScan
+from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.fields import fields_of
 from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
 from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
@@ -52,9 +52,7 @@ class OrderBy(Node):
     __slots__ = ("_index",)
 
     def __init__(self, nodes: list[Node], index: Node | None, path: Path, raw: Any) -> None:
-        determinism = index.determinism if index is not None else 0
-        for node in nodes:
-            determinism |= node.determinism
+        determinism = combined_determinism(nodes if index is None else [*nodes, index])
         optargs = {} if index is None else {"index": index}
         super().__init__(self._run, Term.ORDER_BY, path, raw, determinism, arguments=nodes, optargs=optargs)
         self._index = index

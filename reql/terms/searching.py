@@ -12,10 +12,10 @@ from rewinddb.reql.feeds.cursor import wait_for_changes
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.partial_decoding import fields_read
-from rewinddb.reql.read_limits import check_batch_options
 from rewinddb.reql.registry import term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
 from rewinddb.reql.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.traits import ALL, INLINABLE, PROPAGATES_ROWS, SIZE_SCALAR
 from rewinddb.reql.values import Func, as_bool, as_datum, yielding_rows

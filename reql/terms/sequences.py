@@ -14,7 +14,7 @@ from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.literals import is_func
-from rewinddb.reql.nodes import Node, convert_at_path, convert_value, producer_path
+from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.registry import TERMS, fail, special, term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
@@ -261,9 +261,7 @@ def filter_(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     def apply(env: Env, value: Any) -> Any:
         return _filter(env, value, nodes[1].run(env), nodes, path, default)
 
-    determinism = 0
-    for node in [*nodes, *([default] if default is not None else [])]:
-        determinism |= node.determinism
+    determinism = combined_determinism(nodes if default is None else [*nodes, default])
     return Node(run, Term.FILTER, path, raw, determinism, arguments=nodes)
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from rewinddb.model import datum as d
 from rewinddb.model.errors import Path
 from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
@@ -65,8 +64,7 @@ class SliceStream(Stream):
 
     def source_chunk(self, env: Env) -> Rows | None:
         if self.has_texts:
-            texts = self.source_texts(env)
-            return None if texts is None else list(map(d.loads, texts))
+            return super().source_chunk(env)
         return None if self._is_done() else self._within(self.inner.chunk(env))
 
     def source_texts(self, env: Env) -> list[bytes] | None:

@@ -12,7 +12,7 @@ from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.nodes import Node, combined_determinism, convert_argument, convert_at_path
 from rewinddb.reql.registry import TERMS, special
 from rewinddb.reql.row_sources import (
     Rows,
@@ -238,9 +238,7 @@ def union(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 error.path = nodes[at].path if isinstance(at, int) and 0 <= at < len(nodes) else path
             raise
 
-    determinism = order.determinism if order is not None else 0
-    for node in nodes:
-        determinism |= node.determinism
+    determinism = combined_determinism(nodes if order is None else [*nodes, order])
     return Node(run, Term.UNION, path, raw, determinism, arguments=nodes)
 
 

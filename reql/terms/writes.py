@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import (
@@ -21,7 +21,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_at_path, convert_value, producer_path
 from rewinddb.reql.permissions import require_config, require_table
-from rewinddb.reql.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, special, term
+from rewinddb.reql.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term
 from rewinddb.reql.row_sources import (
     MAX_CHUNK,
     DrainingArrayStream,
@@ -30,11 +30,10 @@ from rewinddb.reql.row_sources import (
     over_groups,
     ungrouped_stream,
 )
-from rewinddb.reql.row_writer import NO_CHANGES, RowWriter, WriteStats, check_new_row
+from rewinddb.reql.row_writer import ALWAYS_CHANGES, CHANGES, NO_CHANGES, RowWriter, WriteStats, check_new_row
 from rewinddb.reql.single_row_write import change_runner, insert_runner
 from rewinddb.reql.terms.control import spread_args
 from rewinddb.reql.terms.select import make_get_lazy
-from rewinddb.reql.terms.write_options import INSERT_OPTARGS, WRITE_OPTARGS
 from rewinddb.reql.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
 from rewinddb.reql.values import (
     DATUM_TYPES,
@@ -44,10 +43,68 @@ from rewinddb.reql.values import (
     SingleSelection,
     Table,
     as_bool,
+    as_datum,
     as_func_or_constant,
+    as_string,
     as_table,
 )
 from rewinddb.reql.write_isolation import WriteIsolation, cannot_see_own_writes
+
+# ---- optargs, which are checked in the order listed, before anything is read or written --------------------------
+
+
+def as_durability(env: Env, value: Any) -> str:
+    """`hard` or `soft`."""
+    durability = as_string(env, value)
+    if durability not in ("hard", "soft"):
+        fail(f'Durability option `{durability}` unrecognized (options are "hard" and "soft").')
+    return durability
+
+
+def _as_return_changes(env: Env, value: Any) -> int:
+    """Converts false, true or "always" to the constants that `Stats` uses."""
+    value = as_datum(env, value)
+    if value.__class__ is str:
+        if value != "always":
+            fail(f"Invalid return_changes value `{value}` (options are `true`, `false`, and `'always'`.)", THE_TERM)
+        return ALWAYS_CHANGES
+    return CHANGES if as_bool(env, value) else NO_CHANGES
+
+
+def _reject_return_vals(env: Env, value: Any) -> NoReturn:
+    fail("Error: encountered obsolete optarg `return_vals`.  Use `return_changes` instead.", THE_TERM)
+
+
+def _as_conflict(env: Env, conflict: Any) -> Any:
+    """Validates the conflict policy: `error`, `replace`, `update` or a function."""
+    if isinstance(conflict, Func):
+        if conflict.determinism & ~CONSTANT_NOW:
+            fail("The conflict function passed to `insert` must be deterministic.", THE_TERM)
+        if conflict.arity not in (0, 3):
+            fail("The conflict function passed to `insert` should expect 3 arguments.", THE_TERM)
+        return conflict
+    name = as_string(env, conflict)
+    if name not in ("error", "replace", "update"):
+        fail(f'Conflict option `{name}` unrecognized (options are "error", "replace" and "update").')
+    return name
+
+
+WRITE_OPTARGS = {
+    "return_vals": _reject_return_vals,
+    "return_changes": _as_return_changes,
+    "durability": as_durability,
+    "ignore_write_hook": as_bool,
+}
+INSERT_OPTARGS = {
+    "return_vals": _reject_return_vals,
+    "return_changes": _as_return_changes,
+    "conflict": _as_conflict,
+    "durability": as_durability,
+    "ignore_write_hook": as_bool,
+}
+
+
+# ---- insert ------------------------------------------------------------------------------------------------------
 
 
 def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
@@ -219,6 +276,8 @@ def writer_for(env: Env, table: Table, durability: str | None, stats: WriteStats
         return make(env, stats)
     return RowWriter(env, table, durability, stats, use_hook)
 
+
+# ---- update, replace and delete ----------------------------------------------------------------------------------
 
 _CHANGE_OPTARGS = {"non_atomic": as_bool, **WRITE_OPTARGS}
 _NO_OPTARGS: Final[dict[str, Any]] = {}

@@ -1,24 +1,41 @@
-"""Terms that construct, convert and measure geometries (terms/geo.cc).
+"""Geospatial terms: constructors, distances, predicates and index lookups (terms/geo.cc).
 
 All returned geometries are valid. Except for `point`, results may differ in the last bit between machines.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import THE_TERM, ReqlError
+from rewinddb.model.catalog import Index
+from rewinddb.model.errors import THE_TERM, ReqlError, ReqlOpFailedError
 from rewinddb.model.pseudo_geometry import validated
 from rewinddb.reql.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
+from rewinddb.reql.geo.lookups import IntersectingRows, NearestSearch
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.registry import SINGLE_SERVER, fail, fail_non_existence, term
-from rewinddb.reql.traits import ALL, CHEAP, RETURNS_OBJECT, SIZE_SCALAR
-from rewinddb.reql.values import as_bool, as_datum, as_integer, as_number, as_string, check_array_size, wrong_type
+from rewinddb.reql.stored_tables import FailingStream, StoredTable
+from rewinddb.reql.terms.obj_or_seq import FILTER, obj_or_seq
+from rewinddb.reql.traits import ALL, CHEAP, RETURNS_OBJECT, RETURNS_ROWS, SIZE_SCALAR
+from rewinddb.reql.values import (
+    Selection,
+    Table,
+    as_bool,
+    as_datum,
+    as_integer,
+    as_number,
+    as_string,
+    as_table,
+    check_array_size,
+    datum_of,
+    wrong_type,
+)
 
 
 @term(Term.POINT, "point", "2", takes=(as_number,), traits=CHEAP, lifts=ALL)
@@ -193,3 +210,133 @@ def _circle(centre: geo.Position, radius: float, vertices: int, on: geodesy.Elli
 
 def _outlined(line: list[geo.Position], filled: bool) -> dict[str, Any]:
     return _valid(geo.polygon_of(line) if filled else geo.line_of(line))
+
+
+# ---- predicates --------------------------------------------------------------------------------------------------
+
+GEOMETRIES = frozenset({"GEOMETRY"})
+
+
+class _LazyShape:
+    """The second argument, made into a shape when it is first needed and kept for all objects of a sequence."""
+
+    __slots__ = ("_geometry", "_shape")
+
+    def __init__(self, geometry: Any) -> None:
+        self._geometry = geometry
+        self._shape: shapes.Shape | None = None
+
+    def shape(self) -> shapes.Shape:
+        if self._shape is None:
+            self._shape = shapes.cached_shape_of(geo.as_geometry_at(self._geometry, 1))
+        return self._shape
+
+
+@obj_or_seq(
+    Term.INTERSECTS,
+    "intersects",
+    "2",
+    poly=FILTER,
+    takes=(datum_of,),
+    ptypes=GEOMETRIES,
+    determinism=SINGLE_SERVER,
+    traits=SIZE_SCALAR,
+    lifts=ALL,
+)
+def intersects(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
+    other = _LazyShape(geometry)
+    return lambda obj: shapes.intersects(shapes.shape_of(_geometry(obj)), other.shape())
+
+
+@obj_or_seq(
+    Term.INCLUDES,
+    "includes",
+    "2",
+    poly=FILTER,
+    takes=(datum_of,),
+    ptypes=GEOMETRIES,
+    determinism=SINGLE_SERVER,
+    traits=SIZE_SCALAR,
+    lifts=ALL,
+)
+def includes(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
+    other = _LazyShape(geometry)
+    return lambda obj: shapes.includes(shapes.polygon_of(_geometry(obj)), other.shape())
+
+
+def _geometry(obj: dict[str, Any]) -> Any:
+    return geo.as_geometry_at(obj, 0)
+
+
+# ---- index lookups -----------------------------------------------------------------------------------------------
+
+
+def _check_index(table: Table, name: str | None, term_name: str) -> str:
+    if name is None:
+        fail(f"{term_name} requires an index argument.")
+    if name == table.source.primary_key:
+        fail(f"{term_name} cannot use the primary index.")
+    return name
+
+
+def _index(env: Env, table: Table, name: str, term_name: str) -> tuple[StoredTable, Index]:
+    """The geospatial index of that name."""
+    source = table.source
+    if not isinstance(source, StoredTable):
+        raise ReqlOpFailedError(f"Index `{name}` was not found on table `{table.db.name}.{table.name}`.")
+    index = source.index(env, name)
+    if not index.definition.get("geo"):
+        fail(
+            f"Index `{name}` is not a geospatial index.  {term_name} can only be used with a geospatial index.",
+        )
+    return source, index
+
+
+@term(
+    Term.GET_INTERSECTING,
+    "get_intersecting",
+    "2",
+    takes=(as_table, None),
+    optargs={"index": as_string},
+    determinism=SINGLE_SERVER,
+    traits=RETURNS_ROWS,
+    lifts=ALL,
+)
+def get_intersecting(env: Env, table: Table, geometry: Any, index: str | None = None) -> Selection:
+    name = _check_index(table, index, "get_intersecting")
+    geometry = convert_argument(geo.as_geometry, env, geometry, 1)
+    try:
+        source, found = _index(env, table, name, "get_intersecting")
+    except ReqlError as error:
+        return Selection(table, FailingStream(error))
+    return Selection(table, IntersectingRows(source, found, geometry))
+
+
+@term(
+    Term.GET_NEAREST,
+    "get_nearest",
+    "2",
+    takes=(as_table, None),
+    optargs={"index": as_string, "max_results": as_integer, "max_dist": as_number, **DISTANCE_OPTARGS},
+    determinism=SINGLE_SERVER,
+    lifts=ALL,
+)
+def get_nearest(env: Env, table: Table, centre: Any, index: str | None = None, **optargs: Any) -> list[dict[str, Any]]:
+    name = _check_index(table, index, "get_nearest")
+    place = geo.point_argument(convert_argument(as_datum, env, centre, 1))
+    ellipsoid = parse_ellipsoid(env, optargs)
+    unit = parse_unit(optargs)
+    max_distance = optargs["max_dist"] * unit if "max_dist" in optargs else 100_000.0
+    if not max_distance > 0.0:
+        fail("max_dist must be positive.", "max_dist")
+    max_results = optargs.get("max_results", 100)
+    if max_results <= 0:
+        fail("max_results must be positive.", "max_results")
+    try:
+        source, found = _index(env, table, name, "get_nearest")
+    except ReqlError as error:
+        error.path = ()  # a read error has no backtrace
+        raise
+    rows = NearestSearch(source, found, place, max_distance, max_results, ellipsoid).run(env)
+    check_array_size(env, len(rows))
+    return [{"dist": d.number(distance * (1.0 / unit)), "doc": row} for distance, row in rows]
