@@ -30,6 +30,7 @@ from typing import Final
 import msgspec
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from rewinddb.consensus.handshake import SharedKey
 from rewinddb.consensus.messages import Natural
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
@@ -315,6 +316,7 @@ class LinkHandshake:
         self.outgoing = FrameCodec()
         self._incoming = FrameCodec()
         self._identity = identity
+        self._secret = SharedKey(identity.secret)
         self._dialed_member = dialed_member
         self._admit = admit
         self._is_connected = is_connected
@@ -365,13 +367,14 @@ class LinkHandshake:
                 self._take(greeting, payload, answer)
             except LinkRefused as refusal:
                 if not isinstance(greeting, Refusal):
-                    mac = self._refusal(payload, refusal.message) if isinstance(refusal, NotAdmitted) else b""
+                    signed = _refusal_text(payload, refusal.message)
+                    mac = self._secret.mac(signed) if isinstance(refusal, NotAdmitted) else b""
                     answer(self._pack(Refusal(refusal.message, mac)))
                 raise
 
     def _take(self, greeting: _HandshakeMessage, payload: bytes, answer: Callable[[bytes], object]) -> None:
         if isinstance(greeting, Refusal):
-            if greeting.mac and hmac.compare_digest(greeting.mac, self._refusal(self._own_bytes, greeting.reason)):
+            if greeting.mac and self._secret.is_valid(greeting.mac, _refusal_text(self._own_bytes, greeting.reason)):
                 raise Dismissed(greeting.reason[:500])
             raise LinkRefused(f"The other server refuses the link: {greeting.reason[:500]}")
         if isinstance(greeting, Hello):
@@ -383,8 +386,8 @@ class LinkHandshake:
             return
         if self._other is None:
             raise LinkBroken("A proof came before a hello.")
-        expected = self._proof(b"listener" if self._dialed_member else b"dialer")
-        if not hmac.compare_digest(greeting.mac, expected.mac):
+        peer_role = b"listener" if self._dialed_member else b"dialer"
+        if not self._secret.is_valid(greeting.mac, self._labelled(b"proof of the " + peer_role)):
             raise LinkRefused("The other server does not know this cluster's secret.")
         if not self._dialed_member:
             answer(self._pack(self._proof(b"listener")))
@@ -417,17 +420,16 @@ class LinkHandshake:
         if reason:
             raise NotAdmitted(reason)
 
-    def _refusal(self, hello: bytes, reason: str) -> bytes:
-        text = b"RewindDB refusal" + sha256(hello).digest() + reason.encode()
-        return hmac.digest(self._identity.secret, text, "sha256")
-
     def _transcript(self) -> bytes:
         """The hash of both hellos as transmitted, the dialer's first."""
         hellos = (self._own_bytes, self._other_bytes) if self._dialed_member else (self._other_bytes, self._own_bytes)
         return sha256(len(hellos[0]).to_bytes(4, "little") + b"".join(hellos)).digest()
 
+    def _labelled(self, label: bytes) -> bytes:
+        return b"RewindDB " + label + self._transcript()
+
     def _derive(self, label: bytes) -> bytes:
-        return hmac.digest(self._identity.secret, b"RewindDB " + label + self._transcript(), "sha256")
+        return self._secret.mac(self._labelled(label))
 
     def _proof(self, role: bytes) -> Proof:
         return Proof(self._derive(b"proof of the " + role))
@@ -438,3 +440,8 @@ class LinkHandshake:
         self.outgoing.use_key(own_key, self._max_bytes)
         self._incoming.use_key(their_key, self._max_bytes)
         self.peer = Peer(other.member_id, other.server_id, self._version)
+
+
+def _refusal_text(hello: bytes, reason: str) -> bytes:
+    """What the MAC of a refusal covers."""
+    return b"RewindDB refusal" + sha256(hello).digest() + reason.encode()

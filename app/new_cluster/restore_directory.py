@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
 from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
@@ -24,7 +25,7 @@ from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.os_calls import sync_path
-from rewinddb.server.cluster.new_log import copy_effects, create_log, successor_effects
+from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.catalog_documents import load_catalog

@@ -19,9 +19,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.app.new_cluster.lineage import cluster_location
-from rewinddb.backup.service.untyped_rows import BACKUPS, RESTORES, TASKS, UNDOS, VAULTS, backup_document
+from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, backup_document
 from rewinddb.backup.vaults.recovery_target import format_time
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -35,34 +34,19 @@ from rewinddb.consensus.messages import (
     decode_conf_change,
     encode_conf_change,
 )
-from rewinddb.migration.replication.ownership import OWNERSHIP
-from rewinddb.migration.replication.schema import COMPARISONS, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.cluster.discovery_state import update_discovery_state
 from rewinddb.server.cluster.members import delete_foreign_members
+from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.system_tables.alert_documents import ALERTS
-from rewinddb.server.system_tables.server_info import SERVERS
+from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
-CLUSTER_LOCAL_COLLECTIONS: Final = (
-    BACKUPS,
-    RESTORES,
-    TASKS,
-    UNDOS,
-    SERVERS,
-    SOURCES,
-    REPLICATED_TABLES,
-    REPLICATED_USERS,
-    COPY_STATES,
-    OWNERSHIP,
-    COMPARISONS,
-    ALERTS,
-)
-"""Collections of system documents that are meaningless outside the old cluster."""
 READ_BYTES: Final = 8 << 20
 FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
 
@@ -191,3 +175,9 @@ def separation_effects(
         # As the job of a schedule, it is repeated if a change of leader interrupts it.
         effects.append((int(Kind.PUT_SYSTEM), BACKUPS, cluster_id, {**job, "schedule": FIRST_BACKUP}))
     return effects
+
+
+def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
+    """Returns the first effects of a cluster that replaces a lost one. Vaults, schedules and alerts stay active."""
+    dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
+    return [*dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]

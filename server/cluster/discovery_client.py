@@ -6,6 +6,7 @@ import asyncio
 from typing import Final
 
 from rewinddb.conf.settings import Tls
+from rewinddb.consensus.handshake import AuthenticationFailed, KeyExchange
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server.cluster.discovery_protocol import (
@@ -15,9 +16,9 @@ from rewinddb.server.cluster.discovery_protocol import (
     encode_peer_message,
 )
 from rewinddb.server.cluster.join import client_tls_context
-from rewinddb.server.cluster.join_protocol import HEAD, MAX_BYTES
+from rewinddb.server.cluster.join_protocol import LENGTH, MAX_BYTES
 from rewinddb.server.cluster.members import split_address
-from rewinddb.server.cluster.sealed_exchange import GREETING_BYTES, ExchangeClient, PeerAuthFailed
+from rewinddb.server.cluster.sealed_exchange import HELLO_BYTES, WRONG_SECRET, ExchangeClient
 
 RESPONSE_TIMEOUT_S: Final = 3.0
 REQUEST_ERRORS: Final = (OSError, EOFError, RewindError, *UNDECODABLE)
@@ -40,12 +41,16 @@ class DiscoveryClient:
         async with asyncio.timeout(answer_s):
             reader, writer = await asyncio.open_connection(*place, ssl=self._tls)
             try:
-                caller = ExchangeClient(self._key)
-                writer.write(caller.greeting)
-                writer.write(caller.question(await reader.readexactly(GREETING_BYTES), encode_peer_message(question)))
-                size = HEAD.unpack(await reader.readexactly(HEAD.size))[0]
+                caller = ExchangeClient(KeyExchange(self._key))
+                writer.write(caller.hello)
+                writer.write(
+                    caller.encrypt_request(await reader.readexactly(HELLO_BYTES), encode_peer_message(question))
+                )
+                size = LENGTH.unpack(await reader.readexactly(LENGTH.size))[0]
                 if size > MAX_BYTES:
-                    raise PeerAuthFailed
-                return decode_peer_response(caller.answer(await reader.readexactly(size)))
+                    raise AuthenticationFailed
+                return decode_peer_response(caller.decrypt_response(await reader.readexactly(size)))
+            except AuthenticationFailed:
+                raise RewindError(WRONG_SECRET) from None
             finally:
                 writer.close()

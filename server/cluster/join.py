@@ -19,8 +19,9 @@ from rewinddb.conf.settings import Settings, Tls
 from rewinddb.model.errors import RewindError
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.join_protocol import (
-    HEAD,
+    LENGTH,
     MAX_BYTES,
+    NOT_A_MEMBER,
     Invitation,
     JoinRefused,
     JoinRequest,
@@ -90,13 +91,13 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
     told: dict[str, str] = {}
     while True:
         for address in invitation.addresses:
-            question = JoinRequest.about(
+            question = JoinRequest(
                 invitation,
-                server_id,
-                server_name(settings),
-                advertised_address(settings, settings.cluster.port),
-                VERSION,
-                list(FEATURES),
+                server_id=server_id,
+                name=server_name(settings),
+                address=advertised_address(settings, settings.cluster.port),
+                program=VERSION,
+                features=list(FEATURES),
             )
             try:
                 return question.decode_response(_exchange(address, question.to_bytes(), settings.cluster.tls))
@@ -164,9 +165,9 @@ def _speaks_tls(place: tuple[str, int]) -> bool:
 
 def _round_trip(connection: socket.socket, question: bytes) -> bytes:
     connection.sendall(question)
-    length = HEAD.unpack(_read_exactly(connection, HEAD.size))[0]
+    length = LENGTH.unpack(_read_exactly(connection, LENGTH.size))[0]
     if length > MAX_BYTES:
-        raise JoinRefused("What answered is not a member of the cluster of this token.")
+        raise JoinRefused(NOT_A_MEMBER)
     return _read_exactly(connection, length)
 
 

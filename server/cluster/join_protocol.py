@@ -5,26 +5,21 @@
     response  length, `JoinGranted` | `JoinDenied`
 
 Neither the token's secret nor the cluster's is sent or stored in clear text. The responding member knows a key derived
-from the token's secret. It encrypts the cluster's secret under a key that both sides derive from that key and from
-ephemeral X25519 keys. A recorded exchange therefore stays secret even if the token leaks later.
+from the token's secret, and sends the cluster's secret encrypted (see `consensus.handshake`).
 """
 
 from __future__ import annotations
 
 import base64
 import binascii
-import hmac
 from collections.abc import Mapping
-from dataclasses import dataclass
-from hashlib import blake2b, sha256
+from hashlib import sha256
 from struct import Struct
 from typing import Any, Final
 
 import msgspec
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
+from rewinddb.consensus.handshake import AuthenticationFailed, KeyExchange, Session, SharedKey, derive_key
 from rewinddb.consensus.messages import Natural
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.undecodable import UNDECODABLE
@@ -34,9 +29,9 @@ MAGIC: Final = b"RDBJ"
 SECRET_BYTES: Final = 24
 MAX_BYTES: Final = 64 << 10
 VERSION: Final = 1
-HEAD: Final = Struct("<I")
-MAC_BYTES: Final = 32
-_NONCE: Final = bytes(12)  # each key encrypts only one response
+LENGTH: Final = Struct("<I")
+NOT_A_MEMBER: Final = "The server that responded is not a member of the token's cluster."
+_SESSION_LABEL: Final = b"RewindDB seal"
 
 
 class JoinRefused(RewindError):
@@ -63,13 +58,13 @@ class JoinPayload(msgspec.Struct, array_like=True):
     address: str
     program: str
     features: list[str]
-    public: bytes
+    public_key: bytes
 
 
 class JoinGranted(msgspec.Struct, array_like=True, tag="welcome"):
     """Grants the request. `sealed` is an encrypted `Membership`."""
 
-    public: bytes
+    public_key: bytes
     sealed: bytes
 
 
@@ -113,108 +108,94 @@ def decode_token(token: str) -> Invitation:
         return _invitations.decode(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)))
     except (ValueError, binascii.Error, *UNDECODABLE):
         raise BadSetting(
-            "cluster.join: found something else than a token; `rewinddb member invite` prints one, beginning with "
-            f"{TOKEN_PREFIX}"
+            f"cluster.join: not a valid token; `rewinddb member invite` prints one, which starts with {TOKEN_PREFIX}"
         ) from None
 
 
 def invitation_key(secret: bytes) -> bytes:
     """Derives the key that members store for an invitation."""
-    return blake2b(secret, digest_size=32, person=b"rewinddb invite").digest()
+    return derive_key(secret, b"rewinddb invite")
 
 
 # -- the new server's side
 
 
-@dataclass(slots=True)
 class JoinRequest:
     """One join attempt: send `to_bytes()`, then pass the response to `decode_response`."""
 
-    invitation: Invitation
-    payload: bytes
-    private: X25519PrivateKey
-
-    @classmethod
-    def about(
-        cls, invitation: Invitation, server_id: str, name: str, address: str, program: str, features: list[str]
-    ) -> JoinRequest:
-        """Builds a request with a new ephemeral key."""
-        private = X25519PrivateKey.generate()
-        ask = JoinPayload(
-            VERSION,
-            invitation.cluster_id,
-            invitation.invitation_id,
-            server_id,
-            name,
-            address,
-            program,
-            features,
-            private.public_key().public_bytes_raw(),
+    def __init__(
+        self,
+        invitation: Invitation,
+        *,
+        server_id: str,
+        name: str,
+        address: str,
+        program: str,
+        features: list[str],
+        private_key: bytes | None = None,
+    ) -> None:
+        self._keys = KeyExchange(invitation_key(invitation.secret), private_key)
+        ids = invitation.cluster_id, invitation.invitation_id, server_id
+        self.payload = _encoder.encode(
+            JoinPayload(VERSION, *ids, name, address, program, features, self._keys.public_key)
         )
-        return cls(invitation, _encoder.encode(ask), private)
 
     def to_bytes(self) -> bytes:
-        head = MAGIC + HEAD.pack(len(self.payload))
-        return head + self.payload + hmac.digest(invitation_key(self.invitation.secret), head + self.payload, "sha256")
+        message = MAGIC + with_length(self.payload)
+        return message + self._keys.mac(message)
 
-    def decode_response(self, answer: bytes) -> Membership:
+    def decode_response(self, data: bytes) -> Membership:
         """Decrypts a response, given without its length prefix. Raises JoinRefused."""
         try:
-            found = _responses.decode(answer)
-            if isinstance(found, JoinDenied):
-                raise JoinRefused(f"The cluster refuses this server: {found.reason[:500]}")
-            key = _sealing_key(self.invitation.secret, self.private, found.public, self.payload)
-            return _memberships.decode(ChaCha20Poly1305(key).decrypt(_NONCE, found.sealed, self.payload))
-        except (InvalidTag, ValueError, *UNDECODABLE):
-            raise JoinRefused("What answered is not a member of the cluster of this token.") from None
+            response = _responses.decode(data)
+            if isinstance(response, JoinDenied):
+                raise JoinRefused(f"The cluster refuses this server: {response.reason[:500]}")
+            session = _session(self._keys, response.public_key, self.payload)
+            return _memberships.decode(session.decrypt(response.sealed, self.payload))
+        except (AuthenticationFailed, ValueError, *UNDECODABLE):
+            raise JoinRefused(NOT_A_MEMBER) from None
 
 
 # -- the member's side
 
 
 class ReceivedJoinRequest:
-    """A received join request. `ask` is untrusted until `is_authenticated` returns True."""
+    """A received join request. `payload` is untrusted until `is_authenticated` returns True."""
 
-    def __init__(self, head: bytes, payload: bytes, mac: bytes) -> None:
+    def __init__(self, encoded: bytes, mac: bytes) -> None:
         """Raises JoinRefused if the payload is malformed."""
         try:
-            self.ask = _payloads.decode(payload)
+            self.payload = _payloads.decode(encoded)
         except UNDECODABLE:
-            raise JoinRefused("The question cannot be read: the versions of the servers do not fit.") from None
-        self._signed = head + payload
-        self._payload = payload
+            raise JoinRefused("The request cannot be read: the servers' versions are incompatible.") from None
+        self._encoded = encoded
         self._mac = mac
 
     def is_authenticated(self, key: bytes) -> bool:
         """Whether the sender has the token."""
-        return hmac.compare_digest(self._mac, hmac.digest(key, self._signed, "sha256"))
+        return SharedKey(key).is_valid(self._mac, MAGIC, with_length(self._encoded))
 
-    def welcome(self, key: bytes, membership: Membership) -> bytes:
-        """Encodes the response that admits the server."""
-        private = X25519PrivateKey.generate()
-        sealing = _sealing_key_of(key, private, self.ask.public, self._payload)
-        sealed = ChaCha20Poly1305(sealing).encrypt(_NONCE, _encoder.encode(membership), self._payload)
-        return _with_length(JoinGranted(private.public_key().public_bytes_raw(), sealed))
+    def grant(self, keys: KeyExchange, membership: Membership) -> bytes:
+        """Encodes the response that admits the server. Raises JoinRefused."""
+        try:
+            session = _session(keys, self.payload.public_key, self._encoded)
+        except AuthenticationFailed:
+            raise JoinRefused("the request has no valid public key") from None
+        sealed = session.encrypt(_encoder.encode(membership), self._encoded)
+        return with_length(_encoder.encode(JoinGranted(keys.public_key, sealed)))
 
 
 def encode_refusal(reason: str) -> bytes:
     """Encodes a response that refuses the server."""
-    return _with_length(JoinDenied(reason))
+    return with_length(_encoder.encode(JoinDenied(reason)))
 
 
-def _with_length(answer: JoinGranted | JoinDenied) -> bytes:
-    data = _encoder.encode(answer)
-    return HEAD.pack(len(data)) + data
+def with_length(data: bytes) -> bytes:
+    return LENGTH.pack(len(data)) + data
 
 
-def _sealing_key(secret: bytes, private: X25519PrivateKey, public: bytes, payload: bytes) -> bytes:
-    return _sealing_key_of(invitation_key(secret), private, public, payload)
-
-
-def _sealing_key_of(key: bytes, private: X25519PrivateKey, public: bytes, payload: bytes) -> bytes:
-    """Raises ValueError if the other side's public key is invalid."""
-    shared = private.exchange(X25519PublicKey.from_public_bytes(public))
-    return hmac.digest(key, b"RewindDB seal" + shared + sha256(payload).digest(), "sha256")
+def _session(keys: KeyExchange, peer_public_key: bytes, payload: bytes) -> Session:
+    return keys.session(peer_public_key, label=_SESSION_LABEL, transcript=sha256(payload).digest())
 
 
 def invitation_document(key: bytes, ends_ms: int, learner: bool) -> dict[str, Any]:
@@ -222,19 +203,21 @@ def invitation_document(key: bytes, ends_ms: int, learner: bool) -> dict[str, An
     return {"key": key.hex(), "ends_ms": ends_ms, "learner": learner, "used_by": ""}
 
 
-def refusal_reason(document: Mapping[str, Any] | None, asked: ReceivedJoinRequest, cluster_id: str, now_ms: int) -> str:
+def refusal_reason(
+    document: Mapping[str, Any] | None, request: ReceivedJoinRequest, cluster_id: str, now_ms: int
+) -> str:
     """Returns the reason for refusing a request, or "". `document` is the invitation that it names, if that exists."""
-    ask = asked.ask
-    if ask.version != VERSION:
-        return f"it asks in version {ask.version}, this member answers in version {VERSION}"
-    if ask.cluster_id != cluster_id:
-        return f"this member belongs to the cluster {cluster_id}, the token to {ask.cluster_id[:64]}"
+    payload = request.payload
+    if payload.version != VERSION:
+        return f"it uses protocol version {payload.version}, but this member uses version {VERSION}"
+    if payload.cluster_id != cluster_id:
+        return f"this member belongs to the cluster {cluster_id}, the token to {payload.cluster_id[:64]}"
     if document is None:
-        return "there is no such invitation (any more)"
-    if not asked.is_authenticated(bytes.fromhex(document["key"])):
-        return "the token is not the one that was given out"
+        return "there is no such invitation"
+    if not request.is_authenticated(bytes.fromhex(document["key"])):
+        return "the token does not match the invitation"
     if document["ends_ms"] < now_ms:
-        return "the invitation has ended; make a new one"
-    if document["used_by"] not in ("", ask.server_id):
-        return "the invitation was used by another server; make a new one"
+        return "the invitation has expired; create a new one"
+    if document["used_by"] not in ("", payload.server_id):
+        return "the invitation was used by another server; create a new one"
     return ""

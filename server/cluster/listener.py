@@ -18,14 +18,14 @@ from twisted.internet.protocol import Protocol as TwistedProtocol
 from twisted.python.failure import Failure
 
 from rewinddb.consensus.connections import describe_tls_error
+from rewinddb.consensus.handshake import MAC_BYTES, AuthenticationFailed, KeyExchange
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.join_protocol import (
-    HEAD,
-    MAC_BYTES,
+    LENGTH,
     MAGIC,
     MAX_BYTES,
     JoinRefused,
@@ -37,7 +37,7 @@ from rewinddb.server.cluster.join_protocol import (
 from rewinddb.server.cluster.member_queries import insert_member
 from rewinddb.server.cluster.members import INVITATIONS
 from rewinddb.server.cluster.sealed_exchange import MAGIC as PEER_MAGIC
-from rewinddb.server.cluster.sealed_exchange import ExchangeServer, PeerAuthFailed
+from rewinddb.server.cluster.sealed_exchange import WRONG_SECRET, ExchangeServer
 
 log = logging.getLogger("rewinddb.server")
 
@@ -114,7 +114,9 @@ class ClusterPortConnection(TwistedProtocol):
                 self._read_join_request()
             elif self._data.startswith(PEER_MAGIC) and self._factory.peers is not None:
                 hear = partial(
-                    self._read_discovery_request, self._factory.peers, ExchangeServer(self._factory.peers.key)
+                    self._read_discovery_request,
+                    self._factory.peers,
+                    ExchangeServer(KeyExchange(self._factory.peers.key)),
                 )
                 self.dataReceived = hear  # type: ignore[method-assign]
                 hear(self._data)
@@ -132,10 +134,10 @@ class ClusterPortConnection(TwistedProtocol):
         link.dataReceived(data)
 
     def _read_join_request(self) -> None:
-        start = len(MAGIC) + HEAD.size
+        start = len(MAGIC) + LENGTH.size
         if self._is_request_pending or len(self._data) < start:
             return
-        length = HEAD.unpack_from(self._data, len(MAGIC))[0]
+        length = LENGTH.unpack_from(self._data, len(MAGIC))[0]
         if length > MAX_BYTES:
             self._abort()
             return
@@ -145,12 +147,12 @@ class ClusterPortConnection(TwistedProtocol):
         self._is_request_pending = True
         data = self._data
         try:
-            asked = ReceivedJoinRequest(data[:start], data[start : start + length], data[start + length : end])
+            request = ReceivedJoinRequest(data[start : start + length], data[start + length : end])
         except JoinRefused as error:
             self._respond(encode_refusal(error.message))
             return
         self._mark_identified()
-        self._factory.answer(asked).addCallback(self._respond)
+        self._factory.answer(request).addCallback(self._respond)
 
     def _read_discovery_request(self, peers: DiscoveryEndpoint, peer: ExchangeServer, data: bytes) -> None:
         """Handles data of a peer discovery exchange."""
@@ -158,14 +160,14 @@ class ClusterPortConnection(TwistedProtocol):
             return
         try:
             self._socket.write(peer.receive(data))
-        except PeerAuthFailed as error:
-            self._factory.log_refusal(getattr(self._addr, "host", "?"), error.message)
+        except AuthenticationFailed:
+            self._factory.log_refusal(getattr(self._addr, "host", "?"), WRONG_SECRET)
             self._abort()
             return
-        if peer.question is not None:
+        if peer.request is not None:
             self._is_request_pending = True
             self._mark_identified()
-            peers.answer(peer.question).addCallback(lambda answer: self._respond(peer.answer(answer)))
+            peers.answer(peer.request).addCallback(lambda answer: self._respond(peer.encrypt_response(answer)))
 
     def _respond(self, answer: bytes) -> None:
         if self._socket is not None:
@@ -209,7 +211,7 @@ class JoinHandler:
         self._now_ms = now_ms
         self._fibers = cluster.fibers
 
-    def answer(self, asked: ReceivedJoinRequest) -> Deferred[bytes]:
+    def answer(self, request: ReceivedJoinRequest) -> Deferred[bytes]:
         """Returns the encoded response."""
 
         def failed(failure: Failure) -> bytes:
@@ -218,24 +220,21 @@ class JoinHandler:
             if not known:
                 log.error("a server that wanted to join met an error", exc_info=error)
             reason = getattr(error, "message", "an error, see this member's log")
-            log.warning("server %s may not join: %s", asked.ask.server_id[:64], reason)
+            log.warning("server %s may not join: %s", request.payload.server_id[:64], reason)
             return encode_refusal(reason)
 
-        answered: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(asked))
+        answered: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(request))
         return answered.addErrback(failed)
 
-    def _admit(self, asked: ReceivedJoinRequest) -> bytes:
+    def _admit(self, request: ReceivedJoinRequest) -> bytes:
         """Runs in a fiber. Raises JoinRefused or the leader's error."""
-        ask, cluster = asked.ask, self._cluster
-        document = self._find(ask.invitation_id)
-        reason = refusal_reason(document, asked, cluster.cluster_id, self._now_ms())
+        payload, cluster = request.payload, self._cluster
+        document = self._find(payload.invitation_id)
+        reason = refusal_reason(document, request, cluster.cluster_id, self._now_ms())
         if reason or document is None:
             raise JoinRefused(reason)
-        membership = add_member(cluster, self._secret, ask, ask.invitation_id)
-        try:
-            return asked.welcome(bytes.fromhex(document["key"]), membership)
-        except ValueError:
-            raise JoinRefused("the question holds no public key") from None
+        membership = add_member(cluster, self._secret, payload, payload.invitation_id)
+        return request.grant(KeyExchange(bytes.fromhex(document["key"])), membership)
 
     def _find(self, invitation_id: str) -> dict[str, Any] | None:
         for _ in range(INVITATION_ATTEMPTS):
@@ -262,15 +261,15 @@ class JoiningServer(Protocol):
     def features(self) -> Sequence[str]: ...
 
 
-def add_member(cluster: Cluster, secret: bytes, ask: JoiningServer, invitation_id: str) -> Membership:
+def add_member(cluster: Cluster, secret: bytes, payload: JoiningServer, invitation_id: str) -> Membership:
     """Adds a member through the leader. Runs in a fiber. Raises the leader's error."""
-    about = {"address": ask.address, "version": ask.program, "features": list(ask.features)}
-    told = {"invitation": invitation_id, "server_id": ask.server_id, "name": ask.name, **about}
+    about = {"address": payload.address, "version": payload.program, "features": list(payload.features)}
+    told = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}
     row = cluster.run_query(insert_member(told))["changes"][0]["new_val"]
     addresses = {member.member_id: member.address for member in cluster.members.values() if not member.is_removed}
     addresses.pop(row["id"], None)
     addresses.setdefault(cluster.member_id, cluster.me.address)
-    log.info("server %s joins as member %d", ask.server_id, row["id"])
+    log.info("server %s joins as member %d", payload.server_id, row["id"])
     return Membership(row["id"], row["name"], secret, addresses)
 
 

@@ -9,9 +9,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from rewinddb.app.new_cluster.separation import CLUSTER_LOCAL_COLLECTIONS, separation_effects
-from rewinddb.backup.service.restore.writing import drop_effects
-from rewinddb.backup.service.untyped_rows import SCHEDULES, VAULTS
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
@@ -19,10 +16,28 @@ from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.host.data_directory import FIRST_MEMBER
-from rewinddb.server.system_tables.alert_documents import TARGETS
+from rewinddb.server.system_tables.alert_documents import ALERTS, TARGETS
+from rewinddb.server.system_tables.db_config import drop_effects
+from rewinddb.server.system_tables.server_info import SERVERS
 
-DROPPED_COLLECTIONS: Final = (VAULTS, *CLUSTER_LOCAL_COLLECTIONS)
-DISABLED_COLLECTIONS: Final = (SCHEDULES, TARGETS)
+# The packages that own most of these collections are above this one. A test checks that the names agree.
+CLUSTER_LOCAL_COLLECTIONS: Final = (
+    "backups",
+    "restores",
+    "backup_tasks",
+    "undos",
+    SERVERS,
+    "sources",
+    "followed_tables",
+    "followed_users",
+    "copy_states",
+    "ownership",
+    "copy_comparisons",
+    ALERTS,
+)
+"""Collections of system documents that are meaningless outside the old cluster."""
+DROPPED_COLLECTIONS: Final = ("vaults", *CLUSTER_LOCAL_COLLECTIONS)
+DISABLED_COLLECTIONS: Final = ("backup_schedules", TARGETS)
 
 
 def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True) -> list[Effect]:
@@ -37,12 +52,6 @@ def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True
             for key, document in catalog.documents(collection).items():
                 effects.append((int(Kind.PUT_SYSTEM), collection, key, {**document, "enabled": False}))
     return effects
-
-
-def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
-    """Returns the first effects of a cluster that replaces a lost one. Vaults, schedules and alerts stay active."""
-    dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
-    return [*dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]
 
 
 def create_log(folder: Path, log_index: int, raft_term: int, effects: list[Effect], now_ms: int) -> None:

@@ -1,130 +1,86 @@
 """One encrypted request and response between two servers that share the secret in `cluster.secret_file`.
 
-    client    "RDBS", public key, HMAC of both     server    public key, HMAC of both keys
+    client    "RDBS", public key, MAC of both      server    public key, MAC of both keys
     client    length, encrypted request            server    length, encrypted response
 
-Only ephemeral public keys are sent in clear text. Both sides derive the session key from them and from the secret. An
-exchange cannot be altered or replayed, and a recording stays secret even if the shared secret leaks later.
+Only ephemeral public keys are sent in clear text, and an exchange cannot be altered or replayed. See
+`consensus.handshake`, whose AuthenticationFailed the methods here raise.
 """
 
 from __future__ import annotations
 
-import hmac
-from hashlib import blake2b
 from typing import Final
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-
-from rewinddb.model.errors import RewindError
-from rewinddb.server.cluster.join_protocol import HEAD, MAC_BYTES, MAX_BYTES
+from rewinddb.consensus.handshake import KEY_BYTES, MAC_BYTES, AuthenticationFailed, KeyExchange, Session, derive_key
+from rewinddb.server.cluster.join_protocol import LENGTH, MAX_BYTES, with_length
 
 MAGIC: Final = b"RDBS"
-KEY_BYTES: Final = 32
-GREETING_BYTES: Final = KEY_BYTES + MAC_BYTES
-_REQUEST_NONCE: Final = bytes(12)
-_RESPONSE_NONCE: Final = b"\1" + bytes(11)
-
-
-class PeerAuthFailed(RewindError):
-    """The other side does not know the secret or does not speak this protocol."""
-
-    def __init__(self) -> None:
-        super().__init__("It has another secret in cluster.secret_file, or none.")
+HELLO_BYTES: Final = KEY_BYTES + MAC_BYTES
+WRONG_SECRET: Final = "It has a different secret in cluster.secret_file, or none."
+_SESSION_LABEL: Final = b"seal"
 
 
 def peer_key(secret: str) -> bytes:
     """Derives the shared key from the secret."""
-    return blake2b(secret.encode(), digest_size=32, person=b"rewinddb peers").digest()
+    return derive_key(secret.encode(), b"rewinddb peers")
 
 
-class _Exchange:
-    """Key agreement and encryption, common to both sides."""
+class ExchangeClient:
+    """The client side. `hello` is its first message."""
 
-    def __init__(self, key: bytes) -> None:
-        self._key = key
-        self._private = X25519PrivateKey.generate()
-        self._public = self._private.public_key().public_bytes_raw()
-        self._cipher: ChaCha20Poly1305
+    def __init__(self, keys: KeyExchange) -> None:
+        self._keys = keys
+        self._session: Session
+        self.hello = MAGIC + keys.public_key + keys.mac(MAGIC, keys.public_key)
 
-    def _code(self, *parts: bytes) -> bytes:
-        return hmac.digest(self._key, b"".join(parts), "sha256")
+    def encrypt_request(self, server_hello: bytes, request: bytes) -> bytes:
+        """Verifies the server's hello and returns the framed request."""
+        server_key, mac = server_hello[:KEY_BYTES], server_hello[KEY_BYTES:]
+        transcript = self._keys.public_key + server_key
+        if not self._keys.is_valid(mac, transcript):
+            raise AuthenticationFailed
+        self._session = self._keys.session(server_key, label=_SESSION_LABEL, transcript=transcript)
+        return with_length(self._session.encrypt(request))
 
-    def _agree(self, public: bytes, both: bytes) -> None:
-        """Derives the session key. `both` holds the two public keys in the order in which they were sent."""
-        try:
-            shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
-        except ValueError:
-            raise PeerAuthFailed from None
-        self._cipher = ChaCha20Poly1305(self._code(b"seal", shared, both))
-
-    def _sealed(self, nonce: bytes, data: bytes) -> bytes:
-        sealed = self._cipher.encrypt(nonce, data, None)
-        return HEAD.pack(len(sealed)) + sealed
-
-    def _open(self, nonce: bytes, sealed: bytes) -> bytes:
-        try:
-            return self._cipher.decrypt(nonce, sealed, None)
-        except InvalidTag:
-            raise PeerAuthFailed from None
+    def decrypt_response(self, response: bytes) -> bytes:
+        """Decrypts the response, given without its length prefix."""
+        return self._session.decrypt(response)
 
 
-class ExchangeClient(_Exchange):
-    """The client side."""
+class ExchangeServer:
+    """The server side, which parses its input incrementally. `request` is set once it is complete."""
 
-    @property
-    def greeting(self) -> bytes:
-        """The first message."""
-        return MAGIC + self._public + self._code(MAGIC, self._public)
-
-    def question(self, greeting: bytes, question: bytes) -> bytes:
-        """Verifies the server's greeting and returns the encrypted request. Raises Unproved."""
-        public, code = greeting[:KEY_BYTES], greeting[KEY_BYTES:]
-        if not hmac.compare_digest(code, self._code(self._public, public)):
-            raise PeerAuthFailed
-        self._agree(public, self._public + public)
-        return self._sealed(_REQUEST_NONCE, question)
-
-    def answer(self, sealed: bytes) -> bytes:
-        """Decrypts the response, given without its length prefix. Raises Unproved."""
-        return self._open(_RESPONSE_NONCE, sealed)
-
-
-class ExchangeServer(_Exchange):
-    """The server side, which parses its input incrementally."""
-
-    def __init__(self, key: bytes) -> None:
-        super().__init__(key)
-        self._data = b""
-        self._has_greeted = False
-        self.question: bytes | None = None
-        """The decrypted request, once it is complete."""
+    def __init__(self, keys: KeyExchange) -> None:
+        self._keys = keys
+        self._buffer = b""
+        self._session: Session | None = None
+        self.request: bytes | None = None
 
     def receive(self, data: bytes) -> bytes:
-        """Consumes input, starting with the magic bytes, and returns the bytes to send. Raises Unproved."""
-        self._data += data
+        """Consumes input, starting with the magic bytes, and returns the bytes to send."""
+        self._buffer += data
         reply = b""
-        if not self._has_greeted and len(self._data) >= len(MAGIC) + GREETING_BYTES:
-            reply = self._greet()
-        if self._has_greeted and self.question is None and len(self._data) >= HEAD.size:
-            size = HEAD.unpack_from(self._data)[0]
+        if self._session is None and len(self._buffer) >= len(MAGIC) + HELLO_BYTES:
+            reply = self._read_hello()
+        if self._session is not None and self.request is None and len(self._buffer) >= LENGTH.size:
+            size = LENGTH.unpack_from(self._buffer)[0]
             if size > MAX_BYTES:
-                raise PeerAuthFailed
-            if len(self._data) >= HEAD.size + size:
-                self.question = self._open(_REQUEST_NONCE, self._data[HEAD.size : HEAD.size + size])
+                raise AuthenticationFailed
+            if len(self._buffer) >= LENGTH.size + size:
+                self.request = self._session.decrypt(self._buffer[LENGTH.size : LENGTH.size + size])
         return reply
 
-    def _greet(self) -> bytes:
-        at = len(MAGIC) + KEY_BYTES
-        public, code = self._data[len(MAGIC) : at], self._data[at : at + MAC_BYTES]
-        if not hmac.compare_digest(code, self._code(MAGIC, public)):
-            raise PeerAuthFailed
-        self._data = self._data[at + MAC_BYTES :]
-        self._agree(public, public + self._public)
-        self._has_greeted = True
-        return self._public + self._code(public, self._public)
+    def _read_hello(self) -> bytes:
+        keys, end = self._keys, len(MAGIC) + HELLO_BYTES
+        hello, self._buffer = self._buffer[len(MAGIC) : end], self._buffer[end:]
+        client_key, mac = hello[:KEY_BYTES], hello[KEY_BYTES:]
+        if not keys.is_valid(mac, MAGIC, client_key):
+            raise AuthenticationFailed
+        transcript = client_key + keys.public_key
+        self._session = keys.session(client_key, label=_SESSION_LABEL, transcript=transcript)
+        return keys.public_key + keys.mac(transcript)
 
-    def answer(self, answer: bytes) -> bytes:
-        """Encrypts and frames the response."""
-        return self._sealed(_RESPONSE_NONCE, answer)
+    def encrypt_response(self, response: bytes) -> bytes:
+        """Returns the framed response to `request`."""
+        assert self._session is not None
+        return with_length(self._session.encrypt(response))

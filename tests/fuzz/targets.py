@@ -479,10 +479,17 @@ def http_responses(directory):
 def join_messages(directory):
     from rewinddb.server.cluster import join_protocol as join
 
-    request = join.JoinRequest.about(join.Invitation(("a:1",), "c", "i", b"secret"), "s", "n", "b:1", "0.1", ["f"])
+    request = join.JoinRequest(
+        join.Invitation(("a:1",), "c", "i", b"secret"),
+        server_id="s",
+        name="n",
+        address="b:1",
+        program="0.1",
+        features=["f"],
+    )
     key = join.invitation_key(b"secret")
     membership = join.Membership(2, "n", b"secret", {1: "a:1"})
-    welcome = join.ReceivedJoinRequest(b"", request.payload, b"").welcome(key, membership)
-    seeds = [request.payload, welcome[join.HEAD.size :], join.encode_refusal("no")[join.HEAD.size :]]
-    parsers = [lambda data: join.ReceivedJoinRequest(b"", data, b"").is_authenticated(key), request.decode_response]
+    welcome = join.ReceivedJoinRequest(request.payload, b"").grant(join.KeyExchange(key), membership)
+    seeds = [request.payload, welcome[join.LENGTH.size :], join.encode_refusal("no")[join.LENGTH.size :]]
+    parsers = [lambda data: join.ReceivedJoinRequest(data, b"").is_authenticated(key), request.decode_response]
     return Target(parsers, seeds, (join.JoinRefused,))

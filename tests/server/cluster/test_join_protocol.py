@@ -4,10 +4,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from rewinddb.consensus.handshake import MAC_BYTES, KeyExchange
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.cluster.join_protocol import (
-    HEAD,
-    MAC_BYTES,
+    LENGTH,
     MAGIC,
     Invitation,
     JoinRefused,
@@ -27,19 +27,19 @@ KEY = invitation_key(INVITATION.secret)
 MEMBERSHIP = Membership(4, "name_4", b"cluster secret", {1: "a:1", 2: "b:2"})
 
 
-def question(invitation=INVITATION):
-    return JoinRequest.about(invitation, "server", "name", "c:3", "0.1.0", ["x"])
+def new_request(invitation=INVITATION):
+    return JoinRequest(invitation, server_id="server", name="name", address="c:3", program="0.1.0", features=["x"])
 
 
-def asked(data):
+def received(data):
     assert data.startswith(MAGIC)
-    head = len(MAGIC) + HEAD.size
-    return ReceivedJoinRequest(data[:head], data[head:-MAC_BYTES], data[-MAC_BYTES:])
+    head = len(MAGIC) + LENGTH.size
+    return ReceivedJoinRequest(data[head:-MAC_BYTES], data[-MAC_BYTES:])
 
 
-def body(answer):
-    assert HEAD.unpack(answer[: HEAD.size])[0] == len(answer) - HEAD.size
-    return answer[HEAD.size :]
+def body(response):
+    assert LENGTH.unpack(response[: LENGTH.size])[0] == len(response) - LENGTH.size
+    return response[LENGTH.size :]
 
 
 def test_a_token_holds_what_it_was_made_of():
@@ -54,38 +54,40 @@ def test_what_is_no_token_is_said_to_be_none(text):
 
 
 def test_the_secret_comes_across_sealed():
-    ask = question()
-    answer = asked(ask.to_bytes()).welcome(KEY, MEMBERSHIP)
-    assert MEMBERSHIP.secret not in answer
-    assert INVITATION.secret not in ask.to_bytes()
-    assert ask.decode_response(body(answer)) == MEMBERSHIP
+    request = new_request()
+    response = received(request.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)
+    assert MEMBERSHIP.secret not in response
+    assert INVITATION.secret not in request.to_bytes()
+    assert request.decode_response(body(response)) == MEMBERSHIP
 
 
 def test_an_answer_of_somebody_without_the_key_is_no_answer():
-    ask = question()
-    with pytest.raises(JoinRefused, match="not a member"):
-        ask.decode_response(body(asked(ask.to_bytes()).welcome(invitation_key(b"guess"), MEMBERSHIP)))
+    request = new_request()
+    with pytest.raises(JoinRefused):
+        request.decode_response(
+            body(received(request.to_bytes()).grant(KeyExchange(invitation_key(b"guess")), MEMBERSHIP))
+        )
 
 
 def test_an_answer_fits_one_question_only():
-    first, second = question(), question()
-    answer = asked(first.to_bytes()).welcome(KEY, MEMBERSHIP)
+    first, second = new_request(), new_request()
+    response = received(first.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)
     with pytest.raises(JoinRefused):
-        second.decode_response(body(answer))
+        second.decode_response(body(response))
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
 def test_a_changed_answer_is_no_answer(at, flip):
-    ask = question()
-    answer = bytearray(body(asked(ask.to_bytes()).welcome(KEY, MEMBERSHIP)))
-    answer[at % len(answer)] ^= flip
+    request = new_request()
+    response = bytearray(body(received(request.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)))
+    response[at % len(response)] ^= flip
     with pytest.raises(JoinRefused):
-        ask.decode_response(bytes(answer))
+        request.decode_response(bytes(response))
 
 
 def test_the_reason_of_a_refusal_is_told():
     with pytest.raises(JoinRefused, match="too late"):
-        question().decode_response(body(encode_refusal("too late")))
+        new_request().decode_response(body(encode_refusal("too late")))
 
 
 DOCUMENT = invitation_document(KEY, ends_ms=1000, learner=False)
@@ -97,14 +99,14 @@ DOCUMENT = invitation_document(KEY, ends_ms=1000, learner=False)
         (DOCUMENT, INVITATION, "cluster", 999, ""),
         (None, INVITATION, "cluster", 0, "no such invitation"),
         (DOCUMENT, INVITATION, "other", 0, "belongs to the cluster other"),
-        (DOCUMENT, Invitation((), "cluster", "inv", b"guess"), "cluster", 0, "not the one that was given out"),
-        (DOCUMENT, INVITATION, "cluster", 1001, "has ended"),
+        (DOCUMENT, Invitation((), "cluster", "inv", b"guess"), "cluster", 0, "token"),
+        (DOCUMENT, INVITATION, "cluster", 1001, "expired"),
         ({**DOCUMENT, "used_by": "another"}, INVITATION, "cluster", 0, "used by another"),
         ({**DOCUMENT, "used_by": "server"}, INVITATION, "cluster", 0, ""),
     ],
 )
 def test_who_is_let_in(document, invitation, cluster_id, now_ms, reason):
-    found = refusal_reason(document, asked(question(invitation).to_bytes()), cluster_id, now_ms)
+    found = refusal_reason(document, received(new_request(invitation).to_bytes()), cluster_id, now_ms)
     assert reason in found if reason else found == ""
 
 
@@ -112,9 +114,9 @@ def test_who_is_let_in(document, invitation, cluster_id, now_ms, reason):
 @example(b"\x99\x00\xa1\x80")
 def test_garbage_is_refused(data):
     with pytest.raises(JoinRefused):
-        question().decode_response(data)
+        new_request().decode_response(data)
     try:
-        found = ReceivedJoinRequest(b"", data, bytes(32))
+        found = ReceivedJoinRequest(data, bytes(32))
     except JoinRefused:
         return
     assert not found.is_authenticated(KEY)

@@ -72,7 +72,9 @@ def test_a_member_goes_on_to_its_link_and_is_heard_there():
     assert not visit.clock.getDelayedCalls()
 
 
-QUESTION = JoinRequest.about(Invitation((), "c", "i", b"s"), "server", "name", "a:1", "0.1.0", []).to_bytes()
+QUESTION = JoinRequest(
+    Invitation((), "c", "i", b"s"), server_id="server", name="name", address="c:3", program="0.1.0", features=["x"]
+).to_bytes()
 
 
 @given(st.lists(st.integers(1, len(QUESTION)), max_size=5))
@@ -82,7 +84,7 @@ def test_a_question_is_taken_in_whatever_parts_it_comes(cuts):
     edges = [0, *sorted(cuts), len(QUESTION)]
     for low, high in pairwise(edges):
         visitor.dataReceived(QUESTION[low:high])
-    assert [asked.ask.server_id for asked in visit.asked] == ["server"]
+    assert [asked.payload.server_id for asked in visit.asked] == ["server"]
     visit.answers.callback(b"answer")
     assert transport.value() == b"answer"
     assert transport.disconnecting

@@ -45,11 +45,11 @@ def test_a_disk_that_needs_a_second_for_each_sync_moves_it_too(cluster):
     now = [0.0]
     syncs = SyncTimer(lambda: now[0])
     slowness = SlowLeaderDetector(cluster, syncs.longest_s)
-    ended = syncs.told(lambda error: None)
+    ended = syncs.time_async(lambda error: None)
     for _ in range(MAX_SLOW_S + 1):
         now[0] += 0.9
         ended(None)
-        ended = syncs.told(lambda error: None)
+        ended = syncs.time_async(lambda error: None)
         slowness.tick()
     assert cluster.reasons
     assert slowness.longest_sync_ms() >= 900
@@ -59,7 +59,7 @@ def test_a_disk_that_does_not_answer_moves_it_too(cluster):
     now = [0.0]
     syncs = SyncTimer(lambda: now[0])
     slowness = SlowLeaderDetector(cluster, syncs.longest_s)
-    syncs.told(lambda error: None)
+    syncs.time_async(lambda error: None)
     for _ in range(MAX_SLOW_S + 1):
         now[0] += 1
         slowness.tick()

@@ -121,7 +121,7 @@ def ship(leader, follower, snapshot, words=10**9, chunk_bytes=64 << 10, told=Non
     while wire and said < words:
         side, data = wire.pop(0)
         said += 1
-        receiver.on_part(decode_transfer_message(data)) if side == 0 else shipper.on_reply(
+        receiver.on_transfer_message(decode_transfer_message(data)) if side == 0 else shipper.on_reply(
             decode_transfer_message(data), 0.0
         )
     if told is not None:
