@@ -73,7 +73,7 @@ def batch_limits(env: Env) -> BatchLimits:
 
 
 class ResponseBatch:
-    """The rows of one response, as JSON texts; a `parts.Reading`. `items` are left over from the previous batch."""
+    """The rows of one response, as JSON texts; a `StreamConsumer`. `items` are left over from the previous batch."""
 
     __slots__ = (
         "_began_s", "_ended_early", "_is_parallelizable", "_is_read", "_limits", "_min_rows", "_now_s", "_size",
@@ -150,9 +150,9 @@ class ResponseBatch:
             else None
         )
 
-    def kept(self, env: Env) -> list[bytes]:
+    def partial_result(self, env: Env) -> list[bytes]:
         return self.items
 
-    def add(self, env: Env, kept: list[bytes]) -> None:
-        self.items += kept
-        self._size += sum(map(len, kept))
+    def add(self, env: Env, result: list[bytes]) -> None:
+        self.items += result
+        self._size += sum(map(len, result))

@@ -52,10 +52,10 @@ def _error_locator(path: Path, arguments: list[Node], optargs: dict[str, Node]) 
         `first` is THE_TERM if the first argument is a group's value, whose errors belong to the term itself.
         """
         if error.path is None:
-            place = error.at if at is None or error.at == THE_TERM else at
-            if place == 0:
-                place = first
-            node = nodes.get(place)
+            position = error.at if at is None or error.at == THE_TERM else at
+            if position == 0:
+                position = first
+            node = nodes.get(position)
             error.path = path if node is None else producer_path(env, node)
 
     return blame
@@ -78,7 +78,7 @@ def _one_argument(spec: TermSpec, run0: Run, kind0: Any, blame: Any) -> Run:
         value = run0(env)
         try:
             if value.__class__ not in DATUM_TYPES and _is_grouped(spec, value):
-                return over_groups(env, _groups_of(env, value), lambda held: call_on_group(env, held))
+                return over_groups(env, _groups_of(env, value), lambda group_value: call_on_group(env, group_value))
             return call(env, value)
         except ReqlError as error:
             if error.path is None:
@@ -111,7 +111,7 @@ def _mapped_over_groups(spec: TermSpec, run_first: Run, call: Callable[..., Any]
         first = run_first(env)
         if first.__class__ not in DATUM_TYPES and _is_grouped(spec, first):
             try:
-                return over_groups(env, _groups_of(env, first), lambda held: call(env, held, THE_TERM))
+                return over_groups(env, _groups_of(env, first), lambda group_value: call(env, group_value, THE_TERM))
             except ReqlError as error:
                 blame(env, error, None)
                 raise
@@ -162,7 +162,7 @@ def _two_arguments(
 def _many_arguments(spec: TermSpec, runs: list[Run], kinds: list[Any], evaluate_optargs: Any, blame: Any) -> Run:
     body: Any = spec.body
 
-    def call(env: Env, first: Any, place: int = 0) -> Any:
+    def call(env: Env, first: Any, first_position: int = 0) -> Any:
         values = []
         at = 0
         try:
@@ -171,14 +171,14 @@ def _many_arguments(spec: TermSpec, runs: list[Run], kinds: list[Any], evaluate_
                 kind = kinds[at]
                 values.append(value if kind is None else kind(env, value))
         except ReqlError as error:
-            blame(env, error, at, place)
+            blame(env, error, at, first_position)
             raise
         optargs = evaluate_optargs(env) if evaluate_optargs is not None else {}
         try:
             return body(env, *values, **optargs)
         except ReqlError as error:
             if error.path is None:
-                blame(env, error, None, place)
+                blame(env, error, None, first_position)
             raise
 
     return _mapped_over_groups(spec, runs[0] if runs else _no_argument, call, blame)
@@ -210,7 +210,7 @@ def _ordered_runner(spec: TermSpec, order: list[tuple[int | str, Node]], blame: 
     """For terms whose optargs are not evaluated last."""
     body: Any = spec.body
 
-    def call(env: Env, first: Any, place: int = 0) -> Any:
+    def call(env: Env, first: Any, first_position: int = 0) -> Any:
         values: list[Any] = []
         given: dict[str, Any] = {}
         at: int | str = 0
@@ -224,13 +224,13 @@ def _ordered_runner(spec: TermSpec, order: list[tuple[int | str, Node]], blame: 
                 else:
                     values.append(value)
         except ReqlError as error:
-            blame(env, error, at, place)
+            blame(env, error, at, first_position)
             raise
         try:
             return body(env, *values, **given)
         except ReqlError as error:
             if error.path is None:
-                blame(env, error, None, place)
+                blame(env, error, None, first_position)
             raise
 
     return _mapped_over_groups(spec, next((node.run for at, node in order if at == 0), _no_argument), call, blame)
@@ -245,29 +245,31 @@ def _spread_runner(spec: TermSpec, arguments: list[Node], evaluate_optargs: Any,
 
     def run(env: Env) -> Any:
         values: list[Any] = []
-        places: list[Any] = []
+        sources: list[Any] = []
         for at, node in enumerate(arguments):
             if node.term == Term.ARGS:
                 spread = convert_value(as_array, env, node.run(env), node, path)
                 values += spread
-                places += [None] * len(spread)
+                sources += [None] * len(spread)
             else:
                 values.append(node)
-                places.append(at)
+                sources.append(at)
         if not spec.takes_count(len(values)):
             raise ReqlQueryLogicError(f"Expected {spec.arity()} but found {len(values)}.", path)
         if values and isinstance(values[0], Node):
             values[0] = values[0].run(env)
         if values and values[0].__class__ not in DATUM_TYPES and _is_grouped(spec, values[0]):
-            return over_groups(env, _groups_of(env, values[0]), lambda held: call(env, [held, *values[1:]], places))
-        return call(env, values, places)
+            return over_groups(
+                env, _groups_of(env, values[0]), lambda group_value: call(env, [group_value, *values[1:]], sources)
+            )
+        return call(env, values, sources)
 
-    def call(env: Env, values: list[Any], places: list[Any]) -> Any:
+    def call(env: Env, values: list[Any], sources: list[Any]) -> Any:
         at = None
         try:
             converted = []
             for position, value in enumerate(values):
-                at = places[position]
+                at = sources[position]
                 if isinstance(value, Node):
                     value = value.run(env)
                 kind = spec.kind_of(position)
@@ -278,7 +280,7 @@ def _spread_runner(spec: TermSpec, arguments: list[Node], evaluate_optargs: Any,
         except ReqlError as error:
             if error.path is None:
                 if isinstance(error.at, int) and error.at != THE_TERM:
-                    error.at = places[error.at] if error.at < len(places) else None
+                    error.at = sources[error.at] if error.at < len(sources) else None
                 blame(env, error, at)
             raise
 

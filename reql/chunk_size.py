@@ -29,10 +29,10 @@ class ChunkSize:
 
     def adapt(self, took_s: float, response_s: float) -> None:
         """Adjusts the size after a chunk took `took_s`. `response_s` is the batch time limit."""
-        wanted_s = response_s / CHUNKS_PER_BATCH
-        rows = self.rows if took_s <= wanted_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
+        target_s = response_s / CHUNKS_PER_BATCH
+        rows = self.rows if took_s <= target_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
         self._row_s = row_s = max(took_s / rows, self._row_s / 2)
-        fitting = MAX_ROWS if row_s * MAX_ROWS <= wanted_s else max(1, int(wanted_s / row_s))
+        fitting = MAX_ROWS if row_s * MAX_ROWS <= target_s else max(1, int(target_s / row_s))
         self.rows = min(fitting, self.rows * GROWTH)
 
 

@@ -1,4 +1,4 @@
-"""Generates Python source for a row function: names, nested blocks and fallbacks to closures (see `rowcode`).
+"""Generates Python source for a row function: names, nested blocks and fallbacks to closures (see `row_code`).
 
 A term without its own emitter is compiled to a call of its body or its closure, so any function can be generated and
 emitters are only optimizations. Evaluation order does not matter, since a row that fails is reevaluated by the
@@ -76,12 +76,12 @@ CONDITION_EMITTERS: Final[dict[int, Callable[[CodeGenerator, Node], str]]] = {}
 def emitter(*terms: Term, streams: bool = False) -> Callable[[Emitter], Emitter]:
     """Registers an emitter for the terms; with `streams`, also for where their value is a stream."""
 
-    def declare(write: Emitter) -> Emitter:
+    def declare(emit: Emitter) -> Emitter:
         for term in terms:
-            EMITTERS[int(term)] = write
+            EMITTERS[int(term)] = emit
             if streams:
-                STREAM_EMITTERS[int(term)] = write
-        return write
+                STREAM_EMITTERS[int(term)] = emit
+        return emit
 
     return declare
 
@@ -103,18 +103,18 @@ def _evaluate_hoisted(env: Env, run: Callable[[Any], Any]) -> Any:
 
 RUNTIME_GLOBALS: Final[dict[str, Any]] = {
     "__builtins__": {},
-    "ABSENT": (LookupError, ReqlNonExistenceError),
-    "Absent": MissingValue,
-    "GIVEN_UP": (Bailout, ReqlError),
+    "NON_EXISTENCE": (LookupError, ReqlNonExistenceError),
+    "MissingValue": MissingValue,
+    "BAILOUTS": (Bailout, ReqlError),
     "MAX_INT": d.MAX_INT,
     "NUMBERS": frozenset((int, float)),
     "COMPARABLE": frozenset((int, float, str)),
     "FAILED": FAILED,
-    "PLAIN": frozenset({type(None), bool, int, float, str, list, dict}),
+    "DATUM_TYPES": frozenset({type(None), bool, int, float, str, list, dict}),
     "PTYPE": d.PTYPE_KEY,
     "TIME": d.TIME,
-    "Unlikely": Bailout,
-    "beforehand": _evaluate_hoisted,
+    "Bailout": Bailout,
+    "evaluate_hoisted": _evaluate_hoisted,
     "bool": bool,
     "compare": order.compare,
     "dict": dict,
@@ -126,7 +126,7 @@ RUNTIME_GLOBALS: Final[dict[str, Any]] = {
     "null": None,
     "number": d.number,
     "str": str,
-    "unlikely": bail_out,
+    "bail_out": bail_out,
     "zip": zip,
 }
 
@@ -180,10 +180,10 @@ def _must_run_once(node: Node) -> bool:
     parts: list[Node] = [*node.arguments, *node.optargs.values()]
     if node.term == Term.MERGE:
         for layer in node.arguments[1:]:
-            made = layer.arguments[0] if layer.term == Term.FUNC else layer
-            if made.term == Term.MAKE_OBJ:
+            layer_body = layer.arguments[0] if layer.term == Term.FUNC else layer
+            if layer_body.term == Term.MAKE_OBJ:
                 parts.remove(layer)
-                parts += [part.arguments[0] if is_literal(part) else part for part in made.optargs.values()]
+                parts += [part.arguments[0] if is_literal(part) else part for part in layer_body.optargs.values()]
     return any(map(_must_run_once, parts))
 
 
@@ -195,7 +195,7 @@ class CodeGenerator:
     """Accumulates the generated code of one function.
 
     Attributes:
-        takes_turns: The code has loops or calls of unbounded cost, so the caller must yield between rows.
+        needs_yields: The code has loops or calls of unbounded cost, so the caller must yield between rows.
         columns: Maps per-row variables to expressions that compute their values for all rows before the loop.
     """
 
@@ -213,7 +213,7 @@ class CodeGenerator:
         self._nodes = 0
         self._count = 0
         self._variables: dict[int, Expression] = {}
-        self._outer: dict[str, str] = {}  # expressions of the prologue, and their names
+        self._hoisted: dict[str, str] = {}  # expressions of the prologue, and their names
 
     # -- lines and names
 
@@ -246,11 +246,11 @@ class CodeGenerator:
         self.emit(f"{name} = {value.code}")
         return Expression(name, value.kind, True)
 
-    def bind(self, thing: Any) -> str:
+    def bind(self, obj: Any) -> str:
         """Binds a Python object to a name in the generated code."""
         self._count += 1
         name = f"k{self._count}"
-        self.names[name] = thing
+        self.names[name] = obj
         return name
 
     @property
@@ -260,9 +260,9 @@ class CodeGenerator:
 
     def hoist(self, expression: str) -> str:
         """Hoists an expression into the prologue, which runs once per chunk, and returns its name."""
-        name = self._outer.get(expression)
+        name = self._hoisted.get(expression)
         if name is None:
-            name = self._outer[expression] = f"c{len(self._outer)}"
+            name = self._hoisted[expression] = f"c{len(self._hoisted)}"
             self.prologue.append(f"{name} = {expression}")
         return name
 
@@ -278,8 +278,8 @@ class CodeGenerator:
     def hoist_term(self, node: Node) -> Expression:
         """Hoists a loop-invariant term and returns its value."""
         self.needs_yields |= not _is_cheap(node)
-        name = self.hoist(f"beforehand(env, {self.bind(node.run)})")
-        self.emit(f"if {name} is FAILED: raise Unlikely")
+        name = self.hoist(f"evaluate_hoisted(env, {self.bind(node.run)})")
+        self.emit(f"if {name} is FAILED: raise Bailout")
         return Expression(name, "array" if node.term == Term.MAKE_ARRAY else "", True)
 
     # -- types
@@ -291,7 +291,7 @@ class CodeGenerator:
         if value.kind and (value.kind, kind) != ("time", "object"):
             raise CannotGenerate  # it would fail for every row
         value = self.assign(value)
-        self.emit(f"if {_TYPE_GUARDS[kind].format(value.code)}: raise Unlikely")
+        self.emit(f"if {_TYPE_GUARDS[kind].format(value.code)}: raise Bailout")
         return Expression(value.code, kind, True)
 
     def truth(self, value: Expression) -> str:
@@ -306,7 +306,7 @@ class CodeGenerator:
     @contextmanager
     def capture_block(self) -> Iterator[list[str]]:
         """Collects the lines of a nested block separately, for the caller to place."""
-        kept = self.lines
+        outer_lines = self.lines
         lines = self.lines = []
         self._level += 1
         self._blocks += 1
@@ -315,7 +315,7 @@ class CodeGenerator:
                 raise CannotGenerate
             yield lines
         finally:
-            self.lines = kept
+            self.lines = outer_lines
             self._level -= 1
             self._blocks -= 1
 
@@ -344,11 +344,11 @@ class CodeGenerator:
 
     def condition(self, node: Node) -> str:
         """Returns an expression for a term's truth value, which may be cheaper than its value."""
-        decide = CONDITION_EMITTERS.get(node.term)
-        if decide is not None:
+        emit_condition = CONDITION_EMITTERS.get(node.term)
+        if emit_condition is not None:
             mark, level = len(self.lines), self._level
             try:
-                return decide(self, node)
+                return emit_condition(self, node)
             except CannotGenerate:
                 del self.lines[mark:]
                 self._level = level
@@ -374,15 +374,15 @@ class CodeGenerator:
             raise CannotGenerate
         return self._call_closure(node)
 
-    def _try_emitters(self, node: Node, *writers: Emitter | None) -> Expression | None:
+    def _try_emitters(self, node: Node, *emitters: Emitter | None) -> Expression | None:
         """Emits the term with the first emitter that supports it; None if none does."""
         mark, level = len(self.lines), self._level
         self._depth += 1
         try:
-            for write in writers:
-                if write is not None and self._depth <= MAX_DEPTH and self._nodes <= MAX_NODES:
+            for emit in emitters:
+                if emit is not None and self._depth <= MAX_DEPTH and self._nodes <= MAX_NODES:
                     try:
-                        return write(self, node)
+                        return emit(self, node)
                     except CannotGenerate:
                         del self.lines[mark:]
                         self._level = level
@@ -427,7 +427,7 @@ class CodeGenerator:
         """Emits an expression and converts its value, which may be a single selection, to a datum."""
         name = self.name()
         self.emit(f"{name} = {expression}")
-        self.emit(f"if {name}.__class__ not in PLAIN: {name} = datum_of(env, {name})")
+        self.emit(f"if {name}.__class__ not in DATUM_TYPES: {name} = datum_of(env, {name})")
         return Expression(name, "", True)
 
     # -- nested functions
@@ -454,8 +454,8 @@ class CodeGenerator:
         """Emits a loop over an array. It yields to the scheduler periodically, and more often if nested."""
         self.needs_yields = True
         name = self.name()
-        turns = "in_turns(env, {0})" if self.loops else "({0} if len({0}) < 33 else in_turns(env, {0}))"
-        with self.block(f"for {name} in {turns.format(items.code)}:"):
+        iterable = "yielding_rows(env, {0})" if self.loops else "({0} if len({0}) < 33 else yielding_rows(env, {0}))"
+        with self.block(f"for {name} in {iterable.format(items.code)}:"):
             self.loops += 1
             try:
                 yield Expression(name, "", True)

@@ -114,8 +114,8 @@ class Compiler:
         else:
             arguments, optargs = [], raw if raw.__class__ is dict else {}
         term = raw[0] if is_term else Term.MAKE_OBJ
-        places: list[tuple[Frame, Any]] = [*enumerate(arguments), *optargs.items()]
-        for at, argument in places:
+        children: list[tuple[Frame, Any]] = [*enumerate(arguments), *optargs.items()]
+        for at, argument in children:
             self._inside(term, at == 0, False, self._check_placements, argument, (*path, at))
 
     def compile(self, raw: Any, path: Path = ()) -> Node:
@@ -282,8 +282,8 @@ class Compiler:
         else:
             run = run_with(arguments)
         node = Node(run, spec.id, path, raw, determinism, arguments=arguments, optargs=optargs)
-        counts_some = spec.id is Term.COUNT and len(arguments) > 1  # it then acts as a filter
-        if spec.traits & AGGREGATES and "index" not in optargs and not counts_some and _is_sequence(arguments):
+        has_predicate = spec.id is Term.COUNT and len(arguments) > 1  # it then acts as a filter
+        if spec.traits & AGGREGATES and "index" not in optargs and not has_predicate and _is_sequence(arguments):
             node.producer = lambda env: _source_of(arguments[0])
         return node
 

@@ -237,7 +237,7 @@ class Env:
         self.permissions = None if user == ADMIN else world.permissions.of(user)
         self.slots: list[Any] = [None] * slot_count
         self.params: Sequence[Any] = ()
-        self.parts: Any = None  # see `parts.Parts`
+        self.parts: Any = None  # see `parallel_scan.ScanStrategy`
         self.array_limit = world.array_limit
         self.read_mode = "single"
         self.read_prepared = False
@@ -257,7 +257,7 @@ class Env:
         self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
 
     def divide(self, parts: Any) -> None:
-        """Sets how the query's scans are parallelized (`parts.Parts`)."""
+        """Sets how the query's scans are parallelized (`parallel_scan.ScanStrategy`)."""
         self.parts = parts
         self._now = parts.now_s
 

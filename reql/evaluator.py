@@ -129,12 +129,12 @@ class CompiledQuery:
 
     Attributes:
         options: The global optargs, except `db`, which `table` evaluates only if it needs it.
-        look_up: The point get fast path, if applicable (see `point_get`).
-        write: The single-row write fast path, if applicable (see `one_row`).
+        point_get: The point get fast path, if applicable (see `point_get`).
+        write: The single-row write fast path, if applicable (see `single_row_write`).
         short_reads: The tables that it reads, if it may run without a fiber (see `short_reads`).
         writes: Whether it changes anything.
         texts: Its description for the log.
-        may_take_long: A single row may be expensive.
+        may_be_slow_per_row: A single row may be expensive.
         ends_with_write: Its root is its only write, so no work follows the last commit.
     """
 
@@ -200,36 +200,36 @@ class ReqlEvaluator:
         """Like `start`. `parts` distributes the query's scans over several processes."""
         tried_inline, self._tried_inline = self._tried_inline, None
         if tried_inline is not None and tried_inline[0] is body:
-            known: tuple[CompiledQuery, list[Any]] | None = tried_inline[1]
+            parsed: tuple[CompiledQuery, list[Any]] | None = tried_inline[1]
         else:
-            known = None if len(body) > MAX_CACHED_QUERY_BYTES else self._cache.get(body) or self._promote(body)
-        if known is None:
-            known = self._parse_and_compile(body, context.fibers.maybe_yield)
+            parsed = None if len(body) > MAX_CACHED_QUERY_BYTES else self._cache.get(body) or self._promote(body)
+        if parsed is None:
+            parsed = self._parse_and_compile(body, context.fibers.maybe_yield)
             if len(body) >= MAX_INLINE_QUERY_BYTES:
                 context.fibers.maybe_yield()  # for smaller ones, losing the CPU cache costs a fifth of a bulk load
-        return self._run(*known, context, parts)
+        return self._run(*parsed, context, parts)
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """Runs a point get, short read or single-row write without a fiber if possible; see `Evaluator`."""
         if len(body) <= MAX_CACHED_QUERY_BYTES:
-            known = self._cache.get(body) or self._promote(body) or self._find_compiled(body)
+            parsed = self._cache.get(body) or self._promote(body) or self._find_compiled(body)
         elif (
             len(body) < MAX_INLINE_QUERY_BYTES
             and body.startswith(SINGLE_ROW_WRITE_PREFIXES)
             and self._world.data.can_write()
         ):
-            known = self._find_compiled(body)
+            parsed = self._find_compiled(body)
         else:
             return None
-        if known is None:
+        if parsed is None:
             return None
-        shape, parameters = known
+        shape, parameters = parsed
         if shape.point_get is not None:
             return shape.point_get(self._world, context.user, parameters)
-        done: bytes | DeferredResponse | None = None
+        result: bytes | DeferredResponse | None = None
         if shape.short_reads is not None:
             try:
-                done = read_inline(
+                result = read_inline(
                     shape.root,
                     shape.short_reads,
                     self._world,
@@ -243,10 +243,10 @@ class ReqlEvaluator:
         elif shape.write is not None:
             text = shape.texts.of(parameters)
             query = (context.queries or self._queries_of(context)).get(text) or self._add_query(context, text)
-            done = write_inline(shape.write, self._world, query, parameters, shape.slot_count)
-        if done is None:
-            self._tried_inline = (body, known)
-        return done
+            result = write_inline(shape.write, self._world, query, parameters, shape.slot_count)
+        if result is None:
+            self._tried_inline = (body, parsed)
+        return result
 
     def _queries_of(self, context: QueryContext) -> dict[str, WritingQuery]:
         """Returns a client's write origins by query text. All connections of the client share them."""
@@ -274,10 +274,10 @@ class ReqlEvaluator:
             shape = self._compile(query[1], query[2] if len(query) > 2 else {}, maybe_yield)
             if key is not None:
                 self._cache_shape(key, shape)
-        known = shape, parameters
+        parsed = shape, parameters
         if key is not None and len(body) <= MAX_CACHED_QUERY_BYTES:
-            self._cache_query(body, known)
-        return known
+            self._cache_query(body, parsed)
+        return parsed
 
     def _find_compiled(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Like `_parse_and_compile`, but returns None unless the shape is already compiled."""
@@ -288,23 +288,23 @@ class ReqlEvaluator:
         shape = None if key is None else self._shapes.get(key)
         if shape is None:
             return None
-        known = shape, parameters
+        parsed = shape, parameters
         if len(body) <= MAX_CACHED_QUERY_BYTES:
-            self._cache_query(body, known)
-        return known
+            self._cache_query(body, parsed)
+        return parsed
 
     def _promote(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Finds a query in the older generation, and moves it to the young one."""
-        known = self._old_cache.pop(body, None)
-        if known is not None:
-            self._cache_query(body, known)
-        return known
+        parsed = self._old_cache.pop(body, None)
+        if parsed is not None:
+            self._cache_query(body, parsed)
+        return parsed
 
-    def _cache_query(self, body: bytes, known: tuple[CompiledQuery, list[Any]]) -> None:
+    def _cache_query(self, body: bytes, parsed: tuple[CompiledQuery, list[Any]]) -> None:
         """Caches a query in the young generation. Queries that do not repeat are dropped with the old generation."""
         if len(self._cache) >= MAX_CACHED_QUERIES:
             self._old_cache, self._cache = self._cache, {}
-        self._cache[body] = known
+        self._cache[body] = parsed
 
     def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> CompiledQuery:
         compiler = self._new_compiler(maybe_yield)
@@ -420,4 +420,4 @@ class ReqlEvaluator:
 
 def grouped_datum(grouped: Grouped) -> dict[str, Any]:
     """Converts grouped data to its wire form."""
-    return {"$reql_type$": "GROUPED_DATA", "data": [[group, held] for group, held in grouped.items()]}
+    return {"$reql_type$": "GROUPED_DATA", "data": [[group, value] for group, value in grouped.items()]}

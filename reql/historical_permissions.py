@@ -53,11 +53,11 @@ class HistoricalPermissions(Permissions):
         if database is None or database == SYSTEM_DB_UUID:
             super().require(permission, database, table)
         elif not has_historical_permission(
-            self._world.data.catalog, self.user, permission, self._place(database, table)
+            self._world.data.catalog, self.user, permission, self._historical_table(database, table)
         ):
             raise self.refusal(permission)
 
-    def _place(self, database: str, table: str | None) -> HistoricalTable:
+    def _historical_table(self, database: str, table: str | None) -> HistoricalTable:
         named = self._then.tables_by_uuid.get(table or "")
         return HistoricalTable(
             database, self._then.databases_by_uuid[database].name, table, None if named is None else named.name
@@ -70,55 +70,55 @@ def current_grants(catalog: Catalog, user: str) -> UserGrants:
 
 
 def has_historical_permission(
-    now: Catalog, user: str, permission: str, place: HistoricalTable, include_dropped: bool = False
+    now: Catalog, user: str, permission: str, source: HistoricalTable, include_dropped: bool = False
 ) -> bool:
-    """Whether a user has a permission on historical data from `place`.
+    """Whether a user has a permission on the history of `source`.
 
     With `include_dropped`, grants on a dropped table or database also count.
     """
-    rights = current_grants(now, user)
-    home = now.databases.get(place.database_name)
-    named = None if home is None else home.tables.get(place.table_name or "")
-    if named is not None and not rights.has(permission, named.database, named.uuid):
+    grants = current_grants(now, user)
+    named_database = now.databases.get(source.database_name)
+    named = None if named_database is None else named_database.tables.get(source.table_name or "")
+    if named is not None and not grants.has(permission, named.database, named.uuid):
         return False
-    if place.table is not None:
-        last = latest_successor(now, place.table)
-        heir = _existing_table(now, last)
-        if heir is not None:
-            return heir is named or rights.has(permission, heir.database, heir.uuid)
-        said = grant_on_dropped(now, user, last, permission)
-        if said is False or (said and (named is not None or include_dropped)):
-            return said
-    database = now.databases_by_uuid.get(place.database)
+    if source.table is not None:
+        last = latest_successor(now, source.table)
+        successor = _existing_table(now, last)
+        if successor is not None:
+            return successor is named or grants.has(permission, successor.database, successor.uuid)
+        setting = grant_on_dropped(now, user, last, permission)
+        if setting is False or (setting and (named is not None or include_dropped)):
+            return setting
+    database = now.databases_by_uuid.get(source.database)
     if database is None:
-        said = grant_on_dropped(now, user, place.database, permission)
-        if said is False or (said and include_dropped and home is None):
-            return said
-    present = [found for found in (database, home) if found is not None]
+        setting = grant_on_dropped(now, user, source.database, permission)
+        if setting is False or (setting and include_dropped and named_database is None):
+            return setting
+    present = [found for found in (database, named_database) if found is not None]
     if not present:
-        return rights.global_scope.get(permission) is True
-    return all(rights.has(permission, found.uuid) for found in present)
+        return grants.global_scope.get(permission) is True
+    return all(grants.has(permission, found.uuid) for found in present)
 
 
-def is_denied(now: Catalog, user: str, permission: str, place: HistoricalTable) -> bool:
+def is_denied(now: Catalog, user: str, permission: str, source: HistoricalTable) -> bool:
     """Whether a user is denied the table or its database, either now or at the time it was dropped."""
-    rights = current_grants(now, user)
-    last = latest_successor(now, place.table or "")
-    heir = _existing_table(now, last)
-    if heir is not None:
-        return rights.denies(permission, heir.database, heir.uuid)
-    said = grant_on_dropped(now, user, last, permission)
-    if said is None and place.database in now.databases_by_uuid:
-        said = rights.databases.get(place.database, {}).get(permission)
-    elif said is None:
-        said = grant_on_dropped(now, user, place.database, permission)
-    return said is False
+    grants = current_grants(now, user)
+    last = latest_successor(now, source.table or "")
+    successor = _existing_table(now, last)
+    if successor is not None:
+        return grants.denies(permission, successor.database, successor.uuid)
+    setting = grant_on_dropped(now, user, last, permission)
+    if setting is None and source.database in now.databases_by_uuid:
+        setting = grants.databases.get(source.database, {}).get(permission)
+    elif setting is None:
+        setting = grant_on_dropped(now, user, source.database, permission)
+    return setting is False
 
 
-def is_known(now: Catalog, place: HistoricalTable) -> bool:
+def is_known(now: Catalog, source: HistoricalTable) -> bool:
     """Whether a table, or its database, is or was one of this server's."""
     present = now.databases_by_uuid.keys() | now.tables_by_uuid.keys() | now.documents(DROPPED_GRANTS).keys()
-    return place.database in present or place.table in present
+    return source.database in present or source.table in present
 
 
 def latest_successor(now: Catalog, table: str) -> str:
@@ -136,26 +136,27 @@ def grant_on_dropped(now: Catalog, user: str, uuid: str, permission: str) -> boo
     return scope.get(permission)
 
 
-def restored_scope(now: Catalog, user: str, uuid: str, denies_around: Callable[[str], bool]) -> Scope:
+def restored_scope(now: Catalog, user: str, uuid: str, is_denied_by_wider_scope: Callable[[str], bool]) -> Scope:
     """Returns a user's grants and denials on a table or database that is being restored.
 
-    `denies_around` returns whether a wider scope denies a permission. A denial newer than the grant cancels it.
+    `is_denied_by_wider_scope` returns whether a wider scope denies a permission. A denial newer than the grant cancels
+    it.
     """
-    kept = _saved_grants(now, user, uuid)
+    saved = _saved_grants(now, user, uuid)
     return {
-        name: said
-        for name, said in kept["scope"].items()
-        if not said or name in kept["despite"] or not denies_around(name)
+        name: setting
+        for name, setting in saved["scope"].items()
+        if not setting or name in saved["despite"] or not is_denied_by_wider_scope(name)
     }
 
 
 def _saved_grants(now: Catalog, user: str, uuid: str) -> dict[str, Any]:
-    kept = now.documents(DROPPED_GRANTS).get(uuid, {}).get("users", {}).get(user)
-    if kept is None:  # earlier versions left it in the user's document
-        rights = current_grants(now, user)
-        scope = rights.tables.get(uuid) or rights.databases.get(uuid) or {}
+    saved = now.documents(DROPPED_GRANTS).get(uuid, {}).get("users", {}).get(user)
+    if saved is None:  # earlier versions left it in the user's document
+        grants = current_grants(now, user)
+        scope = grants.tables.get(uuid) or grants.databases.get(uuid) or {}
         return {"scope": scope, "despite": list(scope)}
-    found: dict[str, Any] = kept
+    found: dict[str, Any] = saved
     return found
 
 
@@ -175,7 +176,7 @@ def _is_system_table(table: str) -> bool:
 def with_permission_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
     """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
     if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS) for effect in effects):
-        return [*effects, *_PermissionEffects(catalog, effects).found()]
+        return [*effects, *_PermissionEffects(catalog, effects).additional_effects()]
     return effects
 
 
@@ -191,23 +192,24 @@ class _PermissionEffects:
         self._documents = {name: dict(catalog.documents(name)) for name in (USERS, DROPPED_GRANTS)}
         self._written: set[str] = set()  # users
         self._deleted: set[str] = set()
-        self._gone: dict[str, bool] = {}  # UUID -> whether it is a database
-        self._made: set[str] = set()
-        self._made_databases: set[str] = set()
+        self._dropped: dict[str, bool] = {}  # UUID -> whether it is a database
+        self._created_tables: set[str] = set()
+        self._created_databases: set[str] = set()
         for effect in effects:
             self._read(effect)
         self._before = {name: dict(documents) for name, documents in self._documents.items()}
 
-    def found(self) -> list[Effect]:
-        """Returns the additional effects."""
-        for uuid in self._made_databases & self._documents[DROPPED_GRANTS].keys():
+    def additional_effects(self) -> list[Effect]:
+        for uuid in self._created_databases & self._documents[DROPPED_GRANTS].keys():
             self._reinstate(uuid)
-        concerned = set(self._written)
-        if self._gone:
-            concerned |= {name for name, document in self._documents[USERS].items() if self._loses(document)}
-        for name in concerned & self._documents[USERS].keys() - {ADMIN}:
-            self._move_out(name)
-        for uuid, is_database in self._gone.items():
+        affected = set(self._written)
+        if self._dropped:
+            affected |= {
+                name for name, document in self._documents[USERS].items() if self._has_dropped_grants(document)
+            }
+        for name in affected & self._documents[USERS].keys() - {ADMIN}:
+            self._move_grants(name)
+        for uuid, is_database in self._dropped.items():
             if is_database and uuid not in self._documents[DROPPED_GRANTS]:
                 self._put(uuid, {"users": {}})
         for name in self._deleted - self._documents[USERS].keys():
@@ -220,13 +222,13 @@ class _PermissionEffects:
         if kind == Kind.DROP_TABLE:
             table = self._catalog.tables.get(effect[1])
             if table is not None and not table.database.startswith(SCRATCH_UUID):
-                self._gone[table.uuid] = False
+                self._dropped[table.uuid] = False
         elif kind == Kind.DROP_DATABASE and not effect[1].startswith(SCRATCH_UUID):
-            self._gone[effect[1]] = True
+            self._dropped[effect[1]] = True
         elif kind == Kind.CREATE_DATABASE:
-            self._made_databases.add(effect[1])
+            self._created_databases.add(effect[1])
         elif kind == Kind.CREATE_TABLE:
-            self._made.add(effect[2])
+            self._created_tables.add(effect[2])
         elif kind in _DOCUMENTS and effect[1] in self._documents:
             documents = self._documents[effect[1]]
             if kind == Kind.PUT_SYSTEM:
@@ -236,41 +238,41 @@ class _PermissionEffects:
             if effect[1] == USERS:
                 (self._written if kind == Kind.PUT_SYSTEM else self._deleted).add(effect[2])
 
-    def _loses(self, document: Document) -> bool:
+    def _has_dropped_grants(self, document: Document) -> bool:
         """Whether a user has grants on a dropped object. Kept cheap, since there may be many users."""
         granted = document.get("permissions", {})
         scopes = [found for kind in ("tables", "databases") if (found := granted.get(kind))]
-        return any(uuid in found for found in scopes for uuid in self._gone)
+        return any(uuid in found for found in scopes for uuid in self._dropped)
 
-    def _is_gone(self, uuid: str, present: Mapping[str, Any], made: set[str]) -> bool:
-        return uuid in self._gone or (uuid not in present and uuid not in made)
+    def _is_dropped(self, uuid: str, present: Mapping[str, Any], created: set[str]) -> bool:
+        return uuid in self._dropped or (uuid not in present and uuid not in created)
 
-    def _move_out(self, name: str) -> None:
+    def _move_grants(self, name: str) -> None:
         """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
         document = self._documents[USERS][name]
         granted = document.get("permissions", {})
-        rights = UserGrants(granted)
+        grants = UserGrants(granted)
         catalog = self._catalog
-        gone: list[tuple[str, tuple[str, ...], Scope, str | None]] = []
-        for uuid, scope in rights.tables.items():
-            if not _is_system_table(uuid) and self._is_gone(uuid, catalog.tables_by_uuid, self._made):
+        dropped: list[tuple[str, tuple[str, ...], Scope, str | None]] = []
+        for uuid, scope in grants.tables.items():
+            if not _is_system_table(uuid) and self._is_dropped(uuid, catalog.tables_by_uuid, self._created_tables):
                 table = catalog.tables_by_uuid.get(uuid)
-                gone.append((uuid, ("", uuid), scope, None if table is None else table.database))
-        gone += [
+                dropped.append((uuid, ("", uuid), scope, None if table is None else table.database))
+        dropped += [
             (uuid, (uuid,), scope, None)
-            for uuid, scope in rights.databases.items()
-            if uuid != SYSTEM_DB_UUID and self._is_gone(uuid, catalog.databases_by_uuid, self._made_databases)
+            for uuid, scope in grants.databases.items()
+            if uuid != SYSTEM_DB_UUID and self._is_dropped(uuid, catalog.databases_by_uuid, self._created_databases)
         ]
-        if not gone:
+        if not dropped:
             return
-        for uuid, target, scope, around in gone:
+        for uuid, target, scope, database in dropped:
             granted = with_scope(granted, target, {})
             record = self._documents[DROPPED_GRANTS].get(uuid, {"users": {}})
             if "heir" not in record:
-                wider = {**rights.global_scope, **rights.databases.get(around or "", {})}
-                despite = [right for right in scope if wider.get(right) is False]
-                kept = {"scope": scope, "despite": despite}
-                self._put(uuid, {**record, "users": {**record["users"], name: kept}})
+                wider = {**grants.global_scope, **grants.databases.get(database or "", {})}
+                despite = [permission for permission in scope if wider.get(permission) is False]
+                saved = {"scope": scope, "despite": despite}
+                self._put(uuid, {**record, "users": {**record["users"], name: saved}})
         self._documents[USERS][name] = {**document, "permissions": granted}
 
     def _reinstate(self, database: str) -> None:
@@ -280,17 +282,18 @@ class _PermissionEffects:
             if document is None:
                 continue
             granted = document.get("permissions", {})
-            everywhere = granted.get("global", {})
-            scope = restored_scope(self._catalog, name, database, lambda right: everywhere.get(right) is False)  # noqa: B023
-            said = granted.get("databases", {}).get(database, {})
-            document = {**document, "permissions": with_scope(granted, (database,), {**scope, **said})}
+            global_scope = granted.get("global", {})
+            denied = {permission for permission, setting in global_scope.items() if setting is False}
+            scope = restored_scope(self._catalog, name, database, denied.__contains__)
+            setting = granted.get("databases", {}).get(database, {})
+            document = {**document, "permissions": with_scope(granted, (database,), {**scope, **setting})}
             self._documents[USERS][name] = document
 
     def _remove_user(self, name: str) -> None:
         """Removes a deleted user's grants, so that a new user of the same name does not inherit them."""
         for uuid, record in list(self._documents[DROPPED_GRANTS].items()):
             if name in record.get("users", {}):
-                users = {other: kept for other, kept in record["users"].items() if other != name}
+                users = {other: saved for other, saved in record["users"].items() if other != name}
                 self._documents[DROPPED_GRANTS][uuid] = {**record, "users": users}
 
     def _put(self, uuid: str, record: Document) -> None:
@@ -303,9 +306,9 @@ class _PermissionEffects:
         records = self._documents[DROPPED_GRANTS]
         if len(records) <= MAX_EVICTABLE_RECORDS:
             return
-        harmless = [uuid for uuid, record in records.items() if _is_evictable(record)]
-        harmless.sort(key=lambda uuid: records[uuid]["at"])
-        for uuid in harmless[: max(0, len(harmless) - MAX_EVICTABLE_RECORDS)]:
+        evictable = [uuid for uuid, record in records.items() if _is_evictable(record)]
+        evictable.sort(key=lambda uuid: records[uuid]["at"])
+        for uuid in evictable[: max(0, len(evictable) - MAX_EVICTABLE_RECORDS)]:
             del records[uuid]
 
     def _differences(self) -> Iterator[Effect]:
@@ -319,12 +322,12 @@ class _PermissionEffects:
 
 
 def _is_evictable(record: Document) -> bool:
-    return "heir" not in record and all(all(kept["scope"].values()) for kept in record["users"].values())
+    return "heir" not in record and all(all(saved["scope"].values()) for saved in record["users"].values())
 
 
-def successor_record(catalog: Catalog, heir: str) -> Document:
-    """Builds the record of a table that `heir` replaces."""
+def successor_record(catalog: Catalog, successor: str) -> Document:
+    """Builds the record of a table that `successor` replaces."""
     return {
         "at": 1 + max((record["at"] for record in catalog.documents(DROPPED_GRANTS).values()), default=0),
-        "heir": heir,
+        "heir": successor,
     }

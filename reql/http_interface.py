@@ -23,7 +23,7 @@ class HttpCredentials:
 
 @dataclass(slots=True, frozen=True)
 class HttpRequest:
-    """`url` is complete and encoded. `header` holds whole lines. `cookies` come from an earlier WebResponse."""
+    """`url` is complete and encoded. `header` holds whole lines. `cookies` come from an earlier HttpResponse."""
 
     method: str
     url: str
@@ -59,4 +59,4 @@ class HttpFailure(Exception):
 
 class HttpFetcher(Protocol):
     def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
-        """Waits for the response; raises WebFailure."""
+        """Waits for the response; raises HttpFailure."""

@@ -125,38 +125,38 @@ def parse_layout(env: Env, optargs: Mapping[str, Any], required: bool = False) -
 
 
 def _replicas(env: Env, optargs: Mapping[str, Any]) -> dict[str, int]:
-    wanted = optargs["replicas"]
+    option = optargs["replicas"]
     try:
-        if d.type_name(wanted) == "OBJECT":
-            return _replicas_by_tag(env, wanted, "primary_replica_tag" in optargs)
-        if not d.is_number(wanted):
-            fail(f"Expected type OBJECT or NUMBER but found {d.type_name(wanted)}:\n{d.print_datum(wanted)}")
+        if d.type_name(option) == "OBJECT":
+            return _replicas_by_tag(env, option, "primary_replica_tag" in optargs)
+        if not d.is_number(option):
+            fail(f"Expected type OBJECT or NUMBER but found {d.type_name(option)}:\n{d.print_datum(option)}")
         for name in ("primary_replica_tag", "nonvoting_replica_tags"):
             if name in optargs:
                 fail(f"`replicas` must be an OBJECT if `{name}` is specified.")
-        return {DEFAULT_TAG: as_integer(env, wanted)}
+        return {DEFAULT_TAG: as_integer(env, option)}
     except ReqlError as error:
         error.at = "replicas"
         raise
 
 
-def _replicas_by_tag(env: Env, wanted: dict[str, Any], has_primary: bool) -> dict[str, int]:
+def _replicas_by_tag(env: Env, option: dict[str, Any], has_primary: bool) -> dict[str, int]:
     if not has_primary:
         fail("`primary_replica_tag` must be specified when `replicas` is an OBJECT.")
     out = {}
-    for tag in sorted(wanted, key=str.encode):
+    for tag in sorted(option, key=str.encode):
         check_name(tag, "Server tag")
-        count = as_integer(env, as_number(env, wanted[tag]))
+        count = as_integer(env, as_number(env, option[tag]))
         if count < 0:
             fail("Can't have a negative number of replicas")
         out[tag] = count
     return out
 
 
-def _tags(wanted: Any, at: str) -> list[str]:
-    if wanted.__class__ is not list:
-        fail(f"Expected type ARRAY but found {d.type_name(wanted)}:\n{d.print_datum(wanted)}", at)
-    for tag in wanted:
+def _tags(option: Any, at: str) -> list[str]:
+    if option.__class__ is not list:
+        fail(f"Expected type ARRAY but found {d.type_name(option)}:\n{d.print_datum(option)}", at)
+    for tag in option:
         if tag.__class__ is not str:
             fail(f"Expected type STRING but found {d.type_name(tag)}:\n{d.print_datum(tag)}", at)
-    return [check_name(tag, "Server tag", at) for tag in wanted]
+    return [check_name(tag, "Server tag", at) for tag in option]

@@ -23,13 +23,13 @@ class Node:
 
     Attributes:
         constant: The value of a literal, else MISSING.
-        made_by: For a term that passes another's value through, returns that node (see `producer_path`).
+        producer: For a term that passes another's value through, returns that node (see `producer_path`).
         slot: For a variable, its slot.
         slots: For a function, the slots of its variables.
         plan: For a term on objects, how it evaluates its other arguments.
-        code: For a function body, the code that `rowcode` generates after enough rows.
-        at_once: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed (see
-            `one_row`).
+        code: For a function body, the code that `row_code` generates after enough rows.
+        run_inline: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed
+            (see `single_row_write`).
     """
 
     __slots__ = (
@@ -129,10 +129,10 @@ def producer_path(env: Any, node: Node) -> Path:
     A branch passes on the chosen value, and an aggregation has the path of its sequence (val_t's backtrace).
     """
     while node.producer is not None:
-        maker = node.producer(env)
-        if maker is None:
+        producer = node.producer(env)
+        if producer is None:
             break
-        node = maker
+        node = producer
     return node.path
 
 

@@ -91,7 +91,7 @@ class RowOperation(Operation):
 class Terminal:
     """An aggregation: `begin` creates an accumulator, `step` adds rows, `end` returns the value. One per group.
 
-    An accumulator may be NOTHING until it receives a row; a group that stays NOTHING is omitted.
+    An accumulator may be NO_ROWS until it receives a row; a group that stays NO_ROWS is omitted.
     """
 
     __slots__ = ()

@@ -21,11 +21,11 @@ class NotParallelizable(Exception):
 
 
 class PartDone(Exception):
-    """Ends a part. `kept` is the partial result, as plain data; `rest` is the unread key range."""
+    """Ends a part. `result` is the partial result, as plain data; `rest` is the unread key range."""
 
-    def __init__(self, kept: Any, rest: Range | None) -> None:
+    def __init__(self, result: Any, rest: Range | None) -> None:
         super().__init__()
-        self.kept = kept
+        self.result = result
         self.rest = rest
 
 
@@ -70,10 +70,10 @@ class StreamConsumer(Protocol):
     def part(self, env: Env) -> StreamConsumer | None:
         """Returns a new consumer for one part, or None if all rows must be read here."""
 
-    def kept(self, env: Env) -> Any:
+    def partial_result(self, env: Env) -> Any:
         """Returns the partial result of a part, as plain data."""
 
-    def add(self, env: Env, kept: Any) -> None:
+    def add(self, env: Env, result: Any) -> None:
         """Merges the partial result of the next part."""
 
 
@@ -82,16 +82,16 @@ class ScanStrategy(Protocol):
 
     now_s: float | None  # the query's timestamp; None for the current time
 
-    def read(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
+    def read(self, env: Env, stream: Any, consumer: StreamConsumer) -> None:
         """Feeds all rows of a `RangeSource`-backed stream to a consumer."""
 
 
-def read_all(env: Env, stream: Any, reading: StreamConsumer) -> None:
+def read_all(env: Env, stream: Any, consumer: StreamConsumer) -> None:
     """Feeds all rows of a stream to a consumer, in parallel if possible."""
     if env.parts is None or stream.scan is None:
-        reading.read(env, stream)
+        consumer.read(env, stream)
     else:
-        env.parts.read(env, stream, reading)
+        env.parts.read(env, stream, consumer)
 
 
 class PartScan:
@@ -117,24 +117,24 @@ class PartScan:
         self._ends = ends
         self._is_reading = False
 
-    def read(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
+    def read(self, env: Env, stream: Any, consumer: StreamConsumer) -> None:
         """See `ScanStrategy`."""
         if self._is_reading:
-            reading.read(env, stream)
+            consumer.read(env, stream)
             return
         self._is_reading = True
         if self._before:
             self._before -= 1
             try:
-                reading.read(env, stream)
+                consumer.read(env, stream)
             finally:
                 self._is_reading = False
             return
         scan: RangeSource = stream.scan
-        part = reading.part(env)
+        part = consumer.part(env)
         if scan.scan_id != self._scan_id or part is None:
-            raise NotParallelizable("the query reads something else here")
+            raise NotParallelizable("the part reached a different scan")
         scan.restrict(*self._keys)
         scan.ends = self._ends
         part.read(env, stream)
-        raise PartDone(part.kept(env), scan.rest)
+        raise PartDone(part.partial_result(env), scan.rest)

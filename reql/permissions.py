@@ -45,22 +45,22 @@ class UserGrants:
 
     def has(self, permission: str, database: str | None = None, table: str | None = None) -> bool:
         """Whether the user has the permission on a table (UUID), on a database, or globally."""
-        said = self._said(permission, database, table)
-        if said is None and database != SYSTEM_DB_UUID:
-            said = self.global_scope.get(permission)
-        return said is True and not (database is not None and database.startswith(SCRATCH_UUID))
+        setting = self._setting(permission, database, table)
+        if setting is None and database != SYSTEM_DB_UUID:
+            setting = self.global_scope.get(permission)
+        return setting is True and not (database is not None and database.startswith(SCRATCH_UUID))
 
     def denies(self, permission: str, database: str, table: str) -> bool:
         """Whether the permission is explicitly denied on the table or its database."""
-        return self._said(permission, database, table) is False
+        return self._setting(permission, database, table) is False
 
-    def _said(self, permission: str, database: str | None, table: str | None) -> bool | None:
-        said = None
+    def _setting(self, permission: str, database: str | None, table: str | None) -> bool | None:
+        setting = None
         if table is not None:
-            said = self.tables.get(table, _EMPTY).get(permission)
-        if said is None and database is not None:
-            said = self.databases.get(database, _EMPTY).get(permission)
-        return said
+            setting = self.tables.get(table, _EMPTY).get(permission)
+        if setting is None and database is not None:
+            setting = self.databases.get(database, _EMPTY).get(permission)
+        return setting
 
 
 def affects_permissions(effect: Effect) -> bool:
@@ -86,19 +86,19 @@ class Permissions:
 
     def require(self, permission: str, database: str | None = None, table: str | None = None) -> None:
         """Raises ReqlPermissionError unless the user has the permission. "write" also requires "read"."""
-        catalog, wanted = self._world.data.catalog, (permission, database, table)
+        catalog, check = self._world.data.catalog, (permission, database, table)
         if catalog is not self._catalog or catalog.revision != self._revision:
             self._catalog, self._revision = catalog, catalog.revision
             self._allowed.clear()
-        elif wanted in self._allowed:
+        elif check in self._allowed:
             return
         document = catalog.documents(USERS).get(self.user, _EMPTY)  # empty for an unknown or deleted user
-        rights = UserGrants(document.get("permissions", _EMPTY))
-        if not rights.has(permission, database, table) or (
-            permission == "write" and not rights.has("read", database, table)
+        grants = UserGrants(document.get("permissions", _EMPTY))
+        if not grants.has(permission, database, table) or (
+            permission == "write" and not grants.has("read", database, table)
         ):
             raise self.refusal(permission)
-        self._allowed.add(wanted)
+        self._allowed.add(check)
 
 
 class PermissionsCache:
@@ -110,12 +110,12 @@ class PermissionsCache:
 
     def of(self, user: str) -> Permissions:
         """Must not be called for `admin`."""
-        known = self._known.get(user)
-        if known is None:
+        cached = self._known.get(user)
+        if cached is None:
             if len(self._known) >= MAX_CACHED_USERS:
                 self._known.clear()
-            known = self._known[user] = Permissions(self._world, user)
-        return known
+            cached = self._known[user] = Permissions(self._world, user)
+        return cached
 
 
 def require_config(env: Any, database: str | None = None, table: str | None = None) -> None:
@@ -154,13 +154,13 @@ def apply_grant(scope: Scope, change: Any, is_global: bool) -> Scope:
             continue
         if name == "connect" and not is_global:
             raise ReqlOpFailedError("The `connect` permission is only valid at the global scope.")
-        said = change[name]
-        if said is None:
+        setting = change[name]
+        if setting is None:
             out.pop(name, None)
-        elif said.__class__ is bool:
-            out[name] = said
+        elif setting.__class__ is bool:
+            out[name] = setting
         else:
-            raise ReqlOpFailedError(f"Expected a boolean or null for `{name}`, got {d.print_datum(said)}.")
+            raise ReqlOpFailedError(f"Expected a boolean or null for `{name}`, got {d.print_datum(setting)}.")
     reject_unexpected_keys(set(change) - set(GLOBAL))
     return out
 

@@ -32,16 +32,16 @@ def compile_point_get(root: Node) -> PointGet | None:
     if target.term != Term.TABLE or key_node.raw.__class__ is not Parameter or not has_constant_name(target):
         return None
     find, at = target.run, key_node.raw[1]
-    known: tuple[Any, int, Any, int] = (None, 0, None, 0)  # catalog, revision, table counters, table ID
+    cached: tuple[Any, int, Any, int] = (None, 0, None, 0)  # catalog, revision, table counters, table ID
     readers: set[str] = set()  # users verified to have read permission in that revision
 
-    def look_up(world: World, user: str, parameters: list[Any]) -> bytes | None:
-        nonlocal known
+    def point_get(world: World, user: str, parameters: list[Any]) -> bytes | None:
+        nonlocal cached
         data = world.data
         key = parameters[at]
         if key.__class__ not in _PLAIN_KEYS or not data.can_read(data.newest_soft[0]):
             return None
-        catalog, revision, traffic, table_id = known
+        catalog, revision, traffic, table_id = cached
         if catalog is not data.catalog or revision != catalog.revision or user not in readers:
             source = _source(find, world, user)
             if source is None:
@@ -50,7 +50,7 @@ def compile_point_get(root: Node) -> PointGet | None:
             if catalog is not data.catalog or revision != catalog.revision:
                 readers.clear()
             readers.add(user)
-            known = (data.catalog, data.catalog.revision, traffic, table_id)
+            cached = (data.catalog, data.catalog.revision, traffic, table_id)
         try:
             row = data.get(table_id, primary_key_bytes(key))
         except (ReqlError, RewindError):
@@ -58,7 +58,7 @@ def compile_point_get(root: Node) -> PointGet | None:
         traffic.read += 1
         return b"null" if row is None else row
 
-    return look_up
+    return point_get
 
 
 def _source(find: Callable[[Any], Any], world: World, user: str) -> StoredTable | None:

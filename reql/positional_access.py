@@ -46,7 +46,7 @@ def nth(env: Env, value: Any, index: Any) -> Any:
     """Element `index` of an array or of a stream; of each group of a grouped one."""
     grouped = grouped_value(env, value)
     if grouped is not None:
-        return over_groups(env, grouped, lambda held: nth(env, held, index))
+        return over_groups(env, grouped, lambda group_value: nth(env, group_value, index))
     if value.__class__ in DATUM_TYPES and value.__class__ is not list:
         as_stream(env, value)  # raises the error for a non-sequence
     number = convert_argument(as_small_integer, env, index, 1)
@@ -56,10 +56,10 @@ def nth(env: Env, value: Any, index: Any) -> Any:
         d.expect(value.datum(), "ARRAY")
     if value.__class__ is not list:
         as_stream(env, value)  # raises the error for a non-sequence
-    place = resolve_index(number, len(value))
-    if place >= len(value):
+    position = resolve_index(number, len(value))
+    if position >= len(value):
         fail_non_existence(f"Index out of bounds: {number}")
-    return value[place]
+    return value[position]
 
 
 def _nth_of_stream(env: Env, value: Any, number: int) -> Any:

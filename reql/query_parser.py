@@ -147,9 +147,9 @@ def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
     try:
         query = _decode(body)
     except UNDECODABLE:  # another shape, or invalid JSON
-        whole = orjson.loads(body)
+        parsed = orjson.loads(body)
         maybe_yield()
-        return whole
+        return parsed
     term = query.term
     first, array = term.arguments.first, term.arguments.array
     outer = [
@@ -158,10 +158,10 @@ def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
     ]
     if term.optargs is not msgspec.UNSET:
         outer.append(_loads(term.optargs))
-    whole = [_loads(query.kind), outer]
+    parsed = [_loads(query.kind), outer]
     if query.optargs is not msgspec.UNSET:
-        whole.append(_loads(query.optargs))
-    return whole
+        parsed.append(_loads(query.optargs))
+    return parsed
 
 
 def _loads(text: msgspec.Raw) -> Any:

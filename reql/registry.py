@@ -39,12 +39,12 @@ class TermSpec:
         takes: Argument converters. The last one applies to all further arguments.
         grouped: "map" applies the term to each group of grouped data or of a grouped stream; "stream" does so only for
             grouped data, and passes grouped streams to the body; "never" does neither.
-        wants_path: The body receives the term's path as keyword `path`, for errors raised after it returns.
+        needs_path: The body receives the term's path as keyword `path`, for errors raised after it returns.
         optargs_after: How many arguments are evaluated before the optargs, which follow in declaration order; None for
             all. This determines which error is reported first.
         traits: See `traits`.
         lifts: The argument positions whose literals become parameters (see `traits`).
-        gives: The result type of a CHEAP term, if it is fixed.
+        result_kind: The result type of a CHEAP term, if it is fixed.
     """
 
     id: Term

@@ -16,11 +16,10 @@ ARRAY: Final = "array"
 SEQUENCE: Final = "sequence"
 PARTIAL: Final = "partial"
 
-# Notes of a response (`n`), by RethinkDB's numbers. The first four mark a changefeed.
+# Notes of a response (`n`), by RethinkDB's numbers. All but the last mark a changefeed.
 SEQUENCE_FEED: Final = 1
 ATOM_FEED: Final = 2
 ORDER_BY_LIMIT_FEED: Final = 3
-UNIONED_FEED: Final = 4
 INCLUDES_STATES: Final = 5
 
 
@@ -174,7 +173,7 @@ class QueryContext:
         returns_empty_batches: A feed returns an empty batch after `max_batch_seconds` instead of blocking (V0_3 drivers
             and HTTP).
         noreply: The response is discarded, so a stream is evaluated for its first batch and then dropped.
-        takes_promises: A write may return a `DeferredResponse`, so that no fiber has to wait for the log.
+        accepts_deferred: A write may return a `DeferredResponse`, so that no fiber has to wait for the log.
     """
 
     __slots__ = (

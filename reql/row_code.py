@@ -26,10 +26,10 @@ Fallback = Callable[[Any], Any]
 """Evaluates a row with the closures after the generated code has bailed out."""
 
 USE_FALLBACK: Final = object()
-"""As `instead`: fall back to the closures on a non-existence error."""
+"""As `on_missing`: fall back to the closures on a non-existence error."""
 
 Loop = Callable[[list[Any], Any, Fallback, Any], tuple[list[Any], int]]
-"""(rows, env, slow, instead) -> (results, the number of rows that fell back)."""
+"""(rows, env, fallback, on_missing) -> (results, the number of rows that fell back)."""
 
 
 class RowCode:
@@ -44,77 +44,85 @@ class RowCode:
         self._slot = slot
         self._streams = streams
         self.needs_yields = False
-        _ = self.each  # raises NoCode now if the function is unsupported
+        _ = self.each  # raises CannotGenerate now if the function is unsupported
 
     @cached_property
     def each(self) -> Loop:
-        """The map loop. A non-existence error produces `instead`, unless that is ASK. `slow` returns a value."""
-        return self._loop("add({value})", "add(slow({row}))", "add(instead)", is_condition=False)
+        """The map loop. A non-existence error produces `on_missing`, unless that is USE_FALLBACK."""
+        return self._loop("add({value})", "add(fallback({row}))", "add(on_missing)", is_condition=False)
 
     @cached_property
     def keep(self) -> Loop:
-        """The filter loop. A non-existence error keeps the row if `instead` is true. `slow` returns a boolean."""
-        return self._loop("if {value}: add({row})", "if slow({row}): add({row})", "if instead: add({row})", True)
+        """The filter loop. A non-existence error keeps the row if `on_missing` is true."""
+        return self._loop("if {value}: add({row})", "if fallback({row}): add({row})", "if on_missing: add({row})", True)
 
-    def _loop(self, step: str, ask: str, absent: str, is_condition: bool) -> Loop:
-        writer = CodeGenerator(level=3, row_slot=self._slot)
-        row = writer.declare(self._slot)
-        value = writer.root(self._body, is_condition, self._streams)
-        code = writer.truth(value) if is_condition else value.code
-        self.needs_yields |= writer.needs_yields
-        lines = "\n".join(writer.lines)
-        parts = [part.format(row=row, value=code) for part in (step, ask, absent)]
+    def _loop(self, step: str, fall_back: str, missing: str, is_condition: bool) -> Loop:
+        generator = CodeGenerator(level=3, row_slot=self._slot)
+        row = generator.declare(self._slot)
+        value = generator.root(self._body, is_condition, self._streams)
+        code = generator.truth(value) if is_condition else value.code
+        self.needs_yields |= generator.needs_yields
+        lines = "\n".join(generator.lines)
+        parts = [part.format(row=row, value=code) for part in (step, fall_back, missing)]
         each, rows = row, "rows"
-        if writer.columns:
-            each, rows = ", ".join([row, *writer.columns]), f"zip(rows, {', '.join(writer.columns.values())})"
+        if generator.columns:
+            each, rows = ", ".join([row, *generator.columns]), f"zip(rows, {', '.join(generator.columns.values())})"
         loop: Loop = compile_source(
-            writer, _LOOP, row=row, each=each, rows=rows, lines=lines, step=parts[0], ask=parts[1], absent=parts[2]
+            generator,
+            _LOOP,
+            row=row,
+            each=each,
+            rows=rows,
+            lines=lines,
+            step=parts[0],
+            fall_back=parts[1],
+            missing=parts[2],
         )
         return loop
 
 
 _LOOP: Final = """
-def run(rows, env, slow, instead):
+def run(rows, env, fallback, on_missing):
     params, slots, limit = env.params, env.slots, env.array_limit
-    out, given_up = [], 0
+    out, fallback_count = [], 0
     add = out.append
     try:
         {prologue}
-    except GIVEN_UP:
+    except BAILOUTS:
         for {row} in rows:
-            {ask}
+            {fall_back}
         return out, len(rows)
     for {each} in {rows}:
         try:
 {lines}
             {step}
-        except ABSENT:
-            if instead is ASK:
-                given_up += 1
-                {ask}
+        except NON_EXISTENCE:
+            if on_missing is USE_FALLBACK:
+                fallback_count += 1
+                {fall_back}
             else:
-                {absent}
-        except GIVEN_UP:
-            given_up += 1
-            {ask}
-    return out, given_up
+                {missing}
+        except BAILOUTS:
+            fallback_count += 1
+            {fall_back}
+    return out, fallback_count
 """
 
 _REDUCE: Final = """
-def run(rows, env, slow, {left}):
+def run(rows, env, fallback, {left}):
     params, slots, limit = env.params, env.slots, env.array_limit
     try:
         {prologue}
-    except GIVEN_UP:
+    except BAILOUTS:
         for {right} in rows:
-            {left} = slow({left}, {right})
+            {left} = fallback({left}, {right})
         return {left}
     for {right} in rows:
         try:
 {lines}
             {left} = {value}
-        except (*GIVEN_UP, *ABSENT):
-            {left} = slow({left}, {right})
+        except (*BAILOUTS, *NON_EXISTENCE):
+            {left} = fallback({left}, {right})
     return {left}
 """
 
@@ -137,15 +145,15 @@ def is_worth_generating(body: Node, rows: int) -> bool:
 
 
 def run_loop(
-    code: RowCode, loop: Loop, rows: list[Any], env: Env, slow: Fallback, instead: Any = USE_FALLBACK
+    code: RowCode, loop: Loop, rows: list[Any], env: Env, fallback: Fallback, on_missing: Any = USE_FALLBACK
 ) -> tuple[list[Any], bool]:
     """Runs a generated loop. Returns its results, and whether at most half of the rows fell back."""
     if not code.needs_yields or len(rows) <= FIRST_ROWS:
-        out, fallback_count = loop(rows, env, slow, instead)
+        out, fallback_count = loop(rows, env, fallback, on_missing)
     else:
         out, fallback_count = [], 0
-        for some in yielding_slices(env, rows):
-            more, failed = loop(some, env, slow, instead)
+        for row_slice in yielding_slices(env, rows):
+            more, failed = loop(row_slice, env, fallback, on_missing)
             out += more
             fallback_count += failed
     return out, fallback_count * 2 <= len(rows)
@@ -167,11 +175,11 @@ def reduce_code(body: Node, left: int, right: int) -> Callable[..., Any] | None:
     """Returns the reduce loop for a function of two arguments, or None if it is unsupported."""
     if body.code is None and not body.is_not_generatable:
         try:
-            writer = CodeGenerator(level=3)
-            names = [writer.declare(slot) for slot in (left, right)]
-            value = writer.root(body)
+            generator = CodeGenerator(level=3)
+            names = [generator.declare(slot) for slot in (left, right)]
+            value = generator.root(body)
             body.code = compile_source(
-                writer, _REDUCE, left=names[0], right=names[1], value=value.code, lines="\n".join(writer.lines)
+                generator, _REDUCE, left=names[0], right=names[1], value=value.code, lines="\n".join(generator.lines)
             )
         except CannotGenerate:
             body.is_not_generatable = True
@@ -179,10 +187,10 @@ def reduce_code(body: Node, left: int, right: int) -> Callable[..., Any] | None:
     return code
 
 
-def compile_source(writer: CodeGenerator, template: str, **parts: str) -> Any:
-    """Compiles the writer's source. The module docstring states how query content may enter it."""
-    source = template.format(prologue="; ".join(writer.prologue) or "pass", **parts)
-    names = {**RUNTIME_GLOBALS, "ASK": USE_FALLBACK, **writer.names}
+def compile_source(generator: CodeGenerator, template: str, **parts: str) -> Any:
+    """Compiles the generator's source. The module docstring states how query content may enter it."""
+    source = template.format(prologue="; ".join(generator.prologue) or "pass", **parts)
+    names = {**RUNTIME_GLOBALS, "USE_FALLBACK": USE_FALLBACK, **generator.names}
     try:
         exec(compile(source, "<row code>", "exec"), names)
     except SyntaxError:  # blocks are nested too deeply for Python

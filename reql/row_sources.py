@@ -164,30 +164,30 @@ class IteratorStream(Stream):
 class PartialResultStream(Stream):
     """The partial result of a terminal for one part (see `parts`): rows, or (group, rows) pairs."""
 
-    __slots__ = ("_kept",)
+    __slots__ = ("_result",)
     is_stored = True
 
-    def __init__(self, kept: Any, grouped: bool) -> None:
+    def __init__(self, result: Any, grouped: bool) -> None:
         super().__init__()
-        self._kept = kept
+        self._result = result
         self.grouped = grouped
 
     def source_chunk(self, env: Env) -> Any:
-        kept, self._kept = self._kept, None
-        if kept is None or not self.grouped:
-            return kept
-        return {hashable_key(group): (group, rows) for group, rows in kept}
+        result, self._result = self._result, None
+        if result is None or not self.grouped:
+            return result
+        return {hashable_key(group): (group, rows) for group, rows in result}
 
 
 class AggregationState:
-    """The running state of an aggregation, per group if the stream is grouped. A `parts.Reading`."""
+    """The running state of an aggregation, per group if the stream is grouped. A `StreamConsumer`."""
 
-    __slots__ = ("_groups", "_held", "_terminal")
+    __slots__ = ("_accumulator", "_groups", "_terminal")
     streams_rows = is_full = False
 
     def __init__(self, env: Env, terminal: Terminal, grouped: bool) -> None:
         self._terminal = terminal
-        self._held = None if grouped else terminal.begin(env)
+        self._accumulator = None if grouped else terminal.begin(env)
         self._groups: dict[Any, tuple[Any, Any]] | None = {} if grouped else None
 
     def read(self, env: Env, stream: Stream) -> None:
@@ -197,7 +197,7 @@ class AggregationState:
         if self._groups is None:
             for rows in stream.chunks(env):
                 if rows:
-                    self._held = terminal.step(env, self._held, rows)
+                    self._accumulator = terminal.step(env, self._accumulator, rows)
             return
         for chunk in stream.chunks(env):
             if chunk.__class__ is list:
@@ -223,31 +223,31 @@ class AggregationState:
         """Returns the final value, or Grouped with one value per group."""
         end = self._terminal.end
         if self._groups is None:
-            return end(env, self._held)
-        return Grouped({key: (group, end(env, held)) for key, (group, held) in self._groups.items()})
+            return end(env, self._accumulator)
+        return Grouped({key: (group, end(env, group_value)) for key, (group, group_value) in self._groups.items()})
 
     def part(self, env: Env) -> AggregationState | None:
-        in_parts = self._terminal.split_for_parallel_scan()
-        return None if in_parts is None else AggregationState(env, in_parts[0], self._groups is not None)
+        split = self._terminal.split_for_parallel_scan()
+        return None if split is None else AggregationState(env, split[0], self._groups is not None)
 
-    def kept(self, env: Env) -> Any:
+    def partial_result(self, env: Env) -> Any:
         value = self.value(env)
         return value if self._groups is None else list(value.groups.values())
 
-    def add(self, env: Env, kept: Any) -> None:
+    def add(self, env: Env, result: Any) -> None:
         terminal = self._terminal
-        in_parts = terminal.split_for_parallel_scan()
-        assert in_parts is not None
-        self._terminal = in_parts[1]
-        self.read(env, PartialResultStream(kept, self._groups is not None))
+        split = terminal.split_for_parallel_scan()
+        assert split is not None
+        self._terminal = split[1]
+        self.read(env, PartialResultStream(result, self._groups is not None))
         self._terminal = terminal
 
 
 def run_terminal(env: Env, stream: Stream, terminal: Terminal) -> Any:
     """Aggregates a whole stream. A grouped stream returns Grouped with one result per group."""
-    aggregating = AggregationState(env, terminal, stream.grouped)
-    read_all(env, stream, aggregating)
-    return aggregating.value(env)
+    state = AggregationState(env, terminal, stream.grouped)
+    read_all(env, stream, state)
+    return state.value(env)
 
 
 def to_list(env: Env, stream: Stream, blamed: Path | None = ()) -> Any:
@@ -275,7 +275,7 @@ def array_texts(env: Env, stream: Stream) -> list[bytes]:
 
 
 class TextCollector:
-    """The `parts.Reading` of `array_texts`."""
+    """The `StreamConsumer` of `array_texts`."""
 
     __slots__ = ("texts",)
     streams_rows, is_full = True, False
@@ -291,11 +291,11 @@ class TextCollector:
     def part(self, env: Env) -> TextCollector:
         return TextCollector()
 
-    def kept(self, env: Env) -> list[bytes]:
+    def partial_result(self, env: Env) -> list[bytes]:
         return self.texts
 
-    def add(self, env: Env, kept: list[bytes]) -> None:
-        self.texts += kept
+    def add(self, env: Env, result: list[bytes]) -> None:
+        self.texts += result
         check_array_size(env, len(self.texts))
 
 
@@ -443,8 +443,8 @@ def grouped_value(env: Env, value: Any) -> Grouped | None:
 def over_groups(env: Env, grouped: Grouped, apply: Callable[[Any], Any]) -> Grouped:
     """Applies a term to each group's value (op_term_t::term_eval)."""
     out: dict[Any, tuple[Any, Any]] = {}
-    for key, (group, held) in grouped.groups.items():
-        out[key] = (group, as_datum(env, apply(held)))
+    for key, (group, group_value) in grouped.groups.items():
+        out[key] = (group, as_datum(env, apply(group_value)))
     return Grouped(out)
 
 

@@ -46,14 +46,14 @@ class SplicePlan:
                 return None
         parts: list[Any] = []
         at = 0  # offset of the separator before the next field
-        for marker, prove, names in self._steps:
+        for marker, verify, names in self._steps:
             end = len(text) - 1 if marker is _END else text.find(marker, at)
-            if prove is not None:
+            if verify is not None:
                 segment = text[at + 1 : end]
                 try:
-                    prove(b"{%b}" % segment)
+                    verify(b"{%b}" % segment)
                 except UNDECODABLE:
-                    end = _find_top_level_marker(text, at, end, marker, prove)
+                    end = _find_top_level_marker(text, at, end, marker, verify)
                     segment = text[at + 1 : end]
                 parts.append(segment)
             elif end > 0:
@@ -67,14 +67,14 @@ class SplicePlan:
         return self._template % tuple(parts)
 
 
-def _find_top_level_marker(text: bytes, begin: int, end: int, marker: bytes, prove: Verifier) -> int:
+def _find_top_level_marker(text: bytes, begin: int, end: int, marker: bytes, verify: Verifier) -> int:
     """Finds the real marker after `end` matched inside a nested object. Returns a negative offset if there is none."""
     for _ in range(MAX_FALSE_MATCHES):
         end = -1 if end < 0 else text.find(marker, end + 1)
         if end < 0:
             break
         try:
-            prove(b"{%b}" % text[begin + 1 : end])
+            verify(b"{%b}" % text[begin + 1 : end])
         except UNDECODABLE:
             continue
         return end
@@ -86,20 +86,20 @@ def _find_top_level_marker(text: bytes, begin: int, end: int, marker: bytes, pro
 _Step = tuple[bytes, Verifier | None, list[str]]
 
 
-def plan_splice(base: Sequence[str], others: Sequence[str], sure: str) -> SplicePlan | None:
+def plan_splice(base: Sequence[str], others: Sequence[str], guaranteed: str) -> SplicePlan | None:
     """Builds the splice plan for rows with these field names, or None if it is impossible or not worthwhile.
 
-    `sure` is a field that every base row has, so it need not be located.
+    `guaranteed` is a field that every base row has, so it need not be located.
     """
     names = list(base)
     if not names or PTYPE_KEY in base or PTYPE_KEY in others or names != sorted(names):
         return None
-    wanted = sorted(name for name in others if name != sure)
-    if not wanted or wanted[-1] < PTYPE_KEY:  # the verified segments must rule out PTYPE_KEY
+    inserted = sorted(name for name in others if name != guaranteed)
+    if not inserted or inserted[-1] < PTYPE_KEY:  # the verified segments must rule out PTYPE_KEY
         return None
     added: dict[int, list[str]] = {}  # by the index of the field that they precede
     cuts: set[int] = set()
-    for name in wanted:
+    for name in inserted:
         at = bisect_left(names, name)
         if at == len(names) or names[at] != name:
             added.setdefault(at, []).append(name)
@@ -110,18 +110,18 @@ def plan_splice(base: Sequence[str], others: Sequence[str], sure: str) -> Splice
     fields: list[bytes] = []
     at = 0
     for cut in sorted(cuts):
-        prove = None
+        verify = None
         if cut > at:
-            prove = _verifier(tuple(names[at:cut]))
-            if prove is None:
+            verify = _verifier(tuple(names[at:cut]))
+            if verify is None:
                 return None
             fields.append(b"%b")
         fields += map(_field, added.get(cut, []))
         marker = _END if cut == len(names) else (b"," if cut else b"{") + dumps(names[cut]) + b":"
-        steps.append((marker, prove, added.get(cut, [])))
+        steps.append((marker, verify, added.get(cut, [])))
         at = cut
     template = b"{" + b",".join(fields) + (b"}%b" if at == len(names) else b",%b")
-    return SplicePlan(tuple(others), [name for name in wanted if name in base], steps, template)
+    return SplicePlan(tuple(others), [name for name in inserted if name in base], steps, template)
 
 
 def _field(name: str) -> bytes:

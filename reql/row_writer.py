@@ -102,8 +102,8 @@ def check_primary_key_unchanged(primary_key: str, old: Any, new: Any) -> None:
         raise ReqlQueryLogicError(f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(new)}")
     if old is None:
         return
-    kept, given = old[primary_key], new[primary_key]
-    if given is not kept and not order.equal(kept, given):
+    old_key, new_key = old[primary_key], new[primary_key]
+    if new_key is not old_key and not order.equal(old_key, new_key):
         raise ReqlQueryLogicError(
             f"Primary key `{primary_key}` cannot be changed (`{d.print_datum(old)}` -> `{d.print_datum(new)}`)."
         )
@@ -194,12 +194,12 @@ class RowWriter:
         if self._env.permissions is not None:
             self._env.permissions.require("write", self._source.table.database, self._source.uuid)
 
-    def write(self, key: bytes, decide: RowUpdate, offered: Any = None, is_key_generated: bool = False) -> None:
+    def write(self, key: bytes, update: RowUpdate, attempted: Any = None, is_key_generated: bool = False) -> None:
         """Writes one row. Errors are counted, not raised.
 
         Args:
-            offered: The new value to report on failure.
-            key_is_made: The insert generated the key. Unused here.
+            attempted: The new value to report on failure.
+            is_key_generated: The insert generated the key. Unused here.
         """
         stats = self._stats
         stats.was_used = True
@@ -207,9 +207,9 @@ class RowWriter:
             self._begin()
         old_text = self._old_text(key)
         old = None if old_text is None else d.loads(old_text)
-        new: Any = offered
+        new: Any = attempted
         try:
-            new = decide(old)
+            new = update(old)
             if self._hook is not None:
                 new = self._apply_hook(old, new)
             if new is not None:
@@ -354,10 +354,10 @@ def write_hook(env: Env, source: StoredTable) -> Func | None:
     table = source.table
     if table.write_hook is None or not env.world.runs_write_hooks:
         return None
-    kept: dict[int, Func] = env.data.catalog.compiled_hooks
-    hook = kept.get(table.table_id)
+    cache: dict[int, Func] = env.data.catalog.compiled_hooks
+    hook = cache.get(table.table_id)
     if hook is None:
         from rewinddb.reql.index_functions import compile_function  # deferred to avoid an import cycle
 
-        hook = kept[table.table_id] = compile_function(table.write_hook["function"])
+        hook = cache[table.table_id] = compile_function(table.write_hook["function"])
     return hook

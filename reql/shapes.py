@@ -141,12 +141,12 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
             _lift_term(optargs, parameters, names)
 
 
-def _lift_inside(inside: Any, place: Any, is_lifted: bool, parameters: _Lifted, names: dict[int, int]) -> None:
+def _lift_inside(container: Any, key: Any, is_lifted: bool, parameters: _Lifted, names: dict[int, int]) -> None:
     """Lifts literals out of one argument. With `is_lifted`, an array or object without terms is lifted whole."""
-    raw = inside[place]
+    raw = container[key]
     if raw.__class__ is dict or (raw.__class__ is list and is_make_array(raw)):
         if not _lift_mixed(raw, parameters, names) and is_lifted:
-            _lift(inside, place, parameters)
+            _lift(container, key, parameters)
     elif raw.__class__ is list and not (raw and raw[0] in _NAMES and _is_name(raw)):
         _lift_term(raw, parameters, names)
 
@@ -168,38 +168,38 @@ def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
         if "$reql_type$" in raw:  # what it holds is checked when it is compiled
             _lift_members(raw, parameters, names)
             return True
-        inside = raw
-        places: Iterable[tuple[Any, Any]] = raw.items()
+        container = raw
+        members: Iterable[tuple[Any, Any]] = raw.items()
     else:
-        inside = raw[1]
-        places = enumerate(inside)
+        container = raw[1]
+        members = enumerate(container)
     literals = []
     has_terms = False
-    for place, value in places:
+    for key, value in members:
         kind = value.__class__
         if kind in _SCALARS:
-            literals.append(place)
+            literals.append(key)
         elif kind is dict or (kind is list and is_make_array(value)):
             if _lift_mixed(value, parameters, names):
                 has_terms = True
             else:
-                literals.append(place)
+                literals.append(key)
         elif kind is list:
             _lift_term(value, parameters, names)
             has_terms = True
     if has_terms:
         if len(literals) > MAX_ITEMS:
             raise NotCacheable
-        for place in literals:
-            _lift(inside, place, parameters)
+        for key in literals:
+            _lift(container, key, parameters)
     return has_terms
 
 
-def _lift(inside: Any, place: Any, parameters: _Lifted) -> None:
+def _lift(container: Any, key: Any, parameters: _Lifted) -> None:
     """Lifts one value out of an array or object, if it is a literal."""
-    value = literal(inside[place])
+    value = literal(container[key])
     if value is not MISSING:
-        inside[place] = Parameter((0, len(parameters)))
+        container[key] = Parameter((0, len(parameters)))
         parameters.append(value)
 
 

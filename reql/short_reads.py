@@ -72,7 +72,7 @@ def read_inline(
 ) -> bytes | None:
     """Runs a short query and returns its result as JSON, or None to fall back to the general path.
 
-    `tables` comes from `tables_if_short`. Raises NotShort if the shape should not be tried again.
+    `tables` comes from `tables_if_short`. Raises NeedsFiber if the shape should not be tried again.
     """
     data = world.data
     if not data.can_read(data.newest_soft[0]):

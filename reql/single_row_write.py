@@ -1,8 +1,8 @@
 """Fast path for single-row writes, the most common kind: no groups, batches or returned changes.
 
 Anything unusual about the query, user, table, row or new value falls back to the general path before any side effect,
-so errors, backtraces, statistics and waits come from there. `tests/reql/test_one_row.py` checks that both paths produce
-the same responses and rows.
+so errors, backtraces, statistics and waits come from there. `tests/reql/test_single_row_write.py` checks that both
+paths produce the same responses and rows.
 
 A write that is the whole query and can be answered with a promise needs no fiber (`write_inline`).
 """
@@ -61,8 +61,8 @@ def write_inline(
         return None  # no effect: errors precede the proposal, or reject it
     if result is None:
         return None
-    answer = _RESPONSES.get(id(result)) or Response(ATOM, [d.dumps(result)])
-    return answer.items[0] if env.promise is None else DeferredResponse(answer, env.promise)
+    response = _RESPONSES.get(id(result)) or Response(ATOM, [d.dumps(result)])
+    return response.items[0] if env.promise is None else DeferredResponse(response, env.promise)
 
 
 def insert_runner(node: Node) -> Run:
@@ -86,13 +86,13 @@ def insert_runner(node: Node) -> Run:
         source = table.source
         if source.__class__ is not StoredTable or source.table.write_hook is not None:
             return None
-        made = None
+        generated_key = None
         table_id = source.table.table_id
         try:
             require_table(env, "write", table)
             if source.primary_key not in row:
-                made = env.world.new_uuid()
-                row = {**row, source.primary_key: made}
+                generated_key = env.world.new_uuid()
+                row = {**row, source.primary_key: generated_key}
             key = primary_key_bytes(row[source.primary_key])
             if env.data.get_pending(table_id, key) is not None:
                 return None
@@ -100,7 +100,7 @@ def insert_runner(node: Node) -> Run:
         except ReqlError:
             return None
         _commit(env, source, (PUT_ROW, table_id, key, text), durability, 1)
-        return _INSERTED if made is None else {**_INSERTED, "generated_keys": [made]}
+        return _INSERTED if generated_key is None else {**_INSERTED, "generated_keys": [generated_key]}
 
     if has_constant_name(target):
         node.run_inline = write

@@ -128,7 +128,7 @@ class StoredTable:
 
 
 class RangeScan(Stream):
-    """A scan in primary key or secondary index order. Implements `parts.Scan`.
+    """A scan in primary key or secondary index order. Implements `RangeSource`.
 
     `part` is the requested slice, for `changes` and the planner.
     """
@@ -185,7 +185,7 @@ class RangeScan(Stream):
             self._limit = min(self._limit, self.chunk_size.rows)
         return True
 
-    def _passed(self, count: int, last: bytes) -> None:
+    def _advance(self, count: int, last: bytes) -> None:
         """Advances past `count` rows, the last of which had the key `last`."""
         self.source.traffic.read += count
         limit = self._limit
@@ -225,7 +225,7 @@ class TableScan(RangeScan):
             return None
         table_id = self.source.table.table_id
         rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
-        self._passed(len(rows), last)
+        self._advance(len(rows), last)
         return rows
 
 
@@ -253,7 +253,7 @@ class IndexScan(RangeScan):
         index_keys, keys = env.data.scan_index_chunk(
             self.index.index_id, self._low, self._high, self._limit, self.is_reverse
         )
-        self._passed(len(keys), index_keys[-1] if index_keys else b"")
+        self._advance(len(keys), index_keys[-1] if index_keys else b"")
         return index_keys, keys
 
     def source_count(self, env: Env) -> int | None:
@@ -266,7 +266,7 @@ class IndexScan(RangeScan):
         rows, count, last = env.data.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
         )
-        self._passed(count, last)
+        self._advance(count, last)
         return rows
 
 
@@ -313,7 +313,7 @@ def _entry_range(key: Any) -> Range:
 class IndexLookup(Stream):
     """get_all by secondary index: one range for each key, in the order of the keys' bytes."""
 
-    __slots__ = ("_high", "_limit", "_low", "_of_keys", "_ranges", "_wanted", "ends", "index", "keys", "source")
+    __slots__ = ("_high", "_key_ranges", "_limit", "_low", "_ranges", "_target_rows", "ends", "index", "keys", "source")
     has_texts = True
     is_stored = True
     is_reverse = False
@@ -324,14 +324,14 @@ class IndexLookup(Stream):
         self.index = index
         self.keys = keys
         self.ends: Callable[[], bool] | None = None
-        self._of_keys = sorted(ranges, reverse=True)
-        self._ranges = self._of_keys.copy()  # the remaining ranges
+        self._key_ranges = sorted(ranges, reverse=True)
+        self._ranges = self._key_ranges.copy()  # the remaining ranges
         self._low = self._high = b""  # the remainder of the current range
-        self._wanted = self._limit = FIRST_ENTRIES
+        self._target_rows = self._limit = FIRST_ENTRIES
 
     @property
     def scan(self) -> IndexLookup | None:
-        ranges = self._of_keys
+        ranges = self._key_ranges
         return self if len(ranges) == 1 or len(set(ranges)) == len(ranges) else None
 
     @property
@@ -352,19 +352,19 @@ class IndexLookup(Stream):
     def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
         ranges = self._within(*keys)[::-1]
         if len(ranges) >= count:
-            marks = [ranges[len(ranges) * at // count][0] for at in range(count)]
+            boundaries = [ranges[len(ranges) * at // count][0] for at in range(count)]
         else:
-            marks = []
+            boundaries = []
             for low, high in ranges:
                 first, last = (next_entry(env, self.index, low, high, reverse) for reverse in (False, True))
-                marks += [low, *split_points(first, last, -(-count // len(ranges)))]
-        return split_range(keys, marks[1:])
+                boundaries += [low, *split_points(first, last, -(-count // len(ranges)))]
+        return split_range(keys, boundaries[1:])
 
     def _within(self, low: bytes, high: bytes) -> list[Range]:
-        return [(max(first, low), min(last, high)) for first, last in self._of_keys if first < high and last > low]
+        return [(max(first, low), min(last, high)) for first, last in self._key_ranges if first < high and last > low]
 
     def expect(self, rows: int) -> None:
-        self._wanted = max(1, min(rows, MAX_CHUNK))
+        self._target_rows = max(1, min(rows, MAX_CHUNK))
 
     def source_texts(self, env: Env) -> list[bytes] | None:
         if (not self._low and not self._ranges) or (self.ends is not None and self.ends()):
@@ -373,13 +373,13 @@ class IndexLookup(Stream):
         source.prepare_read(env)
         table_id, index_id = source.table.table_id, self.index.index_id
         rows: list[bytes] = []
-        wanted = min(self._wanted, self.chunk_size.rows)
+        target_rows = min(self._target_rows, self.chunk_size.rows)
         for _ in range(RANGES_PER_YIELD):
             if not self._low:
                 if not self._ranges:
                     break
                 self._low, self._high = self._ranges.pop()
-                self._limit = wanted
+                self._limit = target_rows
             limit = min(self._limit, self.chunk_size.rows)
             more, count, last = env.data.scan_index_rows(index_id, table_id, self._low, self._high, limit)
             source.traffic.read += count
@@ -387,7 +387,7 @@ class IndexLookup(Stream):
             self._low = last and last + b"\x00"
             if last:
                 self._limit = min(limit * 4, MAX_CHUNK)
-            if len(rows) >= wanted:
+            if len(rows) >= target_rows:
                 break
         return rows
 
@@ -425,10 +425,10 @@ class SystemTableRows(IteratorStream):
 
     __slots__ = ("_is_empty", "recompute", "source")
 
-    def __init__(self, source: Any, again: Callable[[Any], Rows], rows: Rows) -> None:
+    def __init__(self, source: Any, recompute: Callable[[Any], Rows], rows: Rows) -> None:
         super().__init__(chunked(rows))
         self.source = source
-        self.recompute = again
+        self.recompute = recompute
         self._is_empty = not rows
 
     def is_exhausted(self) -> bool:

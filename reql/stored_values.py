@@ -73,8 +73,8 @@ class TableSlice(Value):
     @property
     def bounded(self) -> bool:
         """Whether bounds were given. Open bounds at both extremes do not count, but closed ones do."""
-        endless = self.low is d.MINVAL and self.high is d.MAXVAL
-        return not (endless and self.low_open and self.high_open)
+        is_unbounded = self.low is d.MINVAL and self.high is d.MAXVAL
+        return not (is_unbounded and self.low_open and self.high_open)
 
     @property
     def is_empty(self) -> bool:

@@ -50,7 +50,7 @@ class Stream(Value):
         "_decode",
         "_expanding",
         "_growth",
-        "_is_short",
+        "_is_size_bounded",
         "_partial",
         "_prefilter",
         "chunk_size",
@@ -65,7 +65,7 @@ class Stream(Value):
     type_label = "SEQUENCE"
     has_texts = False
     row_bytes = 0  # size of the longest row's text, if known without the texts
-    scan: Any = None  # the source `parts.Scan`, if each row derives from one row of it
+    scan: Any = None  # the source `RangeSource`, if each row derives from one row of it
     is_in_memory = False  # whether the source rows are in memory rather than in a table
     is_stored = False  # whether the rows come from tables, which RethinkDB would process on its shards
 
@@ -80,7 +80,7 @@ class Stream(Value):
         self.terminal_reads: Fields | None = None  # the fields that the final aggregation reads, if known
         self._decode: Decode | None = None
         self._growth = inf  # maximum output size as a multiple of the stored row
-        self._is_short = False  # whether the rows can be serialized without a size check
+        self._is_size_bounded = False  # whether the rows can be serialized without a size check
         self._partial: PartialRows | None = None  # the last chunk, if it was partially decoded
         self._expanding: list[tuple[Iterator[Rows], int]] = []  # (pending chunks, index of their next operation)
         self._prefilter: tuple[int, Decode] | None = None  # see `_plan_prefilter`
@@ -122,9 +122,9 @@ class Stream(Value):
     def expect(self, rows: int) -> None:
         """Hints that at most this many rows will be read, so that the source need not read ahead."""
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         """Limits the chunk size of this stream and of its input streams."""
-        self.chunk_size = portion
+        self.chunk_size = chunk_size
 
     def add(self, operation: Operation) -> Stream:
         self.operations.append(operation)
@@ -147,7 +147,7 @@ class Stream(Value):
         if self.row_bytes and self._growth == inf:
             growth = prod(operation.growth(env) for operation in self.operations)
             self._growth = min(growth, float(MAX_TEXT_BYTES))
-            self._is_short = self._growth * self.row_bytes < MAX_TEXT_BYTES
+            self._is_size_bounded = self._growth * self.row_bytes < MAX_TEXT_BYTES
         if len(rows) > self.chunk_size.rows:
             return self._operate_in_chunks(env, rows)
         return self._operate(env, rows, 0)
@@ -169,8 +169,8 @@ class Stream(Value):
                     self._prefilter = self._plan_prefilter()
                 if len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING:
                     decode = self._decode
-        self._is_short = bool(texts) and self._growth * max(map(len, texts)) < MAX_TEXT_BYTES
-        if self._is_short:
+        self._is_size_bounded = bool(texts) and self._growth * max(map(len, texts)) < MAX_TEXT_BYTES
+        if self._is_size_bounded:
             CHECK_JSON_SIZE.set(False)
         outer, env.stored = env.stored, None
         try:
@@ -265,9 +265,9 @@ class Stream(Value):
         return rows
 
     def _operate_in_chunks(self, env: Env, rows: Rows) -> Any:
-        """Applies all operations to one portion of the rows, and queues the rest."""
+        """Applies all operations to one chunk of the rows, and queues the rest."""
         self._partial = None
-        self._is_short = False
+        self._is_size_bounded = False
         self._expanding.append((self._split_chunks(rows), 0))
         return self._expanded(env)
 
@@ -282,9 +282,9 @@ class Stream(Value):
         """Returns the next rows of the pending expansions, or None if there are no more."""
         expanding = self._expanding
         while expanding:
-            pieces, at = expanding[-1]
+            pending, at = expanding[-1]
             try:
-                rows = next(pieces, None)
+                rows = next(pending, None)
             except ReqlError as error:
                 if error.path is None:
                     error.path = self.operations[at - 1].path
@@ -301,18 +301,18 @@ class Stream(Value):
             if not self.operations:
                 return self.source_texts(env)
             if all(operation.keeps_rows for operation in self.operations):
-                kept = self.kept(env, NO_FIELDS)
+                kept = self.filtered_chunk(env, NO_FIELDS)
                 return None if kept is None else kept[1]
         rows = self.chunk(env)
         if rows is None:
             return None
-        if self._is_short and not env.has_copies:
+        if self._is_size_bounded and not env.has_copies:
             CHECK_JSON_SIZE.set(False)
         texts = [d.dumps(row) for row in rows]
         CHECK_JSON_SIZE.set(env.checks_text_size)
         return texts
 
-    def kept(self, env: Env, reads: Fields) -> tuple[Rows, list[bytes]] | None:
+    def filtered_chunk(self, env: Env, reads: Fields) -> tuple[Rows, list[bytes]] | None:
         """Returns the next rows that pass the operations, and their texts. Only called when `keeps_texts`.
 
         `reads` are the fields that the caller needs; others may or may not be decoded.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import count
 from typing import Final
 
-_bits = (1 << place for place in count())
+_bits = (1 << position for position in count())
 
 # Effects.
 WRITES_ROWS: Final = next(_bits)

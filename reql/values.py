@@ -36,8 +36,8 @@ DATUM_TYPES: Final = frozenset({type(None), bool, int, float, str, list, dict})
 
 def yielding_rows(env: Env, rows: list[Any]) -> Iterator[Any]:
     """Iterates over rows, periodically yielding to the scheduler."""
-    for some in yielding_slices(env, rows):
-        yield from some
+    for row_slice in yielding_slices(env, rows):
+        yield from row_slice
 
 
 class Func(Value):
@@ -45,7 +45,7 @@ class Func(Value):
 
     Attributes:
         body: The compiled body of a one-argument function, if code may be generated for it.
-        maker: The compiled body of any function.
+        compiled_body: The compiled body of any function.
     """
 
     __slots__ = (
@@ -135,25 +135,25 @@ class Func(Value):
         return row_code(body, self.slots[0], streams) if body is not None and is_worth_generating(body, rows) else None
 
     def run_code(
-        self, code: RowCode, loop: Loop, rows: list[Any], slow: Callable[[Any], Any], instead: Any = USE_FALLBACK
+        self, code: RowCode, loop: Loop, rows: list[Any], fallback: Callable[[Any], Any], on_missing: Any = USE_FALLBACK
     ) -> list[Any]:
-        """Runs a generated loop (see `rowcode.RowCode`), and disables the code if most rows fall back."""
-        out, fits = run_loop(code, loop, rows, self.env, slow, instead)
+        """Runs a generated loop (see `row_code.RowCode`), and disables the code if most rows fall back."""
+        out, fits = run_loop(code, loop, rows, self.env, fallback, on_missing)
         if not fits:
             self.body = None
         return out
 
     def fold(self, value: Any, rows: list[Any]) -> Any:
         """Folds the function over the rows, starting from `value`."""
-        slots, env, maker = self.slots, self.env, self.compiled_body
+        slots, env, body = self.slots, self.env, self.compiled_body
         code = None
-        if len(slots) == 2 and maker is not None and is_worth_generating(maker, len(rows)):
-            code = reduce_code(maker, *slots)
-        for some in yielding_slices(env, rows):
+        if len(slots) == 2 and body is not None and is_worth_generating(body, len(rows)):
+            code = reduce_code(body, *slots)
+        for row_slice in yielding_slices(env, rows):
             if code is not None:
-                value = code(some, env, self.datum, value)
+                value = code(row_slice, env, self.datum, value)
             else:
-                for row in some:
+                for row in row_slice:
                     value = self.datum(value, row)
         return value
 

@@ -25,36 +25,36 @@ from rewinddb.reql.stored_tables import PrimaryKeyLookup, TableScan
 class WriteIsolation:
     """Context manager that pins the state for one write."""
 
-    __slots__ = ("_env", "_held", "_live")
+    __slots__ = ("_env", "_live", "_snapshot")
 
     def __init__(self, env: Env) -> None:
         self._env = env
         self._live = env.data
-        self._held: Any = None
+        self._snapshot: Any = None
 
     def __enter__(self) -> WriteIsolation:
         return self
 
     def __exit__(self, *failure: object) -> None:
-        held, self._held = self._held, None
-        if held is not None:
+        snapshot, self._snapshot = self._snapshot, None
+        if snapshot is not None:
             self._env.data = self._live
             self._env.read_prepared = False  # it applied to the pinned state
-            held.close()
+            snapshot.close()
 
-    def hold(self) -> None:
+    def pin(self) -> None:
         """Makes the query read the current state from now on."""
-        if self._held is None:
+        if self._snapshot is None:
             self._env.prepare_read()
-            self._held = self._env.data = self._live.hold()
+            self._snapshot = self._env.data = self._live.hold()
 
-    def chunks(self, stream: Stream, stays_behind: bool = False) -> Iterator[Rows]:
+    def chunks(self, stream: Stream, is_isolated: bool = False) -> Iterator[Rows]:
         """Yields the chunks of a write's input. `cannot_see_own_writes` means that the stream cannot see the writes."""
         chunks = stream.chunks(self._env)
-        while batch := self._batch(chunks, stream, stays_behind):
+        while batch := self._batch(chunks, stream, is_isolated):
             yield from batch
 
-    def _batch(self, chunks: Iterator[Rows], stream: Stream, stays_behind: bool = False) -> list[Rows]:
+    def _batch(self, chunks: Iterator[Rows], stream: Stream, is_isolated: bool = False) -> list[Rows]:
         """Reads the next batch before any of it is written. Empty at the end."""
         batch = []
         size = 0
@@ -62,8 +62,8 @@ class WriteIsolation:
             batch.append(rows)
             if not _may_have_more(stream):
                 break
-            if self._held is None and not stays_behind:
-                self.hold()
+            if self._snapshot is None and not is_isolated:
+                self.pin()
             size += len(rows) * min_json_size(rows[:1])
             if size >= DEFAULT_BATCH_BYTES:
                 break
@@ -75,14 +75,14 @@ class WriteIsolation:
         chunks = stream.chunks(env)
         is_prepared = env.read_prepared
         while True:
-            was_held = self._held is not None
-            if was_held:
-                is_prepared, env.data = env.read_prepared, self._held
+            was_pinned = self._snapshot is not None
+            if was_pinned:
+                is_prepared, env.data = env.read_prepared, self._snapshot
             try:
                 batch = self._batch(chunks, stream)
             finally:
-                if self._held is not None:
-                    env.data, env.read_prepared = self._live, is_prepared or not was_held
+                if self._snapshot is not None:
+                    env.data, env.read_prepared = self._live, is_prepared or not was_pinned
             if not batch:
                 return
             yield from batch

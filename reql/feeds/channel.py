@@ -95,8 +95,8 @@ class ChangeLink:
     Attributes:
         count: The cumulative number of changes on the channel, including this link.
         size: The cumulative size of their rows in bytes.
-        shown: Cached output of this link, by projection.
-        shown_up_to: Cached output of a range of links that ends here, by projection and starting link.
+        output: Cached output of this link, by projection.
+        range_output: Cached output of a range of links that ends here, by projection and starting link.
     """
 
     __slots__ = ("changes", "count", "next", "output", "range_output", "size")

@@ -43,16 +43,16 @@ class FeedCursor:
     def next_batch(self) -> Response:
         max_rows, max_bytes, _ = self._limits.later()
         if self._was_full:
-            answer = self._collect(max_rows, max_bytes)
-            if answer.items or answer.kind is not PARTIAL:
-                return answer
+            response = self._collect(max_rows, max_bytes)
+            if response.items or response.kind is not PARTIAL:
+                return response
         began_s = self._env.world.now_s()
         while True:
             if not self._wait(began_s):
                 return Response(PARTIAL, [], self._notes(), cursor=self)
-            answer = self._collect(max_rows, max_bytes)
-            if answer.items or answer.kind is not PARTIAL:
-                return answer
+            response = self._collect(max_rows, max_bytes)
+            if response.items or response.kind is not PARTIAL:
+                return response
 
     def listen(self, wake: WakeCallback, is_woken: bool = False) -> bytes | object | None:
         """See `responses.ChangefeedCursor`."""
@@ -86,8 +86,8 @@ class FeedCursor:
         """See `responses.ChangefeedCursor`."""
         if self._squash_s > 0 or self._empty_after_s is not None:
             return self.next_batch()
-        answer = self._collect(*self._limits.later()[:2])
-        return answer if answer.items or answer.kind is not PARTIAL else None
+        response = self._collect(*self._limits.later()[:2])
+        return response if response.items or response.kind is not PARTIAL else None
 
     def close(self) -> None:
         self._stream.close()

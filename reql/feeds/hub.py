@@ -157,18 +157,18 @@ class FeedHub:
         by_table: dict[int, list[SharedChange]] = {}
         is_shared = self.is_shared(log_index)
         for change in changes:
-            told = by_table.setdefault(change.table_id, [])
-            told.append(SharedChange(log_index, change, len(told), is_shared))
+            table_changes = by_table.setdefault(change.table_id, [])
+            table_changes.append(SharedChange(log_index, change, len(table_changes), is_shared))
         self._newest_index = log_index
         is_awaited = bool(self._woken)  # readers not yet served in this round get this change too
-        for table_id, told in by_table.items():
+        for table_id, table_changes in by_table.items():
             table = self._tables.get(table_id)
             if table is None:
                 continue
             if table.all_rows is not None:
-                is_awaited |= self._publish(table.all_rows, told)
+                is_awaited |= self._publish(table.all_rows, table_changes)
             if table.rows:
-                for shared in told:
+                for shared in table_changes:
                     channel = table.rows.get(shared.key)
                     if channel is not None:
                         is_awaited |= self._publish(channel, [shared])
@@ -204,8 +204,8 @@ class FeedHub:
         Must be called in the writing query's fiber.
         """
         for feed in list(self._polled.feeds):
-            is_meant = feed.source.uuid == table if table is not None else feed.source.reflects_catalog
-            if is_meant and feed.poll_source is not None and feed.poll_source():
+            is_affected = feed.source.uuid == table if table is not None else feed.source.reflects_catalog
+            if is_affected and feed.poll_source is not None and feed.poll_source():
                 self.wake_one(feed)
 
     # -- internals
@@ -270,17 +270,17 @@ class FeedHub:
             self._scheduled.clear()
             self._round_up_to = self._newest_index
         until_s = self._seconds() + ROUND_S
-        told = 0
+        woken_count = 0
         try:
             while woken:
                 is_busy = woken.popleft().wake_reader()
                 if is_busy is not None:
                     self._busy_readers.append(is_busy)
-                told += 1
-                if not told % 16 and self._seconds() >= until_s:
+                woken_count += 1
+                if not woken_count % 16 and self._seconds() >= until_s:
                     break
         finally:
-            self._round_count += told
+            self._round_count += woken_count
             self._end_round()
 
     def _end_round(self) -> None:
@@ -293,11 +293,11 @@ class FeedHub:
         self._is_round_due = self._has_begun = False
         if self._scheduled:
             self._schedule_round()
-        working, self._busy_readers = self._busy_readers, []
+        busy_readers, self._busy_readers = self._busy_readers, []
         if self._undelivered:
-            answers = self._take_delivered()
-            self._acknowledged = len(answers)
-            self._acknowledge_writes(answers, working)
+            acknowledgements = self._take_delivered()
+            self._acknowledged = len(acknowledgements)
+            self._acknowledge_writes(acknowledgements, busy_readers)
 
     def _take_delivered(self) -> list[Callable[[], None]]:
         """Removes and returns the callbacks of delivered writes.
@@ -307,13 +307,13 @@ class FeedHub:
         when_delivered = self._undelivered
         up_to = self._round_up_to if self._scheduled else self._newest_index
         indexes = [log_index for log_index in when_delivered if log_index <= up_to]
-        return [answer for log_index in indexes for answer in when_delivered.pop(log_index)]
+        return [acknowledge for log_index in indexes for acknowledge in when_delivered.pop(log_index)]
 
-    def _acknowledge_writes(self, answers: list[Callable[[], None]], working: list[IsBusy]) -> None:
+    def _acknowledge_writes(self, acknowledgements: list[Callable[[], None]], busy_readers: list[IsBusy]) -> None:
         """Acknowledges the writes once all busy readers have sent their changes."""
-        working = [is_busy for is_busy in working if is_busy()]
-        if working:
-            self._soon(lambda: self._acknowledge_writes(answers, working))
+        busy_readers = [is_busy for is_busy in busy_readers if is_busy()]
+        if busy_readers:
+            self._soon(lambda: self._acknowledge_writes(acknowledgements, busy_readers))
             return
-        for answer in answers:
-            answer()
+        for acknowledge in acknowledgements:
+            acknowledge()

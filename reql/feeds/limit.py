@@ -80,35 +80,35 @@ class SliceOrder:
         """Reads the entries within the limit, plus a margin, plus `more`."""
         if not self.count:
             return OrderPrefix([], b"")
-        wanted = self.count + max(MARGIN, self.count // 4) + more
-        entries = self._first(env, wanted)
-        return OrderPrefix(entries, entries[-1].key if len(entries) == wanted else None)
+        needed = self.count + max(MARGIN, self.count // 4) + more
+        entries = self._first(env, needed)
+        return OrderPrefix(entries, entries[-1].key if len(entries) == needed else None)
 
-    def _first(self, env: Env, wanted: int) -> list[IndexEntry]:
+    def _first(self, env: Env, needed: int) -> list[IndexEntry]:
         found: list[IndexEntry] = []
-        met: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
+        unvisited: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
         for rows in slice_stream(env, self._part).chunks(env):
             for row in rows:
                 primary_key = primary_key_bytes(row[self._primary_key])
-                entries = met.get(primary_key)
+                entries = unvisited.get(primary_key)
                 if entries is None:
                     keys = [primary_key] if self._keys_of is None else self._keys_of(row)
-                    entries = met[primary_key] = self._within(primary_key, keys)
+                    entries = unvisited[primary_key] = self._within(primary_key, keys)
                 if not entries:
                     continue  # the index has changed since
                 key, identity = entries.pop(0)
-                shown = apply_to_row(env, self._operations, row)
-                if shown:
-                    found.append(IndexEntry(key, identity, shown[0]))
-                    if len(found) == wanted:
+                transformed = apply_to_row(env, self._operations, row)
+                if transformed:
+                    found.append(IndexEntry(key, identity, transformed[0]))
+                    if len(found) == needed:
                         return found
         return found
 
     def entry_keys(self, change: SharedChange) -> tuple[list[EntryKey], list[EntryKey]]:
         """Returns the entries of a change's old and new row, before transformations."""
         if self._keys_of is None:
-            spots = self._within(change.key, [change.key])
-            return spots if change.old_text is not None else [], spots if change.new_text is not None else []
+            locations = self._within(change.key, [change.key])
+            return locations if change.old_text is not None else [], locations if change.new_text is not None else []
         old, new = change.index_keys(self.index_id, self._keys_of)
         return self._within(change.key, old), self._within(change.key, new)
 
@@ -133,10 +133,10 @@ class SliceOrder:
         """Whether a key is at or before the bound of a prefix."""
         return bound is None or (key >= bound if self.is_reversed else key <= bound)
 
-    def entries(self, env: Env, spots: list[EntryKey], row: Any) -> list[IndexEntry]:
+    def entries(self, env: Env, locations: list[EntryKey], row: Any) -> list[IndexEntry]:
         """Returns a row's entries with the transformed row, or [] if it is filtered out."""
-        shown = apply_to_row(env, self._operations, row) if spots else []
-        return [IndexEntry(key, identity, shown[0]) for key, identity in spots] if shown else []
+        transformed = apply_to_row(env, self._operations, row) if locations else []
+        return [IndexEntry(key, identity, transformed[0]) for key, identity in locations] if transformed else []
 
 
 def _range_output(link: ChangeLink) -> dict[Any, Any]:
@@ -172,26 +172,26 @@ class LimitFeed(FeedStream):
     ) -> None:
         super().__init__(env, feed, options)
         self._order = order
-        self._lacks_changes = False  # changes were dropped in an overflow
+        self._has_overflowed = False  # changes were dropped in an overflow
         self._projection: Hashable = None
         if projection is not None:
             squashes = options.squash_s is not None
             self._projection = projection, order.index_id, options.include_offsets, squashes, *options.format_key
-        self._known = self._initial_prefix(env)
+        self._prefix = self._initial_prefix(env)
 
     def _initial_prefix(self, env: Env) -> OrderPrefix:
         """Returns the initial prefix. Identical feeds that start at the same link share one object."""
         if self._projection is None:
             return self._order.read_prefix(env)
-        shown = _range_output(self.feed.at)
-        known: OrderPrefix | None = shown.get(self._projection)
-        if known is None:
-            known = shown[self._projection] = self._order.read_prefix(env)
-        return known
+        cache = _range_output(self.feed.at)
+        prefix: OrderPrefix | None = cache.get(self._projection)
+        if prefix is None:
+            prefix = cache[self._projection] = self._order.read_prefix(env)
+        return prefix
 
     @property
     def _first(self) -> list[IndexEntry]:
-        return self._known.entries[: self._order.count]
+        return self._prefix.entries[: self._order.count]
 
     @property
     def has_texts(self) -> bool:  # type: ignore[override]
@@ -207,28 +207,28 @@ class LimitFeed(FeedStream):
         """Processes the queued changes. Among identical feeds, only the first computes the result."""
         begin = self.feed.at
         changes = self.feed.take_changes()
-        shown = None if self._projection is None or self._lacks_changes else _range_output(self.feed.at)
-        news: PrefixUpdate | None = None if shown is None else shown.get((self._projection, begin))
-        if news is None or news.before is not self._known:
-            before = self._known
+        cache = None if self._projection is None or self._has_overflowed else _range_output(self.feed.at)
+        update: PrefixUpdate | None = None if cache is None else cache.get((self._projection, begin))
+        if update is None or update.before is not self._prefix:
+            before = self._prefix
             elements = self._elements(env, changes)
-            news = PrefixUpdate(before, self._known, elements)
-            if shown is not None:
-                shown[self._projection, begin] = news
-        self._known = news.after
-        return news
+            update = PrefixUpdate(before, self._prefix, elements)
+            if cache is not None:
+                cache[self._projection, begin] = update
+        self._prefix = update.after
+        return update
 
     def initial_chunks(self, env: Env) -> Any:
         elements = []
-        for offset, ranked in enumerate(self._first):
-            element = {"new_val": ranked.row}
+        for offset, entry in enumerate(self._first):
+            element = {"new_val": entry.row}
             if self.options.include_offsets:
                 element["new_offset"] = offset
             elements.append(element)
         return iter([elements])
 
     def _on_overflow(self) -> None:
-        self._lacks_changes = True
+        self._has_overflowed = True
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
         """Like `RowChangeFeed.body`, but only if an identical feed has already computed the changes."""
@@ -238,71 +238,71 @@ class LimitFeed(FeedStream):
             self._projection is None
             or tail.range_output is None
             or tail.count - at.count > feed.limit
-            or self._lacks_changes
+            or self._has_overflowed
             or self.options.squash_s is not None
             or self.operations
             or not self.is_streaming_changes
             or feed.failure is not None
         ):
             return None
-        news: PrefixUpdate | None = tail.range_output.get((self._projection, at))
-        if news is None or news.before is not self._known:
+        update: PrefixUpdate | None = tail.range_output.get((self._projection, at))
+        if update is None or update.before is not self._prefix:
             return None
         bodies, key = feed.channel.bodies, (at, self._projection, self.options.include_states)
         body = bodies.get(key)
         if body is None:
-            texts = news.texts()
+            texts = update.texts()
             if len(texts) > max_rows or sum(map(len, texts)) > max_bytes:
                 return None
             body = bodies[key] = partial_body(texts, self.notes()) if texts else b""
         feed.at = tail
-        self._known = news.after
+        self._prefix = update.after
         return body
 
     def _elements(self, env: Env, changes: list[SharedChange]) -> Rows:
-        if not changes and not self._lacks_changes:
+        if not changes and not self._has_overflowed:
             return []
-        if self.options.squash_s is not None or len(changes) > MAX_STEPS or self._lacks_changes:
-            was, self._known = self._first, self._order.read_prefix(env)
-            self._lacks_changes = False
-            return self._outcome(was, self._first)
+        if self.options.squash_s is not None or len(changes) > MAX_STEPS or self._has_overflowed:
+            was, self._prefix = self._first, self._order.read_prefix(env)
+            self._has_overflowed = False
+            return self._net_difference(was, self._first)
         batches = self._order.batches(changes)
-        spots = [[self._order.entry_keys(change) for change in batch] for batch in batches]
-        if not self._touches_prefix(chain.from_iterable(spots)):
+        locations = [[self._order.entry_keys(change) for change in batch] for batch in batches]
+        if not self._touches_prefix(chain.from_iterable(locations)):
             return []
         moves = [
             [
                 (self._order.entries(env, old, change.old()), self._order.entries(env, new, change.new()))
                 for change, (old, new) in zip(*pairs, strict=True)
             ]
-            for pairs in zip(batches, spots, strict=True)
+            for pairs in zip(batches, locations, strict=True)
         ]
         steps = self._steps_within(moves)
         return self._steps_after_reread(env, batches, moves) if steps is None else steps
 
-    def _touches_prefix(self, spots: Iterable[tuple[list[EntryKey], list[EntryKey]]]) -> bool:
+    def _touches_prefix(self, locations: Iterable[tuple[list[EntryKey], list[EntryKey]]]) -> bool:
         """Whether any entry falls within the known prefix. In a large table, most changes do not."""
-        bound = self._known.bound
+        bound = self._prefix.bound
         if not self._order.count:
             return False
-        return any(self._order.is_within(key, bound) for old, new in spots for key, _ in (*old, *new))
+        return any(self._order.is_within(key, bound) for old, new in locations for key, _ in (*old, *new))
 
     def _steps_within(self, moves: list[list[Move]]) -> Rows | None:
         """Computes the steps from the known prefix. Returns None if too many rows left it."""
-        ranks, bound = self._order, self._known.bound
-        ranking = Ranking(self._known.entries, ranks)
+        ranks, bound = self._order, self._prefix.bound
+        ranking = Ranking(self._prefix.entries, ranks)
         steps: Rows = []
         for batch in moves:
-            known = [(old, [ranked for ranked in new if ranks.is_within(ranked.key, bound)]) for old, new in batch]
+            known = [(old, [entry for entry in new if ranks.is_within(entry.key, bound)]) for old, new in batch]
             steps += self._steps_of_batch(ranking, known)
             if bound is not None and ranking.has_underflowed:
                 return None
         entries = ranking.all()
-        most = ranks.count + 2 * max(MARGIN, ranks.count // 4)
-        if len(entries) > most:
-            del entries[most:]
+        max_entries = ranks.count + 2 * max(MARGIN, ranks.count // 4)
+        if len(entries) > max_entries:
+            del entries[max_entries:]
             bound = entries[-1].key
-        self._known = OrderPrefix(entries, bound)
+        self._prefix = OrderPrefix(entries, bound)
         return steps
 
     def _steps_after_reread(self, env: Env, batches: list[list[Any]], moves: list[list[Move]]) -> Rows:
@@ -313,22 +313,22 @@ class LimitFeed(FeedStream):
         # An unchanged row that is within the limit at any step ends up at most this many entries beyond it.
         after = self._order.read_prefix(env, sum(len(new) for batch in moves for _, new in batch))
         ranking = self._ranking(before, after.entries)
-        self._known = after
+        self._prefix = after
         steps = [step for batch in moves for step in self._steps_of_batch(ranking, batch)]
-        return steps + self._outcome(ranking.first(), self._first)  # covers later changes that the read saw
+        return steps + self._net_difference(ranking.first(), self._first)  # covers later changes that the read saw
 
     def _ranking(self, before: dict[bytes, list[IndexEntry]], after: list[IndexEntry]) -> Ranking:
         """Reconstructs the entries before the changes, as far as they may come within the limit.
 
         `before` holds the old entries of the changed rows by primary key; `after` is the current prefix.
         """
-        entries = list(self._known.entries)
-        has = {ranked.identity for ranked in entries}
-        changed = [ranked for old in before.values() for ranked in old]
-        for ranked in [*changed, *(ranked for ranked in after if ranked.identity[0] not in before)]:
-            if ranked.identity not in has:  # otherwise it had already changed earlier
-                has.add(ranked.identity)
-                entries.append(ranked)
+        entries = list(self._prefix.entries)
+        has = {entry.identity for entry in entries}
+        changed = [entry for old in before.values() for entry in old]
+        for entry in [*changed, *(entry for entry in after if entry.identity[0] not in before)]:
+            if entry.identity not in has:  # otherwise it had already changed earlier
+                has.add(entry.identity)
+                entries.append(entry)
         return Ranking(entries, self._order)
 
     def _steps_of_batch(self, ranking: Ranking, batch: list[Move]) -> Rows:
@@ -347,38 +347,40 @@ class LimitFeed(FeedStream):
         """
         count, is_reversed = self._order.count, self._order.is_reversed
         left, joined = (sorted(entries, reverse=is_reversed) for entries in (before, after))
-        for ranked in left[count:]:
-            ranking.move(ranked, None)
-        old, new = ({ranked.identity: ranked for ranked in entries[:count]} for entries in (left, joined))
+        for entry in left[count:]:
+            ranking.move(entry, None)
+        old, new = ({entry.identity: entry for entry in entries[:count]} for entries in (left, joined))
         kept = sorted(old.keys() & new.keys())
-        gone = [old[identity] for identity in sorted(old.keys() - new.keys())]
-        come = sorted((new[identity] for identity in new.keys() - old.keys()), reverse=not is_reversed)
+        leaving = [old[identity] for identity in sorted(old.keys() - new.keys())]
+        entering = sorted((new[identity] for identity in new.keys() - old.keys()), reverse=not is_reversed)
         pairs: list[tuple[IndexEntry | None, IndexEntry | None]] = [(old[identity], new[identity]) for identity in kept]
-        pairs += [(gone[at] if at < len(gone) else None, come[at] if at < len(come) else None)
-                  for at in range(max(len(gone), len(come)))]  # fmt: skip
+        pairs += [(leaving[at] if at < len(leaving) else None, entering[at] if at < len(entering) else None)
+                  for at in range(max(len(leaving), len(entering)))]  # fmt: skip
         moves = [ranking.move(*pair) for pair in pairs]
-        for ranked in joined[count:]:
-            ranking.move(None, ranked)
+        for entry in joined[count:]:
+            ranking.move(None, entry)
         return [self._element(*move) for move in moves if self._is_visible_change(*move)]
 
-    def _is_visible_change(self, went: VisibleRow | None, came: VisibleRow | None) -> bool:
-        if went is None or came is None:
-            return went is not came
-        return not order.equal(went[1], came[1]) or (self.options.include_offsets and went[0] != came[0])
+    def _is_visible_change(self, removed: VisibleRow | None, added: VisibleRow | None) -> bool:
+        if removed is None or added is None:
+            return removed is not added
+        return not order.equal(removed[1], added[1]) or (self.options.include_offsets and removed[0] != added[0])
 
-    def _outcome(self, before: list[IndexEntry], after: list[IndexEntry]) -> Rows:
+    def _net_difference(self, before: list[IndexEntry], after: list[IndexEntry]) -> Rows:
         """Returns the difference between two lists, pairing removed rows with added rows."""
-        old = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(before)}
-        new = {ranked.identity: (offset, ranked.row) for offset, ranked in enumerate(after)}
+        old = {entry.identity: (offset, entry.row) for offset, entry in enumerate(before)}
+        new = {entry.identity: (offset, entry.row) for offset, entry in enumerate(after)}
         out = [
-            self._element(old[identity], there)
-            for identity, there in new.items()
-            if identity in old and not order.equal(old[identity][1], there[1])
+            self._element(old[identity], visible)
+            for identity, visible in new.items()
+            if identity in old and not order.equal(old[identity][1], visible[1])
         ]
-        gone = [there for identity, there in old.items() if identity not in new]
-        come = [there for identity, there in new.items() if identity not in old]
-        for at in range(max(len(gone), len(come))):
-            out.append(self._element(gone[at] if at < len(gone) else None, come[at] if at < len(come) else None))
+        leaving = [visible for identity, visible in old.items() if identity not in new]
+        entering = [visible for identity, visible in new.items() if identity not in old]
+        for at in range(max(len(leaving), len(entering))):
+            out.append(
+                self._element(leaving[at] if at < len(leaving) else None, entering[at] if at < len(entering) else None)
+            )
         return out
 
     def _element(self, old: VisibleRow | None, new: VisibleRow | None) -> dict[str, Any]:
@@ -393,8 +395,8 @@ class Ranking:
     """A sorted set of entries, of which the first `order.count` are visible."""
 
     def __init__(self, entries: list[IndexEntry], order: SliceOrder) -> None:
-        self._entries = {ranked.key: ranked for ranked in entries}
-        self._identities = {ranked.identity for ranked in entries}
+        self._entries = {entry.key: entry for entry in entries}
+        self._identities = {entry.identity for entry in entries}
         self._keys = sorted(self._entries)
         self._count = order.count
         self._is_reversed = order.is_reversed
@@ -418,14 +420,14 @@ class Ranking:
         Returns the (offset, row) that left the visible entries and the one that entered them.
         """
         count, keys = self._count, self._keys
-        went = came = None
+        removed = added = None
         if old is not None and old.key in self._entries:
             position = bisect_left(keys, old.key)
             rank, row = self._rank(position), self._entries.pop(old.key).row
             self._identities.discard(old.identity)
             del keys[position]
             if rank < count:
-                went = rank, row
+                removed = rank, row
         if new is not None and new.identity not in self._identities:  # otherwise it has changed again since
             position = bisect_left(keys, new.key)
             keys.insert(position, new.key)
@@ -433,11 +435,11 @@ class Ranking:
             self._identities.add(new.identity)
             rank = self._rank(position)
             if rank < count:
-                came = rank, new.row
-        if came is not None and went is None and len(keys) > count:
-            went = count - 1, self._at(count).row
-        elif went is not None and came is None and len(keys) >= count:
-            came = count - 1, self._at(count - 1).row
+                added = rank, new.row
+        if added is not None and removed is None and len(keys) > count:
+            removed = count - 1, self._at(count).row
+        elif removed is not None and added is None and len(keys) >= count:
+            added = count - 1, self._at(count - 1).row
         if len(keys) < count:
             self.has_underflowed = True
-        return went, came
+        return removed, added

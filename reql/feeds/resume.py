@@ -52,14 +52,14 @@ def parse_position(text: str, lineage: str) -> FeedPosition:
     match = POSITION.match(text)
     if match is None:
         raise ReqlQueryLogicError(
-            f"`{text}` is not a position of a changefeed.  Positions come with the changes of a feed that was opened "
-            "with `include_positions`.",
+            f"`{text}` is not a changefeed position.  Use the `position` of a change from a feed opened with "
+            "`include_positions`.",
             at="resume_after",
         )
     if match[1] != lineage:
         raise ReqlQueryLogicError(
-            f"The position `{text}` is of the history {match[1]}, but this server's is {lineage}: it was restored, or "
-            "is another cluster.  Read the table anew, for example with `include_initial`.",
+            f"The position `{text}` belongs to the history {match[1]}, but this server's is {lineage}: it was "
+            "restored, or is another cluster.  Read the table again, for example with `include_initial`.",
             at="resume_after",
         )
     return FeedPosition(int(match[2], 16), int(match[3], 16))
@@ -71,7 +71,7 @@ def check_retained(env: Env, position: FeedPosition) -> None:
     if position.log_index + 1 < first:
         raise ReqlOpFailedError(
             f"The position is at log entry {position.log_index}, but this server keeps the log only from entry {first} "
-            "on.  Read the table anew, for example with `include_initial`."
+            "on.  Read the table again, for example with `include_initial`."
         )
     if position.log_index > env.data.applied_index:
         raise ReqlOpFailedError(
@@ -126,21 +126,25 @@ def _rows_before(
 
     Also returns the keys whose prior value is unknown.
     """
-    told: set[bytes] = set()  # keys of the position's entry if it is fully delivered; their old values are not needed
+    delivered: set[bytes] = (
+        set()
+    )  # keys of the position's entry if it is fully delivered; their old values are not needed
     rows: dict[bytes, bytes | None] = {}
     for index, effects in _entries(env, table_id, after.log_index, until):
         keys = [key for key, _ in effects]
         if index == after.log_index and len(keys) <= after.ordinal + 1:
-            told.update(keys)
+            delivered.update(keys)
         rows.update(dict.fromkeys(keys))
-    wanted, high, first = rows.keys() - told, after.log_index - 1, env.data.log_first_index()
-    while wanted and high >= first:
+    missing, high, first = rows.keys() - delivered, after.log_index - 1, env.data.log_first_index()
+    while missing and high >= first:
         low = max(first, high - BACKWARD_SEARCH_ENTRIES + 1)
-        found = {key: row for _, effects in _entries(env, table_id, low, high) for key, row in effects if key in wanted}
+        found = {
+            key: row for _, effects in _entries(env, table_id, low, high) for key, row in effects if key in missing
+        }
         rows.update(found)
-        wanted -= found.keys()
+        missing -= found.keys()
         high = low - 1
-    return rows, told | wanted if first > 1 else told
+    return rows, delivered | missing if first > 1 else delivered
 
 
 def _entries(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[RowEffect]]]:

@@ -64,12 +64,12 @@ class RowChangeFeed(FeedStream):
         projection = self._projection
         if projection is None:
             return self._serialize(link.changes)
-        shown = link.output
-        if shown is None:
-            shown = link.output = {}
-        texts = shown.get(projection)
+        cache = link.output
+        if cache is None:
+            cache = link.output = {}
+        texts = cache.get(projection)
         if texts is None:
-            texts = shown[projection] = self._serialize(link.changes)
+            texts = cache[projection] = self._serialize(link.changes)
         return texts
 
     def _serialize(self, changes: list[Any]) -> list[bytes]:

@@ -52,31 +52,31 @@ class DistanceFromPoint:
             return [None] * len(values)
         here = self._point.position
         kinds = {_kind(value) for value in values}
-        batches = _load_vectorized(env) if len(values) >= MIN_VECTORIZED_POINTS else None
+        vectorized = _load_vectorized(env) if len(values) >= MIN_VECTORIZED_POINTS else None
         if kinds == {"Point"}:
-            if batches is None:
+            if vectorized is None:
                 metres = [self._on.distance(shapes.point_of(value).position, here) for value in values]
             else:
-                places = [geo.checked_position(value.get("coordinates")) for value in values]
-                metres = self._on.distances(batches, batches.on_sphere(places), here)
+                points = [geo.checked_position(value.get("coordinates")) for value in values]
+                metres = self._on.distances(vectorized, vectorized.on_sphere(points), here)
         elif is_unconditional and kinds <= SUPPORTED_TYPES:
-            metres = self._to_nearest(batches, [_nearest(env, self._point, value) for value in values])
+            metres = self._to_nearest(vectorized, [_nearest(env, self._point, value) for value in values])
         else:
             return [None] * len(values)
         found = [one * self._unit for one in metres]
         return [d.number(one) if one.is_integer() else one for one in found]
 
-    def _to_nearest(self, batches: Any, places: list[geo.Position | None]) -> list[float]:
+    def _to_nearest(self, vectorized: Any, points: list[geo.Position | None]) -> list[float]:
         """Returns the metres to each nearest point. None stands for the origin itself."""
         assert self._point is not None
         here = self._point.position
-        away = [place for place in places if place is not None]
-        if batches is None or len(away) < MIN_VECTORIZED_POINTS:
-            metres = [self._on.distance(here, place) for place in away]
+        away = [position for position in points if position is not None]
+        if vectorized is None or len(away) < MIN_VECTORIZED_POINTS:
+            metres = [self._on.distance(here, position) for position in away]
         else:
-            metres = self._on.distances(batches, batches.columns(away), here)
+            metres = self._on.distances(vectorized, vectorized.columns(away), here)
         found = iter(metres)
-        return [0.0 if place is None else next(found) for place in places]
+        return [0.0 if position is None else next(found) for position in points]
 
 
 def _kind(value: Any) -> Any:

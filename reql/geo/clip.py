@@ -61,24 +61,24 @@ def _is_ordered(a: Vector, b: Vector, c: Vector, centre: Vector) -> bool:
 
 
 def _crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Crossing:
-    place = _intersection(a, b, c, d)
-    before, after = _angle(place, a), _angle(place, b)
+    position = _intersection(a, b, c, d)
+    before, after = _angle(position, a), _angle(position, b)
     length = before + after
-    return before / length if length else 0.0, place
+    return before / length if length else 0.0, position
 
 
 def _intersection(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector:
     """Returns the intersection of two crossing edges. It lies on both, even if they are nearly collinear."""
     first, second = scaled_to_unit(axis_of(a, b)), scaled_to_unit(axis_of(c, d))
-    place = scaled_to_unit(axis_of(first, second))
+    position = scaled_to_unit(axis_of(first, second))
     middle = tuple((a[i] + b[i]) + (c[i] + d[i]) for i in range(3))
-    if dot(place, (middle[0], middle[1], middle[2])) < 0:
-        place = (-place[0], -place[1], -place[2])
-    if _is_ordered(a, place, b, first) and _is_ordered(c, place, d, second):
-        return place
+    if dot(position, (middle[0], middle[1], middle[2])) < 0:
+        position = (-position[0], -position[1], -position[2])
+    if _is_ordered(a, position, b, first) and _is_ordered(c, position, d, second):
+        return position
     ends = [end for end in (a, b) if _is_ordered(c, end, d, second)]
     ends += [end for end in (c, d) if _is_ordered(a, end, b, first)]
-    return min(ends, key=lambda end: (distance2(place, end), end), default=place)
+    return min(ends, key=lambda end: (distance2(position, end), end), default=position)
 
 
 def _angle(a: Vector, b: Vector) -> float:

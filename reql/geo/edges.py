@@ -29,8 +29,8 @@ def cross(a: Vector, b: Vector) -> Vector:
 
 def distance2(a: Vector, b: Vector) -> float:
     """The squared Euclidean distance."""
-    way = _minus(a, b)
-    return dot(way, way)
+    delta = _minus(a, b)
+    return dot(delta, delta)
 
 
 def scaled_to_unit(a: Vector) -> Vector:

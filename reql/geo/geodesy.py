@@ -39,11 +39,11 @@ class Ellipsoid:
         except (ArithmeticError, ValueError):
             fail(NON_FINITE_MESSAGE)
 
-    def distances(self, batches: Any, places: Any, other: geo.Position) -> list[float]:
-        """Returns the metres from `other` to each of `places`, an array built by the module `batches`."""
-        found: list[float | None] = batches.distances(self._geodesics, places, other)
+    def distances(self, vectorized: Any, points: Any, other: geo.Position) -> list[float]:
+        """Returns the metres from `other` to each of `points`, an array built by the module `vectorized`."""
+        found: list[float | None] = vectorized.distances(self._geodesics, points, other)
         return [
-            self.distance(tuple(places[:, at].tolist()), other) if one is None else one for at, one in enumerate(found)
+            self.distance(tuple(points[:, at].tolist()), other) if one is None else one for at, one in enumerate(found)
         ]
 
     def at(self, start: geo.Position, distance: float, azimuth: float) -> geo.Position:

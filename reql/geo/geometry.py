@@ -130,12 +130,12 @@ def checked_position(coordinates: Any) -> Position:
     return longitude, latitude
 
 
-def expect_type(geometry: Any, wanted: str) -> Any:
+def expect_type(geometry: Any, expected: str) -> Any:
     """Checks a geometry's type and returns its coordinates."""
     name = type_of(geometry)
     coordinates = field(geometry, "coordinates")
-    if name != wanted:
-        fail(f"Expected geometry of type `{wanted}` but found `{name}`.")
+    if name != expected:
+        fail(f"Expected geometry of type `{expected}` but found `{name}`.")
     return coordinates
 
 

@@ -148,9 +148,9 @@ def shape_of(geometry: Any) -> Shape:
 
 def cached_shape_of(geometry: Any) -> Shape:
     """Like `shape_of` with a small cache, for geometries that are reused, such as query constants."""
-    kept = _CACHE.get(id(geometry))
-    if kept is not None and kept[0] is geometry:
-        return kept[1]
+    cached = _CACHE.get(id(geometry))
+    if cached is not None and cached[0] is geometry:
+        return cached[1]
     shape = shape_of(geometry)
     if isinstance(shape, Polygon) and shape.polygon.num_vertices() <= MAX_EXACT_EDGES:
         if len(_CACHE) >= MAX_CACHED_SHAPES:
@@ -238,7 +238,7 @@ def _joined(loops: list[Any]) -> list[Any]:
     edges the leftmost is taken, so that touching loops stay separate.
     """
     points: dict[UnitVector, Any] = {}
-    ways: dict[UnitVector, list[UnitVector]] = {}
+    outgoing: dict[UnitVector, list[UnitVector]] = {}
     for number, loop in enumerate(loops):
         ring = [loop.vertex(at) for at in range(loop.num_vertices())]
         if number:
@@ -246,14 +246,14 @@ def _joined(loops: list[Any]) -> list[Any]:
         keys = [s2.S2Point_ToRaw(point) for point in ring]
         points.update(zip(keys, ring, strict=True))
         for start, end in zip(keys, keys[1:] + keys[:1], strict=True):
-            if start in ways.get(end, ()):
-                ways[end].remove(start)
+            if start in outgoing.get(end, ()):
+                outgoing[end].remove(start)
             else:
-                ways.setdefault(start, []).append(end)
+                outgoing.setdefault(start, []).append(end)
     found = []
-    for start in ways:
-        while ways[start]:
-            found.append(_walk(points, ways, start))
+    for start in outgoing:
+        while outgoing[start]:
+            found.append(_walk(points, outgoing, start))
     parts = [s2.S2Loop([points[key] for key in keys]) for keys in found]
     for part in parts:
         part.Normalize()
@@ -261,13 +261,13 @@ def _joined(loops: list[Any]) -> list[Any]:
 
 
 def _walk(
-    points: dict[UnitVector, Any], ways: dict[UnitVector, list[UnitVector]], start: UnitVector
+    points: dict[UnitVector, Any], outgoing: dict[UnitVector, list[UnitVector]], start: UnitVector
 ) -> list[UnitVector]:
     """Returns the first cycle on a walk from `start`, and removes its edges."""
-    path = [start, ways[start][0]]
+    path = [start, outgoing[start][0]]
     while path[-1] not in path[:-1]:
         before, here = path[-2:]
-        ahead = ways[here]
+        ahead = outgoing[here]
         best = ahead[0]
         for other in ahead[1:]:
             if best == before or s2.OrderedCCW(points[before], points[other], points[best], points[here]):
@@ -275,7 +275,7 @@ def _walk(
         path.append(best)
     loop = path[path.index(path[-1]) : -1]
     for begin, end in zip(loop, loop[1:] + loop[:1], strict=True):
-        ways[begin].remove(end)
+        outgoing[begin].remove(end)
     return loop
 
 
@@ -334,7 +334,7 @@ def nearest(point: Point, other: Line | Polygon) -> geo.Position | None:
         return None
     edges = other.edges()
     if not edges:
-        fail("An empty polygon is at no distance.")
+        fail("Cannot compute the distance to an empty polygon.")
     raw = nearest_of(point.raw, edges) if len(edges) <= MAX_EXACT_EDGES else s2.S2Point_ToRaw(_projected(point, other))
     return None if raw == point.raw else _degrees(raw)
 

@@ -40,13 +40,13 @@ class SimpleRing:
         self._across = across
         self._up = up
 
-    def contains(self, place: UnitVector) -> bool | None:
+    def contains(self, point: UnitVector) -> bool | None:
         """Tests containment. Returns None if the point is on or near an edge, or level with a vertex."""
         axis = self._axis
-        towards = place[axis]
+        towards = point[axis]
         if towards * self.vertices[0][axis] <= 0:
             return False
-        across, up = place[axis - 2] / towards, place[axis - 1] / towards
+        across, up = point[axis - 2] / towards, point[axis - 1] / towards
         is_inside = False
         x1, y1 = self._across[-1] - across, self._up[-1] - up
         for x2, y2 in zip(self._across, self._up, strict=True):
@@ -74,17 +74,17 @@ def simple_ring(vertices: Sequence[UnitVector]) -> SimpleRing | None:
     across = [vertex[axis - 2] / vertex[axis] for vertex in vertices]
     up = [vertex[axis - 1] / vertex[axis] for vertex in vertices]
     x, y = sum(across) / len(across), sum(up) / len(up)
-    least = MIN_RELIABLE_AREA * (max(across) - min(across) + max(up) - min(up))
+    min_area = MIN_RELIABLE_AREA * (max(across) - min(across) + max(up) - min(up))
     x1, y1 = across[-1] - x, up[-1] - y
-    lefts = rights = halves = 0
+    left_turns = right_turns = halves = 0
     for x2, y2 in zip(across, up, strict=True):
         x2, y2 = x2 - x, y2 - y
         area = x1 * y2 - x2 * y1
-        lefts += area > least
-        rights += area < -least
+        left_turns += area > min_area
+        right_turns += area < -min_area
         halves += (y1 > 0) != (y2 > 0)
         x1, y1 = x2, y2
-    if halves != 2 or len(vertices) not in (lefts, rights):
+    if halves != 2 or len(vertices) not in (left_turns, right_turns):
         return None
-    is_left = (lefts > 0) is is_front
+    is_left = (left_turns > 0) is is_front
     return SimpleRing(list(vertices) if is_left else list(vertices[::-1]), axis, across, up)

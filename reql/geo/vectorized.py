@@ -67,11 +67,11 @@ def columns(positions: Sequence[Position]) -> Numbers:
     return np.array(positions, dtype=float).T
 
 
-def distances(earth: Geodesics, places: Numbers, other: Position) -> list[float | None]:
+def distances(earth: Geodesics, points: Numbers, other: Position) -> list[float | None]:
     """Returns each point's distance from `other`, or None where the scalar code is needed."""
-    out: list[float | None] = [None] * places.shape[1]
+    out: list[float | None] = [None] * points.shape[1]
     with np.errstate(all="ignore"):  # excluded pairs may produce NaN or overflow
-        pairs = _Pairs(earth, places, other)
+        pairs = _Pairs(earth, points, other)
         for numbers, found in pairs.solve():
             for number, distance in zip(numbers.tolist(), found.tolist(), strict=True):
                 out[number] = distance
@@ -126,11 +126,11 @@ def _by_sine(factor: Numbers, terms: Numbers) -> Numbers:
 class _Pairs:
     """Pairs of points in the canonical order of `karney`, which also explains the names."""
 
-    def __init__(self, earth: Geodesics, places: Numbers, other: Position) -> None:
+    def __init__(self, earth: Geodesics, points: Numbers, other: Position) -> None:
         self.earth = earth
         self.f, self.f1, self.ep2, self.n, self.short_arc = earth.shape
         self.series = _Series(self.n)
-        longitude, latitude = places
+        longitude, latitude = points
         angles = np.empty((3, len(longitude)))
         angles[0], angles[1], angles[2] = _difference(longitude, other[0]), latitude, other[1]
         angles = _rounded(angles)
@@ -183,11 +183,11 @@ class _Pairs:
             found, distance, slope = self._guess()
             error = found - lam12
             size = np.abs(error)
-            is_there = ~(size >= (near * 6 + 2) * EPSILON)
-            if is_there.any():
-                arrived = is_there & (slope != 0)
+            is_converged = ~(size >= (near * 6 + 2) * EPSILON)
+            if is_converged.any():
+                arrived = is_converged & (slope != 0)
                 yield self.numbers[arrived], 0 + distance[arrived] * self.earth.b
-                if is_there.all():
+                if is_converged.all():
                     return
             change = -error / slope
             change[~np.isfinite(change)] = 4.0
@@ -195,9 +195,9 @@ class _Pairs:
             fresh = salp1 * c + calp1 * s
             self.pairs[8:10] = _unit(fresh, calp1 * c - salp1 * s)
             self.pairs[10] = size <= 16 * EPSILON
-            goes_on = ~is_there & (slope > 0) & (fresh > 0) & (np.abs(change) < math.pi)
-            if not goes_on.all():
-                self.numbers, self.pairs = self.numbers[goes_on], self.pairs[:, goes_on]
+            is_active = ~is_converged & (slope > 0) & (fresh > 0) & (np.abs(change) < math.pi)
+            if not is_active.all():
+                self.numbers, self.pairs = self.numbers[is_active], self.pairs[:, is_active]
 
     def _guess(self) -> tuple[Numbers, Numbers, Numbers]:
         """Returns each geodesic's longitude at the second latitude, its length, and d(longitude)/d(azimuth)."""

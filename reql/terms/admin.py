@@ -48,7 +48,7 @@ def db_create(env: Env, name: str) -> dict[str, Any]:
     require_config(env)
     uuid = env.world.new_uuid()
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], None]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
         if name in catalog.databases:
             raise ReqlOpFailedError(f"Database `{name}` already exists.")
         return [(int(Kind.CREATE_DATABASE), uuid, name)], None
@@ -63,7 +63,7 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
     if name == SYSTEM_DB:
         raise ReqlOpFailedError(f"Database `{name}` is special; you can't delete it.")
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], tuple[str, int]]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[str, int]]:
         database = catalog.databases.get(name)
         if database is None:
             raise ReqlOpFailedError(f"Database `{name}` does not exist.")
@@ -124,14 +124,14 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     uuid = env.world.new_uuid()
     options = {"durability": durability, "write_acks": "majority", "shards": layout.shards}
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], int]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], int]:
         found = catalog.databases_by_uuid.get(database.uuid)
         if found is None:
             raise ReqlOpFailedError(f"Database `{database.name}` does not exist.")
         if name in found.tables:
             raise ReqlOpFailedError(f"Table `{database.name}.{name}` already exists.")
         layout.check(env.world.system.servers(catalog))
-        table_id = unused()
+        table_id = allocate_id()
         primary_key = optargs.get("primary_key", "id")
         return [(int(Kind.CREATE_TABLE), table_id, uuid, database.uuid, name, primary_key, options)], table_id
 
@@ -147,7 +147,7 @@ def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     if database.name == SYSTEM_DB:
         raise ReqlOpFailedError(f"Database `{SYSTEM_DB}` is special; you can't drop tables in it.")
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], Any]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], Any]:
         found = catalog.databases_by_uuid.get(database.uuid)
         table: CatalogTable | None = None if found is None else found.tables.get(name)
         if table is None:
@@ -179,7 +179,7 @@ def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
 def grant(env: Env, *arguments: Any) -> dict[str, Any]:
     """Grants, denies or unsets permissions. Those not mentioned are unchanged."""
     user = convert_argument(as_string, env, arguments[-2], len(arguments) - 2)
-    wanted = as_datum(env, arguments[-1])
+    requested = as_datum(env, arguments[-1])
     target: tuple[str, ...] = ()
     if len(arguments) == 3:
         scope = arguments[0]
@@ -192,13 +192,13 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
         raise ReqlOpFailedError(f"The permissions of the user `{user}` can't be modified.")
     _require_grant_permission(env)
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], tuple[Any, Any]]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[Any, Any]]:
         document = catalog.documents("users").get(user)
         if document is None:
             raise ReqlOpFailedError(f"User `{user}` not found.")
         granted = document.get("permissions", {})
         old = scope_at(granted, target)
-        new = apply_grant(old, wanted, not target)
+        new = apply_grant(old, requested, not target)
         if new == old:
             return [], (old, new)
         document = {**document, "permissions": with_scope(granted, target, new)}

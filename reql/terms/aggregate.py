@@ -119,17 +119,17 @@ class CountMatching(Terminal):
     traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | FINDS_ROWS | SIZE_SCALAR,
     lifts=range(1, 2),
 )
-def count(env: Env, value: Any, *wanted: Any) -> Any:
+def count(env: Env, value: Any, *conditions: Any) -> Any:
     """Counts all rows, or those that satisfy a function or equal a value. For other datums, returns their size."""
-    if not wanted:
+    if not conditions:
         return _count_all(env, value)
-    what = wanted[0]
-    if isinstance(what, Func):
-        predicate = Predicate(what)
+    condition = conditions[0]
+    if isinstance(condition, Func):
+        predicate = Predicate(condition)
         keep, reads = predicate.keep, predicate.reads()
     else:
         reads = None
-        datum = convert_argument(as_datum, env, what, 1)
+        datum = convert_argument(as_datum, env, condition, 1)
 
         def keep(rows: Rows) -> Rows:
             return [row for row in rows if order.equal(row, datum)]
@@ -169,11 +169,11 @@ def _count_texts(env: Env, stream: Stream) -> int:
 class Aggregation(Terminal):
     """An aggregation of func(row), or of the rows themselves."""
 
-    __slots__ = ("_func", "_place")
+    __slots__ = ("_error_path", "_func")
 
-    def __init__(self, func: Func | None, place: Path | None = None) -> None:
+    def __init__(self, func: Func | None, error_path: Path | None = None) -> None:
         self._func = func
-        self._place = place  # the path for type errors; None for the term itself
+        self._error_path = error_path  # the path for type errors; None for the term itself
 
     def begin(self, env: Env) -> Any:
         return NO_ROWS
@@ -190,7 +190,7 @@ class Aggregation(Terminal):
         for value in kept:
             if value.__class__ not in _NUMBERS:
                 error = wrong_type("NUMBER", value)
-                error.path = self._place
+                error.path = self._error_path
                 raise error
         return kept
 
@@ -257,9 +257,9 @@ class Average(Aggregation):
         return CollectNumbers(self), Average(None)
 
 
-def _empty_stream_message(what: str, name: str) -> str:
+def _empty_stream_message(condition: str, name: str) -> str:
     return (
-        f"Cannot take the {what} of an empty stream.  (If you passed `{name}` a field name, it may be that no "
+        f"Cannot take the {condition} of an empty stream.  (If you passed `{name}` a field name, it may be that no "
         "elements of the stream had that field.)"
     )
 
@@ -283,8 +283,8 @@ def _without_index(id: Term, name: str, terminal: type[Aggregation]) -> None:
             convert_argument(as_table, env, value, 0)
             fail(f"Cannot call {name} on an index.")
         stream = as_stream(env, value)
-        place = () if stream.is_stored else None  # RethinkDB sums on the shards, so errors have no backtrace
-        return run_terminal(env, stream, terminal(func, place))
+        error_path = () if stream.is_stored else None  # RethinkDB sums on the shards, so errors have no backtrace
+        return run_terminal(env, stream, terminal(func, error_path))
 
 
 _without_index(Term.SUM, "sum", Sum)

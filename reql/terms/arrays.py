@@ -78,52 +78,52 @@ def _index(env: Env, value: Any) -> int:
     return d.to_int(value)
 
 
-def _out_of_bounds(place: int, size: int) -> None:
-    fail_non_existence(f"Index `{place}` out of bounds for array of size: `{size}`.")
+def _out_of_bounds(position: int, size: int) -> None:
+    fail_non_existence(f"Index `{position}` out of bounds for array of size: `{size}`.")
 
 
 def _insertion_index(array: list[Any], index: int) -> int:
     """Resolves an index to a position between elements."""
     size = len(array)
-    place = resolve_index(index, size + 1)
-    if place > size:
-        _out_of_bounds(place, size)
-    return place
+    position = resolve_index(index, size + 1)
+    if position > size:
+        _out_of_bounds(position, size)
+    return position
 
 
 def _element_index(array: list[Any], index: int) -> int:
     """Resolves an index to an existing element."""
     size = len(array)
-    place = resolve_index(index, size)
-    if place >= size:
-        _out_of_bounds(place, size)
-    return place
+    position = resolve_index(index, size)
+    if position >= size:
+        _out_of_bounds(position, size)
+    return position
 
 
 @term(Term.INSERT_AT, "insert_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
 def insert_at(env: Env, array: list[Any], index: int, item: Any) -> list[Any]:
-    place = _insertion_index(array, index)
-    return _size_checked(env, [*array[:place], item, *array[place:]])
+    position = _insertion_index(array, index)
+    return _size_checked(env, [*array[:position], item, *array[position:]])
 
 
 @term(Term.SPLICE_AT, "splice_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
 def splice_at(env: Env, array: list[Any], index: int, items: Any) -> list[Any]:
-    place = _insertion_index(array, index)
-    return _size_checked(env, [*array[:place], *_array(env, items), *array[place:]])
+    position = _insertion_index(array, index)
+    return _size_checked(env, [*array[:position], *_array(env, items), *array[position:]])
 
 
 @term(Term.CHANGE_AT, "change_at", "3", takes=(_as_array, _as_index, as_datum), traits=SIZE_OF_ALL, lifts=ALL)
 def change_at(env: Env, array: list[Any], index: int, item: Any) -> list[Any]:
-    place = _element_index(array, index)
-    return [*array[:place], item, *array[place + 1 :]]
+    position = _element_index(array, index)
+    return [*array[:position], item, *array[position + 1 :]]
 
 
 @term(Term.DELETE_AT, "delete_at", "2..3", takes=(_as_array, _as_index, _as_index), traits=SIZE_OF_FIRST, lifts=ALL)
 def delete_at(env: Env, array: list[Any], index: int, *end: int) -> list[Any]:
     """Removes one element, or those in [index, end)."""
     if not end:
-        place = _element_index(array, index)
-        return [*array[:place], *array[place + 1 :]]
+        position = _element_index(array, index)
+        return [*array[:position], *array[position + 1 :]]
     size = len(array)
     first, last = resolve_index(index, size), resolve_index(end[0], size)
     for bound in (first, last):

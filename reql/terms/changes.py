@@ -72,7 +72,7 @@ CHANGES_OPTARGS: dict[str, Any] = {
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
     """An endless stream of {old_val, new_val} for the rows that `value` selects."""
     if "at" in env.options or "view" in env.options:
-        fail("Data of a fixed moment do not change: run this query without `at` and `view`.")
+        fail("The rows of a snapshot do not change: run this query without `at` and `view`.")
     options = _options(env, optargs)
     if isinstance(value, SingleSelection):
         return _with_path(_row_feed(env, value, options), (*path, 0))
@@ -247,8 +247,8 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
         low, high = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
         return lambda key, text: low <= key < high
     if isinstance(stream, PrimaryKeyLookup):
-        wanted = Counter(primary_key_bytes(key) for key in stream.keys)
-        return lambda key, text: wanted[key]
+        key_counts = Counter(primary_key_bytes(key) for key in stream.keys)
+        return lambda key, text: key_counts[key]
     if isinstance(stream, IntersectingRows):
         copies_of, _ = stream.matcher()
         return lambda key, text: 0 if text is None else copies_of(d.loads(text))
@@ -276,7 +276,7 @@ def check_resumption(env: Env, options: FeedOptions) -> None:
 
 def _reject_positions(options: FeedOptions) -> None:
     if options.lineage is not None:
-        fail("Only feeds on single rows and on ranges of stored tables have positions.")
+        fail("`include_positions` and `resume_after` are only supported on single rows and ranges of stored tables.")
 
 
 def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, options: FeedOptions) -> FeedStream:
@@ -327,8 +327,8 @@ def _polled_feed(
     def read(env: Env) -> dict[Any, Any]:
         found = {}
         for row in rows_of(env):
-            for shown in apply_to_row(env, operations, row):
-                found[order.hashable_key(row[primary_key])] = shown
+            for output in apply_to_row(env, operations, row):
+                found[order.hashable_key(row[primary_key])] = output
         return found
 
     feed = env.world.feeds.subscribe_polled(options.queue_size, source)

@@ -27,13 +27,13 @@ from rewinddb.reql.values import Db, SingleSelection, Table, as_bool, as_datum, 
 REPAIRS = ("_debug_recommit", "unsafe_rollback", "unsafe_rollback_or_erase")
 
 
-def _system_row(env: Env, table_name: str, key: str, absent: str) -> SingleSelection:
+def _system_row(env: Env, table_name: str, key: str, missing_message: str) -> SingleSelection:
     """Returns a system table row as a writable selection. The caller checks permissions first."""
     table = find_table(env, Db(SYSTEM_DB, SYSTEM_DB_UUID), table_name)
     source: Any = table.source
     text = source.text(env, key)
     if text is None:
-        raise ReqlOpFailedError(absent)
+        raise ReqlOpFailedError(missing_message)
     return SingleSelection(table, key, text, ("get",))
 
 
@@ -119,7 +119,7 @@ def _for_each_table(
 def _reconfigure(env: Env, table: CatalogTable, layout: Layout, dry_run: bool) -> dict[str, Any]:
     system = env.world.system
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], tuple[Any, Any, Any]]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[Any, Any, Any]]:
         found = catalog.tables.get(table.table_id)
         if found is None:
             raise ReqlOpFailedError("The table was dropped.")
@@ -198,10 +198,10 @@ def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
     """Waits until the table, or all tables of the database, reach the requested readiness."""
     if not target:
         fail("`wait` can only be called on a table or database.")
-    wanted = optargs.get("wait_for", READINESS[-1])
-    if wanted not in READINESS:
+    readiness = optargs.get("wait_for", READINESS[-1])
+    if readiness not in READINESS:
         names = ", ".join(f"'{name}'" for name in READINESS[:-1])
-        fail(f"Unknown table readiness state: '{wanted}', must be one of {names}, or '{READINESS[-1]}'", "wait_for")
+        fail(f"Unknown table readiness state: '{readiness}', must be one of {names}, or '{READINESS[-1]}'", "wait_for")
     if isinstance(target[0], Db):
         database, count = target[0], None
     else:
@@ -217,23 +217,23 @@ def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
         count = 0 if found is None else len(found.tables)
     if count and optargs.get("timeout") == 0:
         raise ReqlOpFailedError(TIMED_OUT)  # as in RethinkDB, where the timeout fires before the first check
-    if count and wanted != READINESS[0]:
-        _wait_for_servers(env, optargs.get("timeout"), wanted == READINESS[-1])
+    if count and readiness != READINESS[0]:
+        _wait_for_servers(env, optargs.get("timeout"), readiness == READINESS[-1])
     return {"ready": count}
 
 
-def _wait_for_servers(env: Env, timeout_s: int | None, all_of_them: bool) -> None:
-    """Waits for a leader and, with `all_of_them`, for all servers, each of which holds every table.
+def _wait_for_servers(env: Env, timeout_s: int | None, needs_all: bool) -> None:
+    """Waits for a leader and, with `needs_all`, for all servers, each of which holds every table.
 
     A query runs on a leaderless server only after an election timeout, so without `timeout_s` it then fails
     immediately.
     """
     system, waited_s = env.world.system, 0.0
     while True:
-        is_led = system.has_leader(env.data.catalog)
-        if is_led and not (all_of_them and not system.is_complete(env.data.catalog)):
+        has_leader = system.has_leader(env.data.catalog)
+        if has_leader and not (needs_all and not system.is_complete(env.data.catalog)):
             return
-        if not is_led and timeout_s is None:
+        if not has_leader and timeout_s is None:
             raise ReqlOpFailedError(NO_LEADER)
         if timeout_s is not None and waited_s >= timeout_s:
             raise ReqlOpFailedError(TIMED_OUT)

@@ -76,13 +76,13 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         # With a custom array limit, each nested array has to be checked at run time.
         within = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
 
-        def give(env: Env) -> Any:
+        def run_constant(env: Env) -> Any:
             for node in within:
                 node.run(env)
             convert_at_path(check_array_size, env, len(constant), path)
             return constant
 
-        return Node(give, Term.MAKE_ARRAY, path, raw, determinism, constant=constant, arguments=nodes)
+        return Node(run_constant, Term.MAKE_ARRAY, path, raw, determinism, constant=constant, arguments=nodes)
     has_args = any(node.term == Term.ARGS for node in nodes)
 
     def run(env: Env) -> Any:
@@ -92,7 +92,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         first = elements[0].run(env)
         grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
         if grouped is not None:
-            return over_groups(env, grouped, lambda held: gather(env, elements, held))
+            return over_groups(env, grouped, lambda group_value: gather(env, elements, group_value))
         return gather(env, elements, first)
 
     def gather(env: Env, elements: list[Node], value: Any) -> list[Any]:
@@ -119,7 +119,7 @@ def args(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return value
         grouped = None if value.__class__ in DATUM_TYPES else grouped_value(env, value)
         if grouped is not None:
-            return over_groups(env, grouped, lambda held: convert_at_path(as_array, env, held, path))
+            return over_groups(env, grouped, lambda group_value: convert_at_path(as_array, env, group_value, path))
         return convert_at_path(as_array, env, convert_value(as_datum, env, value, node, path), path)
 
     return Node(run, Term.ARGS, path, raw, combined_determinism(nodes), arguments=nodes)
@@ -241,21 +241,21 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                     value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path)
                 )
         if values and isinstance(values[0], Value):
-            return over_groups(env, values[0], lambda held: function.call(held, *values[1:]))  # type: ignore[arg-type]
+            return over_groups(env, values[0], lambda group_value: function.call(group_value, *values[1:]))  # type: ignore[arg-type]
         return function.call(*values)
 
-    made = Node(run, Term.FUNCALL, path, raw, determinism, arguments=nodes)
-    made.producer = lambda env: _called(env, target)
-    return made
+    compiled = Node(run, Term.FUNCALL, path, raw, determinism, arguments=nodes)
+    compiled.producer = lambda env: _called(env, target)
+    return compiled
 
 
 def _called(env: Env, target: Node) -> Node:
     """Returns the node that produces a call's value: the function's body, or the constant."""
     while target.term != Term.FUNC and target.producer is not None:
-        maker = target.producer(env)
-        if maker is None:
+        producer = target.producer(env)
+        if producer is None:
             break
-        target = maker
+        target = producer
     return target.arguments[0] if target.term == Term.FUNC else target
 
 
@@ -305,7 +305,7 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         first = choices[0].run(env)
         grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
         if grouped is not None:
-            out = over_groups(env, grouped, lambda held: choose(env, choices, held))
+            out = over_groups(env, grouped, lambda group_value: choose(env, choices, group_value))
             env.slots[taken_slot] = None
             return out
         return choose(env, choices, first)
@@ -316,17 +316,17 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             if at:
                 test = choices[at].run(env)
             if test is True or (test is not False and convert_value(as_bool, env, test, choices[at], path)):
-                return go(env, choices[at + 1])
-        return go(env, choices[-1])
+                return run_choice(env, choices[at + 1])
+        return run_choice(env, choices[-1])
 
-    def go(env: Env, choice: Node) -> Any:
+    def run_choice(env: Env, choice: Node) -> Any:
         value = choice.run(env)
         env.slots[taken_slot] = choice
         return value
 
-    made = Node(run, Term.BRANCH, path, raw, combined_determinism(nodes), arguments=nodes)
-    made.producer = lambda env: env.slots[taken_slot]
-    return made
+    compiled = Node(run, Term.BRANCH, path, raw, combined_determinism(nodes), arguments=nodes)
+    compiled.producer = lambda env: env.slots[taken_slot]
+    return compiled
 
 
 def _logic(id: Term, name: str, stops_at: bool) -> None:
@@ -342,7 +342,7 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
             first = choices[0].run(env)
             grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
             if grouped is not None:
-                out = over_groups(env, grouped, lambda held: decide(env, choices, held))
+                out = over_groups(env, grouped, lambda group_value: decide(env, choices, group_value))
                 env.slots[taken_slot] = None
                 return out
             return decide(env, choices, first)
@@ -358,9 +358,9 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
                     return value
             return value
 
-        made = Node(run, id, path, raw, combined_determinism(nodes), arguments=nodes)
-        made.producer = lambda env: env.slots[taken_slot]
-        return made
+        compiled = Node(run, id, path, raw, combined_determinism(nodes), arguments=nodes)
+        compiled.producer = lambda env: env.slots[taken_slot]
+        return compiled
 
 
 _logic(Term.AND, "and", stops_at=False)
@@ -376,7 +376,7 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     def run(env: Env) -> Any:
         first, second = spread_args(env, nodes, path, Term.DEFAULT)
         env.slots[taken_slot] = first
-        absent: ReqlError | None = None
+        missing_error: ReqlError | None = None
         value: Any = None
         try:
             value = first.run(env)
@@ -388,7 +388,7 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 return value
             argument: Any = None
         except ReqlNonExistenceError as error:
-            absent, argument = error, error.message
+            missing_error, argument = error, error.message
         try:
             fallback = second.run(env)
             env.slots[taken_slot] = second
@@ -397,13 +397,13 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 return fallback.call(argument)
             return fallback
         except ReqlEmptyUserError:
-            if absent is not None:
-                raise absent from None
+            if missing_error is not None:
+                raise missing_error from None
             return value
 
-    made = Node(run, Term.DEFAULT, path, raw, combined_determinism(nodes), arguments=nodes)
-    made.producer = lambda env: env.slots[taken_slot]
-    return made
+    compiled = Node(run, Term.DEFAULT, path, raw, combined_determinism(nodes), arguments=nodes)
+    compiled.producer = lambda env: env.slots[taken_slot]
+    return compiled
 
 
 @term(Term.ERROR, "error", "0..1", takes=(as_string,))

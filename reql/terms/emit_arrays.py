@@ -1,4 +1,4 @@
-"""Code emitters for array terms in row functions, as loops nested in the row loop (see `codewriter`).
+"""Code emitters for array terms in row functions, as loops nested in the row loop (see `code_generator`).
 
 They handle arrays, and short streams that the function creates and consumes itself. Any other value makes the row fall
 back to the closures.
@@ -32,20 +32,20 @@ from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.values import as_func_or_constant
 
 
-def _items(writer: CodeGenerator, node: Node) -> Expression:
-    return writer.sequence(node.arguments[0])
+def _items(generator: CodeGenerator, node: Node) -> Expression:
+    return generator.sequence(node.arguments[0])
 
 
 def _function(node: Node, at: int = 1, arity: int = 1) -> Node:
-    """Returns the term's function argument. Raises NoCode if the term has any other form."""
+    """Returns the term's function argument. Raises CannotGenerate if the term has any other form."""
     if len(node.arguments) != at + 1 or node.optargs or not is_function(node.arguments[at], arity):
         raise CannotGenerate
     return node.arguments[at]
 
 
-def _list(writer: CodeGenerator) -> str:
-    name = writer.name()
-    writer.emit(f"{name} = []")
+def _list(generator: CodeGenerator) -> str:
+    name = generator.name()
+    generator.emit(f"{name} = []")
     return name
 
 
@@ -61,10 +61,10 @@ def _numbers(low: int, high: int) -> list[int]:
 RUNTIME_GLOBALS["numbers"] = _numbers
 
 
-def _range(writer: CodeGenerator, node: Node) -> Expression:
+def _range(generator: CodeGenerator, node: Node) -> Expression:
     if not 1 <= len(node.arguments) <= 2:
         raise CannotGenerate
-    bounds = [_integer(writer, argument) for argument in node.arguments]
+    bounds = [_integer(generator, argument) for argument in node.arguments]
     return Expression(f"numbers({', '.join(['0', *bounds][-2:])})", "array")
 
 
@@ -72,59 +72,59 @@ STREAM_EMITTERS[int(Term.RANGE)] = _range
 
 
 @emitter(Term.MAP, streams=True)
-def _map(writer: CodeGenerator, node: Node) -> Expression:
+def _map(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a map over one array, or over several zipped to the shortest."""
     *sources, function = node.arguments
     if not sources or node.optargs or not is_function(function, len(sources)):
         raise CannotGenerate
-    items = [writer.sequence(source) for source in sources]
+    items = [generator.sequence(source) for source in sources]
     if len(items) > 1:
-        together = writer.assign(Expression(f"[*zip({', '.join(held.code for held in items)})]", "array"))
+        together = generator.assign(Expression(f"[*zip({', '.join(array.code for array in items)})]", "array"))
     else:
         together = items[0]
-    out = _list(writer)
-    with writer.loop(together) as item:
+    out = _list(generator)
+    with generator.loop(together) as item:
         values = [item]
         if len(items) > 1:
-            values = [Expression(writer.name(), "", True) for _ in items]
-            writer.emit(f"{', '.join(value.code for value in values)} = {item.code}")
-        writer.emit(f"{out}.append({writer.call(function, *values).code})")
-    writer.emit(f"if len({out}) > limit: raise Unlikely")
+            values = [Expression(generator.name(), "", True) for _ in items]
+            generator.emit(f"{', '.join(value.code for value in values)} = {item.code}")
+        generator.emit(f"{out}.append({generator.call(function, *values).code})")
+    generator.emit(f"if len({out}) > limit: raise Bailout")
     return Expression(out, "array", True)
 
 
 @emitter(Term.CONCAT_MAP, streams=True)
-def _concat_map(writer: CodeGenerator, node: Node) -> Expression:
+def _concat_map(generator: CodeGenerator, node: Node) -> Expression:
     function = _function(node)
-    items = _items(writer, node)
-    out = _list(writer)
-    with writer.loop(items) as item:
-        with writer.variables(function, item):
-            writer.emit(f"{out} += {writer.sequence(function.arguments[0]).code}")
-        writer.emit(f"if len({out}) > limit: raise Unlikely")
+    items = _items(generator, node)
+    out = _list(generator)
+    with generator.loop(items) as item:
+        with generator.variables(function, item):
+            generator.emit(f"{out} += {generator.sequence(function.arguments[0]).code}")
+        generator.emit(f"if len({out}) > limit: raise Bailout")
     return Expression(out, "array", True)
 
 
 @emitter(Term.UNION)
-def _union(writer: CodeGenerator, node: Node) -> Expression:
+def _union(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a concatenation of arrays."""
     if not node.arguments or len(node.raw) > 2 or returns_stream(node):
         raise CannotGenerate
-    items = [writer.sequence(argument).code for argument in node.arguments]
-    out = writer.assign(Expression(f"[{', '.join(f'*{held}' for held in items)}]", "array"))
-    writer.emit(f"if len({out.code}) > limit: raise Unlikely")
+    items = [generator.sequence(argument).code for argument in node.arguments]
+    out = generator.assign(Expression(f"[{', '.join(f'*{array}' for array in items)}]", "array"))
+    generator.emit(f"if len({out.code}) > limit: raise Bailout")
     return out
 
 
-def _test(writer: CodeGenerator, function: Node, item: Expression) -> str:
-    with writer.variables(function, item):
-        return writer.condition(function.arguments[0])
+def _test(generator: CodeGenerator, function: Node, item: Expression) -> str:
+    with generator.variables(function, item):
+        return generator.condition(function.arguments[0])
 
 
-def _condition(writer: CodeGenerator, function: Node, item: Expression) -> str:
+def _condition(generator: CodeGenerator, function: Node, item: Expression) -> str:
     if function.arguments[0].term in (Term.MAKE_OBJ, Term.DATUM):
         raise CannotGenerate  # a pattern
-    return _test(writer, function, item)
+    return _test(generator, function, item)
 
 
 def _pattern_filter(env: Env, pattern: Any) -> Any:
@@ -132,94 +132,94 @@ def _pattern_filter(env: Env, pattern: Any) -> Any:
     return None if pattern is FAILED else Predicate(as_func_or_constant(env, pattern)).keep
 
 
-RUNTIME_GLOBALS["keeper"] = _pattern_filter
+RUNTIME_GLOBALS["pattern_filter"] = _pattern_filter
 
 
 @emitter(Term.FILTER, streams=True)
-def _filter(writer: CodeGenerator, node: Node) -> Expression:
+def _filter(generator: CodeGenerator, node: Node) -> Expression:
     default = node.raw[2].get("default") if len(node.raw) > 2 else False
     if default.__class__ is not bool or len(node.arguments) != 2:
         raise CannotGenerate
-    if not default and node.arguments[1].term != Term.FUNC and writer.is_loop_invariant(node.arguments[1]):
-        items = _items(writer, node)
-        writer.needs_yields = True
-        keep = writer.hoist(f"keeper(env, {writer.write(node.arguments[1]).code})")
+    if not default and node.arguments[1].term != Term.FUNC and generator.is_loop_invariant(node.arguments[1]):
+        items = _items(generator, node)
+        generator.needs_yields = True
+        keep = generator.hoist(f"pattern_filter(env, {generator.write(node.arguments[1]).code})")
         return Expression(f"{keep}({items.code})", "array")
     function = _function(node)
-    items = _items(writer, node)
-    out = _list(writer)
-    with writer.loop(items) as item:
-        with writer.block("try:"):
-            writer.emit(f"if {_condition(writer, function, item)}: {out}.append({item.code})")
-        writer.emit(f"except ABSENT: {f'{out}.append({item.code})' if default else 'pass'}")
-    writer.emit(f"if len({out}) > limit: raise Unlikely")
+    items = _items(generator, node)
+    out = _list(generator)
+    with generator.loop(items) as item:
+        with generator.block("try:"):
+            generator.emit(f"if {_condition(generator, function, item)}: {out}.append({item.code})")
+        generator.emit(f"except NON_EXISTENCE: {f'{out}.append({item.code})' if default else 'pass'}")
+    generator.emit(f"if len({out}) > limit: raise Bailout")
     return Expression(out, "array", True)
 
 
-def _contains_value(wanted: Any, items: list[Any]) -> bool:
+def _contains_value(target: Any, items: list[Any]) -> bool:
     """Whether an array has the value."""
-    if wanted.__class__ is str:
-        return wanted in items
-    return any(order.equal(wanted, item) for item in items)
+    if target.__class__ is str:
+        return target in items
+    return any(order.equal(target, item) for item in items)
 
 
-def _contains_values(wanted: list[Any], items: list[Any]) -> bool:
+def _contains_values(target: list[Any], items: list[Any]) -> bool:
     """Whether the array has all the values, counting duplicates."""
     keys = list(map(order.hashable_key, items))
-    left = list(map(order.hashable_key, wanted))
+    left = list(map(order.hashable_key, target))
     return all(keys.count(key) >= left.count(key) for key in left)
 
 
-RUNTIME_GLOBALS.update(is_among=_contains_value, are_among=_contains_values)
+RUNTIME_GLOBALS.update(contains_value=_contains_value, contains_values=_contains_values)
 
 
 @emitter(Term.CONTAINS)
-def _contains(writer: CodeGenerator, node: Node) -> Expression:
+def _contains(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) < 2:
         raise CannotGenerate
-    wanted = node.arguments[1]
+    target = node.arguments[1]
     if len(node.arguments) > 2:
-        values = ", ".join(writer.write(argument).code for argument in node.arguments[1:])
-        return Expression(f"are_among([{values}], {_items(writer, node).code})", "bool")
-    if wanted.term != Term.FUNC:
-        value = writer.write(wanted)
-        return Expression(f"is_among({value.code}, {_items(writer, node).code})", "bool")
+        values = ", ".join(generator.write(argument).code for argument in node.arguments[1:])
+        return Expression(f"contains_values([{values}], {_items(generator, node).code})", "bool")
+    if target.term != Term.FUNC:
+        value = generator.write(target)
+        return Expression(f"contains_value({value.code}, {_items(generator, node).code})", "bool")
     function = _function(node)
-    items = _items(writer, node)
-    found = writer.name()
-    writer.emit(f"{found} = False")
-    with writer.loop(items) as item, writer.block(f"if {_test(writer, function, item)}:"):
-        writer.emit(f"{found} = True")
-        writer.emit("break")
+    items = _items(generator, node)
+    found = generator.name()
+    generator.emit(f"{found} = False")
+    with generator.loop(items) as item, generator.block(f"if {_test(generator, function, item)}:"):
+        generator.emit(f"{found} = True")
+        generator.emit("break")
     return Expression(found, "bool", True)
 
 
-def _offsets_in(items: list[Any], wanted: Any) -> list[int]:
-    return [at for at, item in enumerate(items) if order.equal(item, wanted)]
+def _offsets_in(items: list[Any], target: Any) -> list[int]:
+    return [at for at, item in enumerate(items) if order.equal(item, target)]
 
 
-def _offsets_by(writer: CodeGenerator, node: Node) -> Expression:
+def _offsets_by(generator: CodeGenerator, node: Node) -> Expression:
     """Emits the offsets of the elements that satisfy a function."""
     function = _function(node)
-    items = _items(writer, node)
-    out, place = _list(writer), writer.name()
-    writer.emit(f"{place} = -1")
-    with writer.loop(items) as item:
-        writer.emit(f"{place} += 1")
-        with writer.block("try:"):
-            writer.emit(f"if {_condition(writer, function, item)}: {out}.append({place})")
-        writer.emit("except ABSENT: pass")
+    items = _items(generator, node)
+    out, index = _list(generator), generator.name()
+    generator.emit(f"{index} = -1")
+    with generator.loop(items) as item:
+        generator.emit(f"{index} += 1")
+        with generator.block("try:"):
+            generator.emit(f"if {_condition(generator, function, item)}: {out}.append({index})")
+        generator.emit("except NON_EXISTENCE: pass")
     return Expression(out, "array", True)
 
 
 @emitter(Term.OFFSETS_OF)
-def _offsets_of(writer: CodeGenerator, node: Node) -> Expression:
+def _offsets_of(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2:
         raise CannotGenerate
     if node.arguments[1].term == Term.FUNC:
-        return _offsets_by(writer, node)
-    items, wanted = (writer.assign(writer.write(argument)) for argument in node.arguments)
-    return Expression(f"offsets_in({writer.guard(items, 'array').code}, {wanted.code})", "array")
+        return _offsets_by(generator, node)
+    items, target = (generator.assign(generator.write(argument)) for argument in node.arguments)
+    return Expression(f"offsets_in({generator.guard(items, 'array').code}, {target.code})", "array")
 
 
 def _keys_of(others: Any) -> frozenset[Any]:
@@ -240,35 +240,37 @@ RUNTIME_GLOBALS.update(offsets_in=_offsets_in, keys_of=_keys_of, without=_withou
 
 
 @emitter(Term.DIFFERENCE, streams=True)
-def _difference(writer: CodeGenerator, node: Node) -> Expression:
+def _difference(generator: CodeGenerator, node: Node) -> Expression:
     """Emits `difference` with a loop-invariant second array."""
-    if len(node.arguments) != 2 or not writer.is_loop_invariant(node.arguments[1]):
+    if len(node.arguments) != 2 or not generator.is_loop_invariant(node.arguments[1]):
         raise CannotGenerate
-    items = _items(writer, node)
-    keys = writer.hoist(f"keys_of({writer.hoist(f'beforehand(env, {writer.bind(node.arguments[1].run)})')})")
+    items = _items(generator, node)
+    keys = generator.hoist(
+        f"keys_of({generator.hoist(f'evaluate_hoisted(env, {generator.bind(node.arguments[1].run)})')})"
+    )
     return Expression(f"without({items.code}, {keys})", "array")
 
 
 @emitter(Term.REDUCE)
-def _reduce(writer: CodeGenerator, node: Node) -> Expression:
+def _reduce(generator: CodeGenerator, node: Node) -> Expression:
     function = _function(node, arity=2)
-    items = _items(writer, node)
-    writer.emit(f"if not {items.code}: raise Absent")
-    total = Expression(writer.name(), "", True)
-    writer.emit(f"{total.code} = {items.code}[0]")
-    with writer.loop(Expression(f"{items.code}[1:]")) as item:
-        writer.emit(f"{total.code} = {writer.call(function, total, item).code}")
+    items = _items(generator, node)
+    generator.emit(f"if not {items.code}: raise MissingValue")
+    total = Expression(generator.name(), "", True)
+    generator.emit(f"{total.code} = {items.code}[0]")
+    with generator.loop(Expression(f"{items.code}[1:]")) as item:
+        generator.emit(f"{total.code} = {generator.call(function, total, item).code}")
     return total
 
 
 @emitter(Term.FOLD)
-def _fold(writer: CodeGenerator, node: Node) -> Expression:
+def _fold(generator: CodeGenerator, node: Node) -> Expression:
     function = _function(node, at=2, arity=2)
-    total = Expression(writer.name(), "", True)
-    writer.emit(f"{total.code} = {writer.write(node.arguments[1]).code}")
-    items = _items(writer, node)
-    with writer.loop(items) as item:
-        writer.emit(f"{total.code} = {writer.call(function, total, item).code}")
+    total = Expression(generator.name(), "", True)
+    generator.emit(f"{total.code} = {generator.write(node.arguments[1]).code}")
+    items = _items(generator, node)
+    with generator.loop(items) as item:
+        generator.emit(f"{total.code} = {generator.call(function, total, item).code}")
     return total
 
 
@@ -283,50 +285,50 @@ RUNTIME_GLOBALS["size_of"] = _size_of
 
 
 @emitter(Term.COUNT)
-def _count(writer: CodeGenerator, node: Node) -> Expression:
+def _count(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) == 1:
-        made = returns_stream(node.arguments[0])
-        value = writer.sequence(node.arguments[0]) if made else writer.write(node.arguments[0])
+        is_stream = returns_stream(node.arguments[0])
+        value = generator.sequence(node.arguments[0]) if is_stream else generator.write(node.arguments[0])
         if value.kind in ("array", "string"):
             return Expression(f"len({value.code})", "number")
-        name = writer.assign(value).code
+        name = generator.assign(value).code
         return Expression(
             f"(len({name}) if {name}.__class__ is list or {name}.__class__ is str or "
             f"({name}.__class__ is dict and PTYPE not in {name}) else size_of({name}))",
             "number",
         )
     function = _function(node)
-    items = _items(writer, node)
-    count = writer.name()
-    writer.emit(f"{count} = 0")
-    with writer.loop(items) as item:
-        with writer.block("try:"):
-            writer.emit(f"if {_condition(writer, function, item)}: {count} += 1")
-        writer.emit("except ABSENT: pass")
+    items = _items(generator, node)
+    count = generator.name()
+    generator.emit(f"{count} = 0")
+    with generator.loop(items) as item:
+        with generator.block("try:"):
+            generator.emit(f"if {_condition(generator, function, item)}: {count} += 1")
+        generator.emit("except NON_EXISTENCE: pass")
     return Expression(count, "number", True)
 
 
 @emitter(Term.IS_EMPTY)
-def _is_empty(writer: CodeGenerator, node: Node) -> Expression:
-    return Expression(f"(not {_items(writer, node).code})", "bool")
+def _is_empty(generator: CodeGenerator, node: Node) -> Expression:
+    return Expression(f"(not {_items(generator, node).code})", "bool")
 
 
 # ---- aggregation and sorting -----------------------------------------------------------------------------------
 
 
-def _column(writer: CodeGenerator, items: Expression, by: Node | None) -> str:
+def _column(generator: CodeGenerator, items: Expression, by: Node | None) -> str:
     """Emits the list of a function's or field's values, skipping missing ones."""
     if by is None:
         return items.code
-    out = _list(writer)
-    with writer.loop(items) as item:
+    out = _list(generator)
+    with generator.loop(items) as item:
         if by.constant.__class__ is str:
-            item = writer.guard(item, "object")
-            writer.emit(f"if {by.constant!r} in {item.code}: {out}.append({item.code}[{by.constant!r}])")
+            item = generator.guard(item, "object")
+            generator.emit(f"if {by.constant!r} in {item.code}: {out}.append({item.code}[{by.constant!r}])")
         elif is_function(by):
-            with writer.block("try:"):
-                writer.emit(f"{out}.append({writer.call(by, item).code})")
-            writer.emit("except ABSENT: pass")
+            with generator.block("try:"):
+                generator.emit(f"{out}.append({generator.call(by, item).code})")
+            generator.emit("except NON_EXISTENCE: pass")
         else:
             raise CannotGenerate
     return out
@@ -354,11 +356,11 @@ RUNTIME_GLOBALS.update(sum_of=_sum, average_of=_average)
 
 
 @emitter(Term.SUM, Term.AVG)
-def _sum_or_average(writer: CodeGenerator, node: Node) -> Expression:
+def _sum_or_average(generator: CodeGenerator, node: Node) -> Expression:
     if node.optargs or len(node.arguments) > 2:
         raise CannotGenerate
     function = "sum_of" if node.term == Term.SUM else "average_of"
-    column = _column(writer, _items(writer, node), node.arguments[1] if len(node.arguments) == 2 else None)
+    column = _column(generator, _items(generator, node), node.arguments[1] if len(node.arguments) == 2 else None)
     return Expression(f"number({function}({column}))", "number")
 
 
@@ -372,35 +374,35 @@ def _extreme(items: list[Any], values: list[Any], sign: int) -> Any:
 
 def _sorted(items: list[Any], columns: list[tuple[list[Any], bool]]) -> list[Any]:
     """Sorts the items by columns of values, most significant first."""
-    places = list(range(len(items)))
+    indexes = list(range(len(items)))
     for values, is_descending in reversed(columns):
         if len(values) != len(items):
             raise Bailout  # missing values have their own sort position
-        places.sort(key=order.sort_keys(values).__getitem__, reverse=is_descending)
-    return [items[place] for place in places]
+        indexes.sort(key=order.sort_keys(values).__getitem__, reverse=is_descending)
+    return [items[index] for index in indexes]
 
 
 RUNTIME_GLOBALS.update(extreme_of=_extreme, sorted_by=_sorted)
 
 
 @emitter(Term.MIN, Term.MAX)
-def _min_or_max(writer: CodeGenerator, node: Node) -> Expression:
+def _min_or_max(generator: CodeGenerator, node: Node) -> Expression:
     if node.optargs or len(node.arguments) > 2:
         raise CannotGenerate
-    items = _items(writer, node)
-    column = _column(writer, items, node.arguments[1] if len(node.arguments) == 2 else None)
+    items = _items(generator, node)
+    column = _column(generator, items, node.arguments[1] if len(node.arguments) == 2 else None)
     return Expression(f"extreme_of({items.code}, {column}, {-1 if node.term == Term.MIN else 1})")
 
 
 @emitter(Term.ORDER_BY, streams=True)
-def _order_by(writer: CodeGenerator, node: Node) -> Expression:
+def _order_by(generator: CodeGenerator, node: Node) -> Expression:
     if node.optargs or len(node.arguments) < 2:
         raise CannotGenerate
-    items = _items(writer, node)
+    items = _items(generator, node)
     columns = []
     for by in node.arguments[1:]:
         is_descending = by.term == Term.DESC
-        column = _column(writer, items, by.arguments[0] if by.term in (Term.ASC, Term.DESC) else by)
+        column = _column(generator, items, by.arguments[0] if by.term in (Term.ASC, Term.DESC) else by)
         columns.append(f"({column}, {is_descending})")
     return Expression(f"sorted_by({items.code}, [{', '.join(columns)}])", "array")
 
@@ -409,47 +411,47 @@ def _order_by(writer: CodeGenerator, node: Node) -> Expression:
 
 
 @emitter(Term.NTH)
-def _nth(writer: CodeGenerator, node: Node) -> Expression:
-    index = _index_argument(writer, node)
-    items = _items(writer, node)
+def _nth(generator: CodeGenerator, node: Node) -> Expression:
+    index = _index_argument(generator, node)
+    items = _items(generator, node)
     if returns_stream(node.arguments[0]):
-        writer.emit(f"if {index} < -1: raise Unlikely")
+        generator.emit(f"if {index} < -1: raise Bailout")
     return Expression(f"{items.code}[{index}]")
 
 
 @emitter(Term.LIMIT, Term.SKIP, streams=True)
-def _limit_or_skip(writer: CodeGenerator, node: Node) -> Expression:
-    index = _index_argument(writer, node)
-    items = _items(writer, node).code
-    writer.emit(f"if {index} < 0: raise Unlikely")
+def _limit_or_skip(generator: CodeGenerator, node: Node) -> Expression:
+    index = _index_argument(generator, node)
+    items = _items(generator, node).code
+    generator.emit(f"if {index} < 0: raise Bailout")
     return Expression(f"{items}[:{index}]" if node.term == Term.LIMIT else f"{items}[{index}:]", "array")
 
 
 @emitter(Term.SLICE)
-def _slice(writer: CodeGenerator, node: Node) -> Expression:
+def _slice(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a slice of a string or array. Python treats negative bounds as RethinkDB does."""
     if not 2 <= len(node.arguments) <= 3 or node.optargs:
         raise CannotGenerate
-    value = writer.assign(writer.write(node.arguments[0]))
-    low, high = [*(_integer(writer, argument) for argument in node.arguments[1:]), ""][:2]
+    value = generator.assign(generator.write(node.arguments[0]))
+    low, high = [*(_integer(generator, argument) for argument in node.arguments[1:]), ""][:2]
     if value.kind not in ("string", "array"):
-        writer.emit(f"if {value.code}.__class__ is not str and {value.code}.__class__ is not list: raise Unlikely")
+        generator.emit(f"if {value.code}.__class__ is not str and {value.code}.__class__ is not list: raise Bailout")
     return Expression(f"{value.code}[{low}:{high}]", value.kind)
 
 
-def _index_argument(writer: CodeGenerator, node: Node) -> str:
+def _index_argument(generator: CodeGenerator, node: Node) -> str:
     """The second argument, which is a whole number of 32 bits."""
     if len(node.arguments) != 2 or node.optargs:
         raise CannotGenerate
-    number = _integer(writer, node.arguments[1])
+    number = _integer(generator, node.arguments[1])
     if node.arguments[1].constant is MISSING:
-        writer.emit(f"if not -LARGE < {number} < LARGE: raise Unlikely")
+        generator.emit(f"if not -INDEX_LIMIT < {number} < INDEX_LIMIT: raise Bailout")
     return number
 
 
-def _integer(writer: CodeGenerator, node: Node) -> str:
+def _integer(generator: CodeGenerator, node: Node) -> str:
     """An argument that is a whole number."""
-    value = writer.assign(writer.write(node))
+    value = generator.assign(generator.write(node))
     if node.constant.__class__ is not int:
-        writer.emit(f"if {value.code}.__class__ is not int: raise Unlikely")
+        generator.emit(f"if {value.code}.__class__ is not int: raise Bailout")
     return value.code

@@ -1,4 +1,4 @@
-"""Code emitters for row functions (see `codewriter`): generic calls, fields, objects and logic.
+"""Code emitters for row functions (see `code_generator`): generic calls, fields, objects and logic.
 
 Unexpected data makes the generated code bail out on that row. An unsupported form of a term falls back to its closure.
 """
@@ -28,33 +28,33 @@ from rewinddb.reql.terms.obj_or_seq import FILTER, MAP
 from rewinddb.reql.terms.times import as_time
 from rewinddb.reql.values import as_array, as_bool, as_datum, as_integer, as_number, as_string, yielding_rows
 
-RUNTIME_GLOBALS.update(in_turns=yielding_rows, datum_of=as_datum)
+RUNTIME_GLOBALS.update(yielding_rows=yielding_rows, datum_of=as_datum)
 
 # ---- any term --------------------------------------------------------------------------------------------------
 
 _REQUIRED_KINDS: Final[dict[Any, str]] = {as_string: "string", as_number: "number", as_array: "array", as_time: "time"}
 
 
-def _generic_call(writer: CodeGenerator, node: Node) -> Expression:
+def _generic_call(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a direct call of the term's body, bypassing the generic argument handling."""
     spec = TERMS[node.term]
     if spec.body is None or any(argument.term == Term.ARGS for argument in node.arguments):
         raise CannotGenerate
-    parts = [_converted(writer, writer.write(given), spec.kind_of(at)) for at, given in enumerate(node.arguments)]
+    parts = [_converted(generator, generator.write(given), spec.kind_of(at)) for at, given in enumerate(node.arguments)]
     for name, given in node.optargs.items():
         kind = spec.optargs[name]
         if kind is unevaluated:
             if given.constant is MISSING:
                 raise CannotGenerate
-            parts.append(f"{name}={writer.bind(partial(_identity, given.constant))}")
+            parts.append(f"{name}={generator.bind(partial(_identity, given.constant))}")
         else:
-            parts.append(f"{name}={_converted(writer, writer.write(given), kind)}")
-    body = writer.bind(partial(spec.body, path=node.path) if spec.needs_path else spec.body)
+            parts.append(f"{name}={_converted(generator, generator.write(given), kind)}")
+    body = generator.bind(partial(spec.body, path=node.path) if spec.needs_path else spec.body)
     call = f"{body}({', '.join(['env', *parts])})"
     if spec.result_kind:
         return Expression(call, spec.result_kind)
-    writer.needs_yields = True
-    return writer.datum(call)
+    generator.needs_yields = True
+    return generator.datum(call)
 
 
 EMITTERS[0] = _generic_call
@@ -64,20 +64,20 @@ def _identity(value: Any) -> Any:
     return value
 
 
-def _converted(writer: CodeGenerator, value: Expression, kind: Any) -> str:
+def _converted(generator: CodeGenerator, value: Expression, kind: Any) -> str:
     """Returns the expression for an argument after its converter."""
     if kind is None or kind is as_datum:
         return value.code
     if kind is as_bool:
-        return writer.truth(value)
+        return generator.truth(value)
     if kind is as_integer:
-        value = writer.assign(writer.guard(value, "number"))
+        value = generator.assign(generator.guard(value, "number"))
         if not value.code.strip("()").isdigit():
-            writer.emit(f"if {value.code}.__class__ is not int: raise Unlikely")
+            generator.emit(f"if {value.code}.__class__ is not int: raise Bailout")
         return value.code
     if kind in _REQUIRED_KINDS:
-        return writer.guard(value, _REQUIRED_KINDS[kind]).code
-    return f"{writer.bind(kind)}(env, {value.code})"
+        return generator.guard(value, _REQUIRED_KINDS[kind]).code
+    return f"{generator.bind(kind)}(env, {value.code})"
 
 
 # ---- fields ----------------------------------------------------------------------------------------------------
@@ -115,70 +115,70 @@ def _objects(items: list[Any]) -> list[Any]:
     return items
 
 
-RUNTIME_GLOBALS.update(LARGE=_INDEX_LIMIT, field_of=_field_of, field_or_null=_field_or_null, part_of=_part_of)
+RUNTIME_GLOBALS.update(INDEX_LIMIT=_INDEX_LIMIT, field_of=_field_of, field_or_null=_field_or_null, part_of=_part_of)
 
 
 @emitter(Term.BRACKET, Term.GET_FIELD)
-def _field(writer: CodeGenerator, node: Node) -> Expression:
+def _field(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2 or node.optargs:
         raise CannotGenerate
     value, key = node.arguments[0], node.arguments[1].constant
     if key.__class__ is int and node.term == Term.BRACKET:
-        return Expression(f"{writer.guard(writer.write(value), 'array').code}[{key}]")
-    found = writer.write(value)
+        return Expression(f"{generator.guard(generator.write(value), 'array').code}[{key}]")
+    found = generator.write(value)
     if key.__class__ is not str:
         if node.term != Term.BRACKET:
             raise CannotGenerate
-        return Expression(f"part_of({found.code}, {writer.write(node.arguments[1]).code})")
+        return Expression(f"part_of({found.code}, {generator.write(node.arguments[1]).code})")
     if found.kind == "object":
         return Expression(f"{found.code}[{key!r}]")
     if found.kind not in ("", "array"):
         raise CannotGenerate
-    name = writer.assign(found).code
+    name = generator.assign(found).code
     return Expression(
         f"({name}[{key!r}] if {name}.__class__ is dict and PTYPE not in {name} else field_of({name}, {key!r}))"
     )
 
 
-def _or_null(writer: CodeGenerator, node: Node) -> Expression:
+def _or_null(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a nested field access that returns null if any level is missing."""
     is_field = node.term in (Term.BRACKET, Term.GET_FIELD) and len(node.arguments) == 2 and not node.optargs
     if not is_field or node.arguments[1].constant.__class__ is not str:
         if node.slot >= 0:
-            return writer.write(node)
+            return generator.write(node)
         raise CannotGenerate
     key = node.arguments[1].constant
-    found = _or_null(writer, node.arguments[0])
+    found = _or_null(generator, node.arguments[0])
     if found.kind == "object":
         return Expression(f"{found.code}.get({key!r})")
-    name = writer.assign(found).code
+    name = generator.assign(found).code
     known = f"{name}.__class__ is dict and PTYPE not in {name}"
     return Expression(f"({name}.get({key!r}) if {known} else field_or_null({name}, {key!r}))")
 
 
 @emitter(Term.DEFAULT)
-def _default(writer: CodeGenerator, node: Node) -> Expression:
+def _default(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2:
         raise CannotGenerate
-    value, instead = node.arguments
-    mark = len(writer.lines)
+    value, default = node.arguments
+    mark = len(generator.lines)
     try:
-        name = writer.assign(_or_null(writer, value)).code
+        name = generator.assign(_or_null(generator, value)).code
     except CannotGenerate:
-        del writer.lines[mark:]
-        name = writer.name()
-        with writer.block("try:"):
-            writer.emit(f"{name} = {writer.write(value).code}")
-        writer.emit(f"except ABSENT: {name} = None")
-    with writer.capture_block() as lines:
-        other = writer.write(instead)
+        del generator.lines[mark:]
+        name = generator.name()
+        with generator.block("try:"):
+            generator.emit(f"{name} = {generator.write(value).code}")
+        generator.emit(f"except NON_EXISTENCE: {name} = None")
+    with generator.capture_block() as lines:
+        other = generator.write(default)
     if not lines:
         return Expression(f"({name} if {name} is not None else {other.code})")
-    chosen = writer.name()
-    writer.emit(f"{chosen} = {name}")
-    writer.emit(f"if {chosen} is None:")
-    writer.lines += lines
-    writer.emit(f"    {chosen} = {other.code}")
+    chosen = generator.name()
+    generator.emit(f"{chosen} = {name}")
+    generator.emit(f"if {chosen} is None:")
+    generator.lines += lines
+    generator.emit(f"    {chosen} = {other.code}")
     return Expression(chosen, "", True)
 
 
@@ -186,17 +186,17 @@ def _default(writer: CodeGenerator, node: Node) -> Expression:
 
 
 @emitter(Term.MAKE_ARRAY)
-def _make_array(writer: CodeGenerator, node: Node) -> Expression:
-    items = ", ".join(writer.write(argument).code for argument in node.arguments)
-    enough = writer.hoist(f"limit >= {len(node.arguments)}")
-    return Expression(f"([{items}] if {enough} else unlikely())", "array")
+def _make_array(generator: CodeGenerator, node: Node) -> Expression:
+    items = ", ".join(generator.write(argument).code for argument in node.arguments)
+    enough = generator.hoist(f"limit >= {len(node.arguments)}")
+    return Expression(f"([{items}] if {enough} else bail_out())", "array")
 
 
 @emitter(Term.MAKE_OBJ)
-def _make_object(writer: CodeGenerator, node: Node) -> Expression:
+def _make_object(generator: CodeGenerator, node: Node) -> Expression:
     if d.PTYPE_KEY in node.optargs:
         raise CannotGenerate
-    fields = ", ".join(f"{key!r}: {writer.write(value).code}" for key, value in sorted(node.optargs.items()))
+    fields = ", ".join(f"{key!r}: {generator.write(value).code}" for key, value in sorted(node.optargs.items()))
     return Expression(f"{{{fields}}}", "object")
 
 
@@ -213,10 +213,10 @@ RUNTIME_GLOBALS["on_objects"] = _on_objects
 
 
 @emitter(Term.HAS_FIELDS, Term.PLUCK, Term.WITHOUT)
-def _field_selector(writer: CodeGenerator, node: Node) -> Expression:
+def _field_selector(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a field selector term, whose field names are parsed once per chunk."""
-    value = writer.assign(writer.write(node.arguments[0]))
-    function = prepared(writer, node)
+    value = generator.assign(generator.write(node.arguments[0]))
+    function = prepared(generator, node)
     if value.kind == "object":
         return Expression(f"{function}({value.code})", "bool" if node.term == Term.HAS_FIELDS else "object")
     known = f"{value.code}.__class__ is dict and PTYPE not in {value.code}"
@@ -225,61 +225,65 @@ def _field_selector(writer: CodeGenerator, node: Node) -> Expression:
     )
 
 
-def prepared(writer: CodeGenerator, node: Node) -> str:
+def prepared(generator: CodeGenerator, node: Node) -> str:
     """Hoists the per-object function that a term's other arguments define, and returns its name."""
-    if node.plan is None or node.optargs or not all(map(writer.is_loop_invariant, node.arguments[1:])):
+    if node.plan is None or node.optargs or not all(map(generator.is_loop_invariant, node.arguments[1:])):
         raise CannotGenerate
-    return writer.hoist(f"{writer.bind(node.plan.prepare)}(env, ())")
+    return generator.hoist(f"{generator.bind(node.plan.prepare)}(env, ())")
 
 
 @emitter(Term.MERGE)
-def _merge(writer: CodeGenerator, node: Node) -> Expression:
+def _merge(generator: CodeGenerator, node: Node) -> Expression:
     """Emits `merge` on an object, or on each object of an array."""
     if node.plan is None:
         raise CannotGenerate
-    under = writer.write(node.arguments[0])
-    if under.kind == "object":
-        return _merge_layers(writer, under, node.arguments[1:])
-    under, merged = writer.assign(under), writer.name()
-    is_array = f"{under.code}.__class__ is list"
-    writer.emit(f"{merged} = []")
-    with writer.loop(writer.assign(Expression(f"{under.code} if {is_array} else [{under.code}]"))) as item:
-        one = _merge_layers(writer, writer.guard(item, "object"), node.arguments[1:])
-        writer.emit(f"{merged}.append({one.code})")
-    writer.emit(f"if not {is_array}: {merged} = {merged}[0]")
-    writer.emit(f"elif len({merged}) > limit: raise Unlikely")
+    base = generator.write(node.arguments[0])
+    if base.kind == "object":
+        return _merge_layers(generator, base, node.arguments[1:])
+    base, merged = generator.assign(base), generator.name()
+    is_array = f"{base.code}.__class__ is list"
+    generator.emit(f"{merged} = []")
+    with generator.loop(generator.assign(Expression(f"{base.code} if {is_array} else [{base.code}]"))) as item:
+        one = _merge_layers(generator, generator.guard(item, "object"), node.arguments[1:])
+        generator.emit(f"{merged}.append({one.code})")
+    generator.emit(f"if not {is_array}: {merged} = {merged}[0]")
+    generator.emit(f"elif len({merged}) > limit: raise Bailout")
     return Expression(merged, "", True)
 
 
-def _merge_layers(writer: CodeGenerator, merged: Expression, layers: list[Node]) -> Expression:
+def _merge_layers(generator: CodeGenerator, merged: Expression, layers: list[Node]) -> Expression:
     for layer in layers:
-        merged = writer.assign(merged)
-        made = layer.arguments[0] if layer.term == Term.FUNC else layer
-        if made.term == Term.MAKE_OBJ and d.PTYPE_KEY not in made.optargs and made.constant is MISSING:
+        merged = generator.assign(merged)
+        layer_body = layer.arguments[0] if layer.term == Term.FUNC else layer
+        if (
+            layer_body.term == Term.MAKE_OBJ
+            and d.PTYPE_KEY not in layer_body.optargs
+            and layer_body.constant is MISSING
+        ):
             if layer.term == Term.FUNC:
-                with writer.variables(layer, merged):
-                    merged = _merge_fields(writer, merged, made.optargs)
+                with generator.variables(layer, merged):
+                    merged = _merge_fields(generator, merged, layer_body.optargs)
             else:
-                merged = _merge_fields(writer, merged, made.optargs)
+                merged = _merge_fields(generator, merged, layer_body.optargs)
             continue
-        over = writer.call(layer, merged) if layer.term == Term.FUNC else writer.write(layer)
-        merged = Expression(f"merge({merged.code}, {writer.guard(over, 'object').code})", "object")
+        overlay = generator.call(layer, merged) if layer.term == Term.FUNC else generator.write(layer)
+        merged = Expression(f"merge({merged.code}, {generator.guard(overlay, 'object').code})", "object")
     return merged
 
 
-def _merge_fields(writer: CodeGenerator, under: Expression, fields: dict[str, Node]) -> Expression:
+def _merge_fields(generator: CodeGenerator, base: Expression, fields: dict[str, Node]) -> Expression:
     """Emits a merge of known fields into an object. Only nested objects need a recursive merge."""
     parts = []
     inner = []
     for key, node in sorted(fields.items()):
-        value = writer.assign(writer.write(node.arguments[0] if is_literal(node) else node))
+        value = generator.assign(generator.write(node.arguments[0] if is_literal(node) else node))
         parts.append(f"{key!r}: {value.code}")
         if value.kind in ("", "object", "time") and not is_literal(node):
             inner.append((key, value.code))
-    merged = writer.assign(Expression(f"{{**{under.code}, {', '.join(parts)}}}", "object"))
+    merged = generator.assign(Expression(f"{{**{base.code}, {', '.join(parts)}}}", "object"))
     for key, code in inner:
-        writer.emit(f"if {code}.__class__ is dict and {key!r} in {under.code}:")
-        writer.emit(f"    {merged.code}[{key!r}] = merge({under.code}[{key!r}], {code})")
+        generator.emit(f"if {code}.__class__ is dict and {key!r} in {base.code}:")
+        generator.emit(f"    {merged.code}[{key!r}] = merge({base.code}[{key!r}], {code})")
     return merged
 
 
@@ -289,25 +293,25 @@ RUNTIME_GLOBALS["merge"] = d.merge
 # ---- logic -----------------------------------------------------------------------------------------------------
 
 
-def _logic(term: Term, word: str) -> None:
+def _logic(term: Term, operator: str) -> None:
     @emitter(term)
-    def write(writer: CodeGenerator, node: Node) -> Expression:
+    def emit(generator: CodeGenerator, node: Node) -> Expression:
         """Emits a short-circuit evaluation that returns the deciding value."""
         if not node.arguments:
             raise CannotGenerate
-        value = writer.write(node.arguments[0])
+        value = generator.write(node.arguments[0])
         for argument in node.arguments[1:]:
-            with writer.capture_block() as lines:
-                other = writer.write(argument)
+            with generator.capture_block() as lines:
+                other = generator.write(argument)
             if not lines and value.kind == other.kind == "bool":
-                value = Expression(f"({value.code} {word} {other.code})", "bool")
+                value = Expression(f"({value.code} {operator} {other.code})", "bool")
                 continue
-            chosen = writer.name()
-            writer.emit(f"{chosen} = {value.code}")
-            test = writer.truth(Expression(chosen, value.kind, True))
-            writer.emit(f"if {test}:" if word == "and" else f"if not {test}:")
-            writer.lines += lines
-            writer.emit(f"    {chosen} = {other.code}")
+            chosen = generator.name()
+            generator.emit(f"{chosen} = {value.code}")
+            test = generator.truth(Expression(chosen, value.kind, True))
+            generator.emit(f"if {test}:" if operator == "and" else f"if not {test}:")
+            generator.lines += lines
+            generator.emit(f"    {chosen} = {other.code}")
             value = Expression(chosen, value.kind if value.kind == other.kind else "", True)
         return value
 
@@ -316,26 +320,26 @@ _logic(Term.AND, "and")
 _logic(Term.OR, "or")
 
 
-def _logic_condition(term: Term, word: str) -> None:
-    def decide(writer: CodeGenerator, node: Node) -> str:
+def _logic_condition(term: Term, operator: str) -> None:
+    def emit_condition(generator: CodeGenerator, node: Node) -> str:
         if not node.arguments:
             raise CannotGenerate
-        test = writer.condition(node.arguments[0])
+        test = generator.condition(node.arguments[0])
         for argument in node.arguments[1:]:
-            with writer.capture_block() as lines:
-                other = writer.condition(argument)
+            with generator.capture_block() as lines:
+                other = generator.condition(argument)
             if not lines:
-                test = f"({test} {word} {other})"
+                test = f"({test} {operator} {other})"
                 continue
-            holds = writer.name()
-            writer.emit(f"{holds} = {test}")
-            writer.emit(f"if {holds}:" if word == "and" else f"if not {holds}:")
-            writer.lines += lines
-            writer.emit(f"    {holds} = {other}")
+            holds = generator.name()
+            generator.emit(f"{holds} = {test}")
+            generator.emit(f"if {holds}:" if operator == "and" else f"if not {holds}:")
+            generator.lines += lines
+            generator.emit(f"    {holds} = {other}")
             test = holds
         return test
 
-    CONDITION_EMITTERS[int(term)] = decide
+    CONDITION_EMITTERS[int(term)] = emit_condition
 
 
 _logic_condition(Term.AND, "and")
@@ -343,34 +347,34 @@ _logic_condition(Term.OR, "or")
 
 
 @emitter(Term.NOT)
-def _not(writer: CodeGenerator, node: Node) -> Expression:
+def _not(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 1:
         raise CannotGenerate
-    return Expression(f"(not {writer.condition(node.arguments[0])})", "bool")
+    return Expression(f"(not {generator.condition(node.arguments[0])})", "bool")
 
 
 @emitter(Term.BRANCH)
-def _branch(writer: CodeGenerator, node: Node) -> Expression:
+def _branch(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) % 2 == 0:
         raise CannotGenerate
     test, value, *others = node.arguments
-    chosen = writer.name()
-    with writer.block(f"if {writer.condition(test)}:"):
-        first = writer.write(value)
-        writer.emit(f"{chosen} = {first.code}")
-    with writer.block("else:"):
-        second = writer.write(others[0]) if len(others) == 1 else _branch(writer, _rest(node, others))
-        writer.emit(f"{chosen} = {second.code}")
+    chosen = generator.name()
+    with generator.block(f"if {generator.condition(test)}:"):
+        first = generator.write(value)
+        generator.emit(f"{chosen} = {first.code}")
+    with generator.block("else:"):
+        second = generator.write(others[0]) if len(others) == 1 else _branch(generator, _with_arguments(node, others))
+        generator.emit(f"{chosen} = {second.code}")
     return Expression(chosen, first.kind if first.kind == second.kind else "", True)
 
 
-def _rest(node: Node, arguments: list[Node]) -> Node:
+def _with_arguments(node: Node, arguments: list[Node]) -> Node:
     return Node(node.run, node.term, node.path, node.raw, arguments=arguments)
 
 
 @emitter(Term.FUNCALL)
-def _funcall(writer: CodeGenerator, node: Node) -> Expression:
+def _funcall(generator: CodeGenerator, node: Node) -> Expression:
     function, *arguments = node.arguments
     if function.term != Term.FUNC or len(function.slots) != len(arguments):
         raise CannotGenerate
-    return writer.call(function, *map(writer.write, arguments))
+    return generator.call(function, *map(generator.write, arguments))

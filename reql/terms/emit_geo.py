@@ -1,4 +1,4 @@
-"""Code emitters for geospatial terms in row functions (see `codewriter`).
+"""Code emitters for geospatial terms in row functions (see `code_generator`).
 
 Distances are computed for the whole chunk before the loop; those that the batch leaves out are computed in it.
 """
@@ -31,20 +31,20 @@ from rewinddb.reql.terms.geo import parse_ellipsoid, parse_unit
 
 
 @emitter(Term.INTERSECTS, Term.INCLUDES)
-def _relation(writer: CodeGenerator, node: Node) -> Expression:
+def _relation(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a predicate. A loop-invariant geometry is parsed once per chunk."""
     if len(node.arguments) != 2:
         raise CannotGenerate
-    if writer.is_loop_invariant(node.arguments[0]):
-        relation = writer.bind(partial(_relation_of, _RELATIONS[node.term]))
-        function = writer.hoist(f"{relation}(env, {writer.write(node.arguments[0]).code})")
-        value = writer.write(node.arguments[1]).code
-        writer.needs_yields = True
+    if generator.is_loop_invariant(node.arguments[0]):
+        relation = generator.bind(partial(_relation_of, _RELATIONS[node.term]))
+        function = generator.hoist(f"{relation}(env, {generator.write(node.arguments[0]).code})")
+        value = generator.write(node.arguments[1]).code
+        generator.needs_yields = True
         return Expression(f"{function}({value})", "bool")
-    value = writer.assign(writer.write(node.arguments[0])).code
-    function = prepared(writer, node)
-    writer.needs_yields = True
-    writer.emit(f"if {value}.__class__ is not dict or {value}.get(PTYPE) != GEOMETRY: raise Unlikely")
+    value = generator.assign(generator.write(node.arguments[0])).code
+    function = prepared(generator, node)
+    generator.needs_yields = True
+    generator.emit(f"if {value}.__class__ is not dict or {value}.get(PTYPE) != GEOMETRY: raise Bailout")
     return Expression(f"{function}({value})", "bool")
 
 
@@ -64,48 +64,50 @@ def _relation_of(terms: tuple[Any, Any], env: Env, geometry: Any) -> Any:
     return lambda other: relate(shape, shapes.shape_of(geo.as_geometry_at(other, 1)))
 
 
-def _distance_from(env: Env, place: Any, optargs: dict[str, Any]) -> DistanceFromPoint | None:
-    if place is FAILED or FAILED in optargs.values():
+def _distance_from(env: Env, geometry: Any, optargs: dict[str, Any]) -> DistanceFromPoint | None:
+    if geometry is FAILED or FAILED in optargs.values():
         return None
     try:
-        return DistanceFromPoint(geo.as_geometry(env, place), parse_ellipsoid(env, optargs), parse_unit(optargs))
+        return DistanceFromPoint(geo.as_geometry(env, geometry), parse_ellipsoid(env, optargs), parse_unit(optargs))
     except ReqlError:
         return None  # the rows that need it get the error
 
 
 def _distances(
-    code: RowCode, is_unconditional: bool, env: Env, rows: list[Any], ruler: DistanceFromPoint | None
+    code: RowCode, is_unconditional: bool, env: Env, rows: list[Any], origin: DistanceFromPoint | None
 ) -> list[Any]:
-    if ruler is None:
+    if origin is None:
         return [None] * len(rows)
-    places = code.each(rows, env, lambda row: None, None)[0]
+    geometries = code.each(rows, env, lambda row: None, None)[0]
     try:
-        return ruler.to_each(env, places, is_unconditional)
+        return origin.to_each(env, geometries, is_unconditional)
     except ReqlError:
         return [None] * len(rows)  # as above
 
 
 @emitter(Term.DISTANCE)
-def _distance(writer: CodeGenerator, node: Node) -> Expression:
+def _distance(generator: CodeGenerator, node: Node) -> Expression:
     """Emits the common case: the distance from a fixed point to a field of each row."""
-    fixed = [argument for argument in node.arguments if writer.is_loop_invariant(argument)]
+    fixed = [argument for argument in node.arguments if generator.is_loop_invariant(argument)]
     others = [argument for argument in node.arguments if argument not in fixed]
-    if len(fixed) != 1 or len(others) != 1 or not all(map(writer.is_loop_invariant, node.optargs.values())):
+    if len(fixed) != 1 or len(others) != 1 or not all(map(generator.is_loop_invariant, node.optargs.values())):
         raise CannotGenerate
-    if not writer.depends_only_on_row(others[0]):
+    if not generator.depends_only_on_row(others[0]):
         raise CannotGenerate
-    code = RowCode(others[0], writer.row_slot)
+    code = RowCode(others[0], generator.row_slot)
     if code.needs_yields:
         raise CannotGenerate
-    optargs = ", ".join(f"{name!r}: {writer.hoist_term(given).code}" for name, given in node.optargs.items())
-    ruler = writer.hoist(f"{writer.bind(_distance_from)}(env, {writer.hoist_term(fixed[0]).code}, {{{optargs}}})")
-    found = Expression(writer.name(), "number", True)
-    writer.columns[found.code] = (
-        f"{writer.bind(partial(_distances, code, writer.is_unconditional))}(env, rows, {ruler})"
+    optargs = ", ".join(f"{name!r}: {generator.hoist_term(given).code}" for name, given in node.optargs.items())
+    origin = generator.hoist(
+        f"{generator.bind(_distance_from)}(env, {generator.hoist_term(fixed[0]).code}, {{{optargs}}})"
     )
-    needs_yields = writer.needs_yields
-    with writer.block(f"if {found.code} is None:"):
-        writer.emit("env.fibers.maybe_yield()")
-        writer.emit(f"{found.code} = {EMITTERS[0](writer, node).code}")
-    writer.needs_yields = needs_yields
+    found = Expression(generator.name(), "number", True)
+    generator.columns[found.code] = (
+        f"{generator.bind(partial(_distances, code, generator.is_unconditional))}(env, rows, {origin})"
+    )
+    needs_yields = generator.needs_yields
+    with generator.block(f"if {found.code} is None:"):
+        generator.emit("env.fibers.maybe_yield()")
+        generator.emit(f"{found.code} = {EMITTERS[0](generator, node).code}")
+    generator.needs_yields = needs_yields
     return found

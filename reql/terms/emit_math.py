@@ -1,4 +1,4 @@
-"""Code emitters for comparisons, arithmetic and rounding in row functions (see `codewriter`).
+"""Code emitters for comparisons, arithmetic and rounding in row functions (see `code_generator`).
 
 Ordinary numbers are computed inline. Everything else calls the functions in `terms/math`.
 """
@@ -16,25 +16,28 @@ from rewinddb.reql.terms import math
 # ---- comparisons -----------------------------------------------------------------------------------------------
 
 
-def _comparison(term: Term, sign: str, rest: str) -> None:
-    """Registers a comparison. Two numbers or two strings are compared inline; `rest` handles all other datums."""
+def _comparison(term: Term, sign: str, general_path: str) -> None:
+    """Registers a comparison.
+
+    Two numbers or two strings are compared inline; `general_path` handles all other datums.
+    """
 
     @emitter(term)
-    def write(writer: CodeGenerator, node: Node) -> Expression:
+    def emit(generator: CodeGenerator, node: Node) -> Expression:
         if len(node.arguments) < 2:
             raise CannotGenerate
-        values = [writer.write(argument) for argument in node.arguments]
+        values = [generator.write(argument) for argument in node.arguments]
         if len(values) == 2:
-            return pair(writer, *values)
-        values = list(map(writer.assign, values))
-        pairs = [pair(writer, *values[at : at + 2]).code for at in range(len(values) - 1)]
+            return pair(generator, *values)
+        values = list(map(generator.assign, values))
+        pairs = [pair(generator, *values[at : at + 2]).code for at in range(len(values) - 1)]
         return Expression(f"({(' or ' if term == Term.NE else ' and ').join(pairs)})", "bool")
 
-    def pair(writer: CodeGenerator, left: Expression, right: Expression) -> Expression:
+    def pair(generator: CodeGenerator, left: Expression, right: Expression) -> Expression:
         if left.kind == right.kind and left.kind in ("number", "string"):
             return Expression(f"({left.code} {sign} {right.code})", "bool")
-        a, b = writer.assign(left).code, writer.assign(right).code
-        others = rest.format(a=a, b=b)
+        a, b = generator.assign(left).code, generator.assign(right).code
+        others = general_path.format(a=a, b=b)
         for known, other in ((left, b), (right, a)):
             if known.kind in ("number", "string"):
                 classes = "in NUMBERS" if known.kind == "number" else "is str"
@@ -54,27 +57,30 @@ _comparison(Term.GE, ">=", "(compare({a}, {b}) >= 0)")
 # ---- arithmetic ------------------------------------------------------------------------------------------------
 
 
-RUNTIME_GLOBALS["LONG_TEXT"] = 1 << 20  # longer concatenations take the general path, which checks their size
+RUNTIME_GLOBALS["MAX_INLINE_STRING"] = 1 << 20  # longer concatenations take the general path, which checks their size
 
 
-def _arithmetic(term: Term, sign: str, rest: Any) -> None:
-    """Registers an operator. Exact integer and fractional results are computed inline; `rest` handles all others."""
+def _arithmetic(term: Term, sign: str, general_path: Any) -> None:
+    """Registers an operator.
+
+    Exact integer and fractional results are computed inline; `general_path` handles all others.
+    """
 
     @emitter(term)
-    def write(writer: CodeGenerator, node: Node) -> Expression:
+    def emit(generator: CodeGenerator, node: Node) -> Expression:
         if not node.arguments:
             raise CannotGenerate
-        total = writer.write(node.arguments[0])
+        total = generator.write(node.arguments[0])
         for argument in node.arguments[1:]:
-            total = two(writer, writer.assign(total), writer.assign(writer.write(argument)))
+            total = binary(generator, generator.assign(total), generator.assign(generator.write(argument)))
         return total
 
-    def two(writer: CodeGenerator, left: Expression, right: Expression) -> Expression:
-        a, b, result, general = left.code, right.code, writer.name(), writer.bind(rest)
+    def binary(generator: CodeGenerator, left: Expression, right: Expression) -> Expression:
+        a, b, result, general = left.code, right.code, generator.name(), generator.bind(general_path)
         call = f"{general}(env, {a}, {b})"
         if term == Term.ADD and "string" in (left.kind, right.kind):
             tests = [f"{value.code}.__class__ is str" for value in (left, right) if value.kind != "string"]
-            tests.append(f"len({a}) + len({b}) < LONG_TEXT")
+            tests.append(f"len({a}) + len({b}) < MAX_INLINE_STRING")
             return Expression(f"({a} + {b} if {' and '.join(tests)} else {call})", "" if len(tests) > 1 else "string")
         if not {left.kind, right.kind} <= {"", "number"}:
             return Expression(call)
@@ -82,11 +88,11 @@ def _arithmetic(term: Term, sign: str, rest: Any) -> None:
         are_numbers = not tests
         if sign == "/":
             tests.append(b)
-        writer.emit(
+        generator.emit(
             f"{result} = {a} {sign} {b} if {' and '.join(tests)} else {call}" if tests else f"{result} = {a} {sign} {b}"
         )
         exact = f"{result} and " if sign == "*" else ""  # 0 * -1 is -0.0
-        writer.emit(
+        generator.emit(
             f"if {result}.is_integer() or {result} - {result} != 0 if {result}.__class__ is float else "
             f"{result}.__class__ is int and not ({exact}-MAX_INT <= {result} <= MAX_INT): {result} = {call}"
         )
@@ -100,33 +106,32 @@ _arithmetic(Term.DIV, "/", math.divide)
 
 
 @emitter(Term.MOD)
-def _mod(writer: CodeGenerator, node: Node) -> Expression:
+def _mod(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2:
         raise CannotGenerate
     whole = []
     for argument in node.arguments:
-        whole.append(writer.assign(writer.write(argument)).code)
-        writer.emit(f"if {whole[-1]}.__class__ is not int: raise Unlikely")
+        whole.append(generator.assign(generator.write(argument)).code)
+        generator.emit(f"if {whole[-1]}.__class__ is not int: raise Bailout")
     a, b = whole
-    return Expression(f"({a} % {b} if {a} >= 0 < {b} else {writer.bind(math.mod)}(env, {a}, {b}))", "number")
+    return Expression(f"({a} % {b} if {a} >= 0 < {b} else {generator.bind(math.mod)}(env, {a}, {b}))", "number")
 
 
 # ---- rounding --------------------------------------------------------------------------------------------------
 
 
-def _rounding(term: Term, rounded: str, rest: Any) -> None:
-    """Registers a rounding term. Zero, which has a sign, and inexact results are left to `rest`."""
+def _rounding(term: Term, rounded: str, general_path: Any) -> None:
+    """Registers a rounding term. Zero, which has a sign, and inexact results are left to `general_path`."""
 
     @emitter(term)
-    def write(writer: CodeGenerator, node: Node) -> Expression:
+    def emit(generator: CodeGenerator, node: Node) -> Expression:
         if len(node.arguments) != 1:
             raise CannotGenerate
-        number = writer.assign(writer.guard(writer.write(node.arguments[0]), "number")).code
-        result = writer.name()
-        writer.emit(f"{result} = {rounded.format(number)}")
-        writer.emit(
-            f"if not {result} or not -MAX_INT <= {result} <= MAX_INT: {result} = {writer.bind(rest)}(env, {number})"
-        )
+        number = generator.assign(generator.guard(generator.write(node.arguments[0]), "number")).code
+        result = generator.name()
+        generator.emit(f"{result} = {rounded.format(number)}")
+        call = f"{generator.bind(general_path)}(env, {number})"
+        generator.emit(f"if not {result} or not -MAX_INT <= {result} <= MAX_INT: {result} = {call}")
         return Expression(result, "number", True)
 
 

@@ -1,4 +1,4 @@
-"""Code emitters for `match` and `coerce_to` in row functions (see `codewriter`).
+"""Code emitters for `match` and `coerce_to` in row functions (see `code_generator`).
 
 Row-independent work, such as compiling a regular expression, is done once per chunk.
 """
@@ -26,16 +26,16 @@ from rewinddb.reql.terms.regex import does_match, searcher
 from rewinddb.reql.terms.types import coerce_to, number_from, object_from
 
 
-def _matches(writer: CodeGenerator, node: Node) -> str:
+def _matches(generator: CodeGenerator, node: Node) -> str:
     """Emits `match` as a condition, where the match object is not needed."""
     if len(node.arguments) != 2:
         raise CannotGenerate
-    text = writer.guard(writer.write(node.arguments[0]), "string").code
-    writer.needs_yields = True
-    if writer.is_loop_invariant(node.arguments[1]):
-        search = writer.hoist(f"searcher(env, {writer.write(node.arguments[1]).code})")
+    text = generator.guard(generator.write(node.arguments[0]), "string").code
+    generator.needs_yields = True
+    if generator.is_loop_invariant(node.arguments[1]):
+        search = generator.hoist(f"searcher(env, {generator.write(node.arguments[1]).code})")
         return f"{search}({text})"
-    return f"does_match(env, {text}, {writer.guard(writer.write(node.arguments[1]), 'string').code})"
+    return f"does_match(env, {text}, {generator.guard(generator.write(node.arguments[1]), 'string').code})"
 
 
 def _searcher(env: Env, pattern: Any) -> Any:
@@ -73,18 +73,18 @@ _CONVERTED: Final = {
 
 
 @emitter(Term.COERCE_TO)
-def _coerced(writer: CodeGenerator, node: Node) -> Expression:
+def _coerced(generator: CodeGenerator, node: Node) -> Expression:
     """Emits the common conversions inline; others call the term's body."""
     target = node.arguments[1].constant if len(node.arguments) == 2 else None
     if target.__class__ is not str or target.upper() not in _CONVERTED or not target.isascii():
         raise CannotGenerate
     kind, code = _CONVERTED[target.upper()]
-    writer.needs_yields = True
+    generator.needs_yields = True
     if returns_stream(node.arguments[0]):
         if kind != "array":
             raise CannotGenerate
-        items = writer.sequence(node.arguments[0])
-        writer.emit(f"if len({items.code}) > limit: raise Unlikely")
+        items = generator.sequence(node.arguments[0])
+        generator.emit(f"if len({items.code}) > limit: raise Bailout")
         return items
-    name = writer.assign(writer.write(node.arguments[0])).code
+    name = generator.assign(generator.write(node.arguments[0])).code
     return Expression(code.format(name, f"coerce_to(env, {name}, {target!r})"), kind)

@@ -45,14 +45,14 @@ class FieldFunc(NativeFunc):
             found = []
         return found if len(found) == len(rows) else [self.call(row) for row in rows]
 
-    def each_or(self, rows: list[Any], instead: Any) -> list[Any]:
-        """`each`, with `instead` for rows without the field."""
+    def each_or(self, rows: list[Any], on_missing: Any) -> list[Any]:
+        """`each`, with `on_missing` for rows without the field."""
         key = self.key
         if key.__class__ is str:
-            found = [row.get(key, instead) for row in rows if row.__class__ is dict and d.PTYPE_KEY not in row]
+            found = [row.get(key, on_missing) for row in rows if row.__class__ is dict and d.PTYPE_KEY not in row]
             if len(found) == len(rows):
                 return found
-        return _each_or(self, rows, instead)
+        return _each_or(self, rows, on_missing)
 
     def _get(self, row: Any) -> Any:
         if row.__class__ is list:
@@ -111,21 +111,21 @@ def fields_of(funcs: list[Func]) -> Fields | None:
     return found
 
 
-def each_or(func: Func, rows: list[Any], instead: Any) -> list[Any]:
-    """The function's value for every row, `instead` where it fails with a non-existence error."""
+def each_or(func: Func, rows: list[Any], on_missing: Any) -> list[Any]:
+    """The function's value for every row, `on_missing` where it fails with a non-existence error."""
     if isinstance(func, FieldFunc):
-        return func.each_or(rows, instead)
-    return _each_or(func, rows, instead)
+        return func.each_or(rows, on_missing)
+    return _each_or(func, rows, on_missing)
 
 
-def _each_or(func: Func, rows: list[Any], instead: Any) -> list[Any]:
+def _each_or(func: Func, rows: list[Any], on_missing: Any) -> list[Any]:
     out: list[Any] = []
     add = out.append
     datum = func.datum
     if len(func.slots) == 1:
         code = func.row_code(len(rows))
         if code is not None:
-            return func.run_code(code, code.each, rows, lambda row: _one_or(func, row, instead), instead)
+            return func.run_code(code, code.each, rows, lambda row: _one_or(func, row, on_missing), on_missing)
         slot, run, env = func.slots[0], func.run, func.env
         values = env.slots
         for row in yielding_rows(env, rows):
@@ -134,18 +134,18 @@ def _each_or(func: Func, rows: list[Any], instead: Any) -> list[Any]:
                 value = run(env)
                 add(value if value.__class__ in DATUM_TYPES else func.as_datum(value))
             except ReqlNonExistenceError:
-                add(instead)
+                add(on_missing)
         return out
     for row in yielding_rows(func.env, rows):
         try:
             add(datum(row))
         except ReqlNonExistenceError:
-            add(instead)
+            add(on_missing)
     return out
 
 
-def _one_or(func: Func, row: Any, instead: Any) -> Any:
+def _one_or(func: Func, row: Any, on_missing: Any) -> Any:
     try:
         return func.datum(row)
     except ReqlNonExistenceError:
-        return instead
+        return on_missing

@@ -25,8 +25,8 @@ def for_each(env: Env, rows: Any, function: Func) -> dict[str, Any]:
     total: dict[str, Any] = {}
     warnings: list[str] = []
     with WriteIsolation(env) as before:
-        for some in before.chunks_for_queries(as_stream(env, rows)):
-            for row in some:
+        for chunk in before.chunks_for_queries(as_stream(env, rows)):
+            for row in chunk:
                 total = _with_results(env, total, function, row, warnings)
     if warnings:
         total["warnings"] = [*total.get("warnings", []), *dict.fromkeys(warnings)]
@@ -39,8 +39,8 @@ def _with_results(env: Env, total: dict[str, Any], function: Func, row: Any, war
     try:
         result = as_datum(env, value)
     except ReqlError as error:  # RethinkDB gives no details for a non-datum
-        said = f"{FOR_EACH_FAILED}  {error.message}" if value.__class__ is SingleSelection else FOR_EACH_FAILED
-        raise _for_each_error(error, said, function) from error
+        message = f"{FOR_EACH_FAILED}  {error.message}" if value.__class__ is SingleSelection else FOR_EACH_FAILED
+        raise _for_each_error(error, message, function) from error
     try:
         if not d.is_object(result):
             d.expect(result, "ARRAY")
@@ -63,17 +63,17 @@ def merge_stats(left: dict[str, Any], right: Any, limit: int, warnings: list[str
         if name not in out:
             out[name] = value
             continue
-        mine = out[name]
-        if d.is_number(mine) and d.is_number(value):
-            out[name] = d.number(mine + value)
-        elif mine.__class__ is list and value.__class__ is list:
-            joined = mine + value
+        current = out[name]
+        if d.is_number(current) and d.is_number(value):
+            out[name] = d.number(current + value)
+        elif current.__class__ is list and value.__class__ is list:
+            joined = current + value
             if len(joined) > limit:
                 warnings.append(f"Too many changes, array truncated to {limit}.")
             out[name] = joined[:limit]
-        elif not (mine.__class__ is str and value.__class__ is str):
+        elif not (current.__class__ is str and value.__class__ is str):
             raise ReqlQueryLogicError(
-                f"Cannot merge statistics `{d.trunc_print(mine)}` (type {d.type_name(mine)}) and "
+                f"Cannot merge statistics `{d.trunc_print(current)}` (type {d.type_name(current)}) and "
                 f"`{d.trunc_print(value)}` (type {d.type_name(value)})."
             )
     return out

@@ -77,7 +77,7 @@ def geojson(env: Env, value: Any) -> dict[str, Any]:
     shapes.validate(value)
     if d.PTYPE_KEY in value:
         fail("GeoJSON object already had a $reql_type$ field.")
-    fields = {key: held for key, held in value.items() if key != "bbox"}
+    fields = {key: member for key, member in value.items() if key != "bbox"}
     return validated({d.PTYPE_KEY: d.GEOMETRY, **fields})
 
 
@@ -323,7 +323,7 @@ def get_intersecting(env: Env, table: Table, geometry: Any, index: str | None = 
 )
 def get_nearest(env: Env, table: Table, centre: Any, index: str | None = None, **optargs: Any) -> list[dict[str, Any]]:
     name = _check_index(table, index, "get_nearest")
-    place = geo.point_argument(convert_argument(as_datum, env, centre, 1))
+    position = geo.point_argument(convert_argument(as_datum, env, centre, 1))
     ellipsoid = parse_ellipsoid(env, optargs)
     unit = parse_unit(optargs)
     max_distance = optargs["max_dist"] * unit if "max_dist" in optargs else 100_000.0
@@ -337,6 +337,6 @@ def get_nearest(env: Env, table: Table, centre: Any, index: str | None = None, *
     except ReqlError as error:
         error.path = ()  # a read error has no backtrace
         raise
-    rows = NearestSearch(source, found, place, max_distance, max_results, ellipsoid).run(env)
+    rows = NearestSearch(source, found, position, max_distance, max_results, ellipsoid).run(env)
     check_array_size(env, len(rows))
     return [{"dist": d.number(distance * (1.0 / unit)), "doc": row} for distance, row in rows]

@@ -40,15 +40,15 @@ class Group(Operation):
         self._is_stored = is_stored  # RethinkDB then checks the group limit per row
 
     def apply(self, env: Env, rows: Rows) -> Groups:
-        return self.divide(env, rows, [each_or(func, rows, None) for func in self._funcs])
+        return self.partition(env, rows, [each_or(func, rows, None) for func in self._funcs])
 
     def reads(self) -> Fields | None:
         return fields_of(self._funcs)
 
-    def divide(self, env: Env, rows: Rows, columns: list[list[Any]]) -> Groups:
+    def partition(self, env: Env, rows: Rows, columns: list[list[Any]]) -> Groups:
         """The groups of rows whose values are in columns, one column for each function."""
         groups: Groups = {}
-        most = 1  # groups of one row
+        max_groups_per_row = 1  # groups of one row
         if self._multi:
             for row, values in zip(rows, zip(*columns, strict=True), strict=True):
                 keys = set()
@@ -56,7 +56,7 @@ class Group(Operation):
                     keys.add(_put(groups, group, row))
                     if len(keys) >= env.array_limit:  # check early; the number of combinations can be huge
                         check_group_count(env, len(keys))
-                most = max(most, len(keys))
+                max_groups_per_row = max(max_groups_per_row, len(keys))
         elif len(columns) == 1:
             hashable = order.hashable_key
             for row, group in zip(rows, columns[0], strict=True):
@@ -70,7 +70,7 @@ class Group(Operation):
             for row, values in zip(rows, zip(*columns, strict=True), strict=True):
                 _put(groups, list(values), row)
         if rows:
-            check_group_count(env, most if self._is_stored else len(groups))
+            check_group_count(env, max_groups_per_row if self._is_stored else len(groups))
         return groups
 
 
@@ -101,7 +101,7 @@ class GroupByIndex(Group):
     def apply(self, env: Env, rows: Rows) -> Groups:
         plain = [row for _, row in rows]
         columns = [each_or(func, plain, None) for func in self._funcs]
-        return self.divide(env, plain, [*columns, [value for value, _ in rows]])
+        return self.partition(env, plain, [*columns, [value for value, _ in rows]])
 
 
 class IndexedRows(Stream):
@@ -143,8 +143,10 @@ class IndexedRows(Stream):
             texts = read
         decode = self._decode
         if decode is None:
-            reads, asked = self.fields(), fields_read(self._function)
-            decode = self._decode = decode_all if reads is None or asked is None else decoder(reads | asked)
+            reads, index_fields = self.fields(), fields_read(self._function)
+            decode = self._decode = (
+                decode_all if reads is None or index_fields is None else decoder(reads | index_fields)
+            )
         rows = decode(texts)
         self._partial = None if decode is decode_all else PartialRows(rows, texts)
         try:
@@ -248,4 +250,4 @@ def ungroup(env: Env, value: Any) -> list[Any]:
         error.at = 0
         raise error
     check_array_size(env, len(grouped.groups))
-    return [{"group": group, "reduction": held} for group, held in grouped.items()]
+    return [{"group": group, "reduction": reduction} for group, reduction in grouped.items()]

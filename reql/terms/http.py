@@ -68,11 +68,11 @@ def http(env: Env, url: str, *, path: Path, **optargs: Any) -> Any:
     require_connect(env)
     if env.world.http is None:
         raise ReqlOpFailedError("`r.http` is switched off on this server (setting `reql.http_enabled`).")
-    job = _RequestState(env, url, optargs)
+    state = _RequestState(env, url, optargs)
     if "page" in optargs:
         function, limit = _paging(env, optargs)
-        return HttpPages(job, function, limit, path)
-    return job.fetch(env)[1]
+        return HttpPages(state, function, limit, path)
+    return state.fetch(env)[1]
 
 
 # ---- optargs ---------------------------------------------------------------------------------------------------
@@ -153,14 +153,14 @@ class _RequestState:
             check_array_size(env, len(body))
         return header, body
 
-    def _fail(self, why: str, shown: tuple[str, ...]) -> NoReturn:
-        message = f"{self.doing}: {why}."
+    def _fail(self, reason: str, shown: tuple[str, ...]) -> NoReturn:
+        message = f"{self.error_prefix}: {reason}."
         for name, text in zip(("header", "body"), shown, strict=False):
             message += f"\n{name}:\n{text}"
         raise ReqlNonExistenceError(message)
 
     @property
-    def doing(self) -> str:
+    def error_prefix(self) -> str:
         return f"Error in HTTP {self.method} of `{self.url}`"
 
 
@@ -307,12 +307,12 @@ def _next_link(info: Any) -> Any:
 class HttpPages(Stream):
     """A stream of the bodies of successive pages, with arrays flattened. A function chooses the next page."""
 
-    __slots__ = ("_function", "_job", "_left")
+    __slots__ = ("_function", "_left", "_state")
     changes_error_message = "Cannot call `changes` on an HTTP stream."
 
-    def __init__(self, job: _RequestState, function: Func, limit: int, path: Path) -> None:
+    def __init__(self, state: _RequestState, function: Func, limit: int, path: Path) -> None:
         super().__init__(path=path)
-        self._job = job
+        self._state = state
         self._function = function
         self._left = limit
 
@@ -320,7 +320,7 @@ class HttpPages(Stream):
         if self._left == 0:
             return None
         try:
-            header, body = self._job.fetch(env)
+            header, body = self._state.fetch(env)
             if self._left > 0:
                 self._left -= 1
             if self._left != 0 and not self._advance_page(header, body):
@@ -334,27 +334,27 @@ class HttpPages(Stream):
 
     def _advance_page(self, header: dict[str, Any], body: Any) -> bool:
         """Calls the page function to set up the next request. Returns False if there is none."""
-        info = {"params": self._job.params, "header": header, "body": body}
-        doing = self._job.doing
+        info = {"params": self._state.params, "header": header, "body": body}
+        error_prefix = self._state.error_prefix
         try:
             return self._apply(self._function.datum(info))
         except ReqlError as error:
             raise error.reworded(
-                f"{doing}: {error.message}.\nError occurred during `page` called with:\n{d.print_datum(info)}\n",
+                f"{error_prefix}: {error.message}.\nError occurred during `page` called with:\n{d.print_datum(info)}\n",
                 error.path,
             ) from error
 
-    def _apply(self, answer: Any) -> bool:
-        if answer is None or answer.__class__ is str:
-            return self._go_to(answer)
-        if not d.is_object(answer):
-            raise ReqlQueryLogicError(f"Expected `page` to return an OBJECT, but found {d.type_name(answer)}.")
-        if "url" not in answer and "params" not in answer:
+    def _apply(self, result: Any) -> bool:
+        if result is None or result.__class__ is str:
+            return self._go_to(result)
+        if not d.is_object(result):
+            raise ReqlQueryLogicError(f"Expected `page` to return an OBJECT, but found {d.type_name(result)}.")
+        if "url" not in result and "params" not in result:
             raise ReqlQueryLogicError("OBJECT returned by `page` must contain `url` and/or `params` fields.")
-        if "params" in answer:
-            check_params(answer["params"], None)
-            self._job.params = {**self._job.params, **answer["params"]}
-        return self._go_to(answer["url"]) if "url" in answer else True
+        if "params" in result:
+            check_params(result["params"], None)
+            self._state.params = {**self._state.params, **result["params"]}
+        return self._go_to(result["url"]) if "url" in result else True
 
     def _go_to(self, url: Any) -> bool:
         if url is None:
@@ -363,5 +363,5 @@ class HttpPages(Stream):
             raise ReqlQueryLogicError(
                 f"Expected `url` in OBJECT returned by `page` to be a STRING or NULL, but found {d.type_name(url)}."
             )
-        self._job.url = url
+        self._state.url = url
         return True

@@ -91,11 +91,11 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
     definition.update({key: value for key, value in optargs.items() if key in ("multi", "geo")})
     table_id = require_configurable(env, table, _system_db_message(table, "create secondary indexes"))
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], None]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
         found = _require_table(catalog, table, table_id)
         if name in found.indexes:
             raise ReqlOpFailedError(f"Index `{name}` already exists on table `{display_name(table)}`.")
-        return [(int(Kind.CREATE_INDEX), table_id, unused(), name, definition)], None
+        return [(int(Kind.CREATE_INDEX), table_id, allocate_id(), name, definition)], None
 
     env.data.change_catalog(change, env.query)
     return {"created": 1}
@@ -113,7 +113,7 @@ def index_drop(env: Env, table: Table, name: Any) -> dict[str, int]:
     name = as_string(env, name)
     table_id = require_configurable(env, table, _missing_index_message(table, name))
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], None]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
         index = _require_table(catalog, table, table_id).indexes.get(name)
         if index is None:
             raise ReqlOpFailedError(_missing_index_message(table, name))
@@ -138,7 +138,7 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
             fail(f"Index name conflict: `{name}` is the name of the primary key.")
     table_id = require_configurable(env, table, _missing_index_message(table, old))
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], int]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], int]:
         indexes = _require_table(catalog, table, table_id).indexes
         if old not in indexes and overwrite:
             raise ReqlOpFailedError(_missing_index_message(table, old))
@@ -233,7 +233,7 @@ def set_write_hook(env: Env, table: Table, source: Any) -> dict[str, int]:
     hook = _hook_definition(env, source)
     table_id = require_configurable(env, table, _system_db_message(table, "set a write hook"))
 
-    def change(catalog: Catalog, unused: Any) -> tuple[list[Any], str]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], str]:
         found = _require_table(catalog, table, table_id)
         message = "deleted" if hook is None else "replaced" if found.write_hook is not None else "created"
         return [(int(Kind.SET_WRITE_HOOK), table_id, hook)], message

@@ -55,8 +55,8 @@ class JavascriptFunc(NativeFunc):
     def _results(self, calls: list[tuple[Any, ...]]) -> list[Any]:
         env = self.env
         data = [[check_sendable(as_datum(env, argument)) for argument in arguments] for arguments in calls]
-        answers = _session(env).call(env, self.source, data, self.timeout_ms, env.array_limit)
-        return [result_datum(env, answer, self.source, self.timeout_ms) for answer in answers]
+        results = _session(env).call(env, self.source, data, self.timeout_ms, env.array_limit)
+        return [result_datum(env, result, self.source, self.timeout_ms) for result in results]
 
 
 def check_sendable(datum: Any) -> Any:
@@ -74,18 +74,18 @@ def check_sendable(datum: Any) -> Any:
     return datum
 
 
-def result_datum(env: Env, answer: list[Any], source: str, timeout_ms: int) -> Any:
+def result_datum(env: Env, result: list[Any], source: str, timeout_ms: int) -> Any:
     """Converts a script result to a datum, or raises RethinkDB's error for a failure."""
-    kind = answer[0]
+    kind = result[0]
     if kind == "value":
-        return d.canonical(orjson.loads(answer[1]))
+        return d.canonical(orjson.loads(result[1]))
     if kind == "array":
         check_array_size(env, env.array_limit + 1)
     if kind == "timeout":
         seconds, rest = divmod(timeout_ms, 1000)
         raise ReqlQueryLogicError(f"JavaScript query `{source}` timed out after {seconds}.{rest:03} seconds.")
     if kind == "error":
-        raise ReqlQueryLogicError(answer[1])
+        raise ReqlQueryLogicError(result[1])
     raise ReqlInternalError(f"Javascript query `{source}` caused a crash in a worker process.")
 
 
@@ -112,7 +112,7 @@ def javascript(env: Env, source: Any, *, path: Path, timeout: float = DEFAULT_TI
     """Returns a datum, or a function that can be used wherever ReQL accepts one."""
     timeout_ms = int(min(max(timeout * 1000, 0), MAX_TIMEOUT_MS))
     text = as_string(env, source)
-    answer = _session(env).evaluate(env, text, timeout_ms, env.array_limit)
-    if answer[0] == "function":
+    result = _session(env).evaluate(env, text, timeout_ms, env.array_limit)
+    if result[0] == "function":
         return JavascriptFunc(env, text, timeout_ms, path)
-    return result_datum(env, answer, text, timeout_ms)
+    return result_datum(env, result, text, timeout_ms)

@@ -59,19 +59,19 @@ class RightSide:
     If it only reads tables, its rows are cached as long as they fit within the array limit.
     """
 
-    __slots__ = ("_env", "_kept", "_may_keep", "_node", "_path")
+    __slots__ = ("_cached", "_env", "_may_cache", "_node", "_path")
 
     def __init__(self, env: Env, node: Node, path: Path) -> None:
         self._env = env
         self._node = node
         self._path = path
-        self._kept: Rows | None = None
-        self._may_keep = _only_reads(node)
+        self._cached: Rows | None = None
+        self._may_cache = _only_reads(node)
 
     def chunks(self) -> Iterator[Rows]:
         env = self._env
-        if self._kept is not None:
-            yield from chunked(self._kept)
+        if self._cached is not None:
+            yield from chunked(self._cached)
             return
         try:
             stream = ungrouped_stream(env, self._node.run(env))
@@ -79,14 +79,14 @@ class RightSide:
             if error.path is None:
                 error.path = self._node.path if error.at == 0 else self._path
             raise
-        seen: Rows | None = [] if self._may_keep else None
+        seen: Rows | None = [] if self._may_cache else None
         for rows in stream.chunks(env):
             if seen is not None:
                 seen += rows
                 if len(seen) > env.array_limit:
-                    seen, self._may_keep = None, False
+                    seen, self._may_cache = None, False
             yield rows
-        self._kept = seen
+        self._cached = seen
 
 
 def _only_reads(node: Node) -> bool:
@@ -110,7 +110,10 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
             value = nodes[0].run(env)
             if value.__class__ is Grouped:
                 return convert_at_path(
-                    lambda env, grouped: over_groups(env, grouped, lambda held: apply(env, held)), env, value, path
+                    lambda env, grouped: over_groups(env, grouped, lambda group_value: apply(env, group_value)),
+                    env,
+                    value,
+                    path,
                 )
             return apply(env, value)
 
@@ -223,12 +226,12 @@ class EqJoin(Stream):
     def scan(self) -> Any:
         return self.inner.scan
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
-        super().set_chunk_size(portion)
-        self.inner.set_chunk_size(portion)
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
+        super().set_chunk_size(chunk_size)
+        self.inner.set_chunk_size(chunk_size)
 
     def source_chunk(self, env: Env) -> Rows | None:
-        rows = self._piece(self.inner.chunk, env)
+        rows = self._next_left_rows(self.inner.chunk, env)
         if rows is None:
             return None
         names, matches = self._matches(env, each_or(self._func, rows, ABSENT))
@@ -239,7 +242,7 @@ class EqJoin(Stream):
         operations = self.operations
         if not self.inner.keeps_texts() or (operations and operations != [self.zip]):
             return super().texts(env)
-        lefts = self._piece(self.inner.texts, env)
+        lefts = self._next_left_rows(self.inner.texts, env)
         if lefts is None:
             return None
         if operations:
@@ -267,7 +270,7 @@ class EqJoin(Stream):
             merged = [dumps(row) for row in self._operate(env, pairs, 0)]
         return merged
 
-    def _piece(self, more: Callable[[Any], Any], env: Env) -> Any:
+    def _next_left_rows(self, more: Callable[[Any], Any], env: Env) -> Any:
         """The next few rows of the left side."""
         rows = self._waiting or more(env)
         if rows is None:
@@ -292,9 +295,9 @@ class EqJoin(Stream):
         names = [
             key if key.__class__ is str else ABSENT if key is None or key is ABSENT else hashable(key) for key in keys
         ]
-        wanted = {name: key for name, key in zip(names, keys, strict=True) if name is not ABSENT}
-        found = self._find(env, list(wanted.values())) if wanted else []
-        matches: dict[Any, list[bytes]] = dict(zip(wanted, found, strict=True))
+        lookups = {name: key for name, key in zip(names, keys, strict=True) if name is not ABSENT}
+        found = self._find(env, list(lookups.values())) if lookups else []
+        matches: dict[Any, list[bytes]] = dict(zip(lookups, found, strict=True))
         matches[ABSENT] = []
         return names, matches
 

@@ -59,7 +59,7 @@ def _chain_runner(
         for node in nodes[1:]:
             yield convert_value(as_datum, env, node.run(env), node, path)
 
-    def go_on(env: Env, first: Any, rest: Iterator[Any]) -> Any:
+    def run_loop(env: Env, first: Any, rest: Iterator[Any]) -> Any:
         try:
             return loop(env, first, rest)
         except ReqlError as error:
@@ -71,9 +71,9 @@ def _chain_runner(
         if first.__class__ not in DATUM_TYPES:
             grouped = grouped_value(env, first)
             if grouped is not None:
-                return over_groups(env, grouped, lambda held: go_on(env, held, others(env)))
+                return over_groups(env, grouped, lambda group_value: run_loop(env, group_value, others(env)))
             first = convert_value(as_datum, env, first, nodes[0], path)
-        return go_on(env, first, others(env))
+        return run_loop(env, first, others(env))
 
     if len(nodes) != 2:
         return lambda env: from_first(env, run_first(env))
@@ -90,7 +90,7 @@ def _chain_runner(
             except ReqlError as error:
                 error.path = path
                 raise
-        return go_on(env, left, iter((convert_value(as_datum, env, right, second, path),)))
+        return run_loop(env, left, iter((convert_value(as_datum, env, right, second, path),)))
 
     return run
 
@@ -317,22 +317,22 @@ def bit_not(env: Env, value: int) -> int | float:
 
 
 @term(Term.BIT_SAL, "BIT_SAL", "2", takes=(_as_bits, as_integer))
-def bit_sal(env: Env, value: int, places: int) -> int | float:
+def bit_sal(env: Env, value: int, shift: int) -> int | float:
     """Shifts left; the result may go beyond 2**53 as a double."""
-    _check_shift(places)
+    _check_shift(shift)
     try:
-        return d.number(math.ldexp(value, places))
+        return d.number(math.ldexp(value, shift))
     except OverflowError:
-        return d.number(math.inf if value > 0 or places >= 4096 else -math.inf)
+        return d.number(math.inf if value > 0 or shift >= 4096 else -math.inf)
 
 
 @term(Term.BIT_SAR, "BIT_SAR", "2", takes=(_as_bits, as_integer))
-def bit_sar(env: Env, value: int, places: int) -> int:
+def bit_sar(env: Env, value: int, shift: int) -> int:
     """Shifts right, keeping the sign."""
-    _check_shift(places)
-    return value >> min(places, 64)
+    _check_shift(shift)
+    return value >> min(shift, 64)
 
 
-def _check_shift(places: int) -> None:
-    if places < 0:
+def _check_shift(shift: int) -> None:
+    if shift < 0:
         fail("Cannot bit-shift by a negative value")

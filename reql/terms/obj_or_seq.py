@@ -74,8 +74,8 @@ def obj_or_seq(
 
         @obj_or_seq(Term.PLUCK, "pluck", "1..*", poly=MAP)
         def pluck(env, *paths):
-            wanted = parse(paths)                     # once for all objects
-            return lambda obj: project(obj, wanted)   # for each; obj is not to be changed
+            spec = parse(paths)                     # once for all objects
+            return lambda obj: project(obj, spec)   # for each; obj is not to be changed
 
     Both functions may raise or call `fail(..., at=i)`, where the object is argument 0. Nondeterministic arguments
     (r.uuid(), other tables) are reevaluated for each object, and so is the outer function.
@@ -191,7 +191,7 @@ class ObjectTermPlan:
 
     def _over_groups(self, env: Env, grouped: Grouped) -> Grouped:
         try:
-            return over_groups(env, grouped, lambda held: self.apply(env, held, None, ()))
+            return over_groups(env, grouped, lambda group_value: self.apply(env, group_value, None, ()))
         except ReqlError as error:
             self.blame(env, error)
             raise
@@ -212,7 +212,7 @@ class ObjectTermPlan:
         if obj.__class__ is list or is_sequence(obj):
             return self._apply_to_sequence(env, obj, leading)
         self._check_value(env, value, node)
-        raise AssertionError("a datum that is no object was let through")
+        raise AssertionError("a non-object passed the type check")
 
     def _check_value(self, env: Env, value: Any, node: Node | None) -> None:
         if node is None:
@@ -248,28 +248,28 @@ class ObjectTermPlan:
     def prepare(self, env: Env, leading: tuple[Any, ...]) -> ForObject:
         """Evaluates the arguments and returns the per-object function. Argument errors get their paths."""
         values: list[Any] = list(leading)
-        makers: list[Node | None] = [None] * len(leading)
+        producers: list[Node | None] = [None] * len(leading)
         spread = bool(leading)
         for node in self.nodes[1:]:
             if node.term == Term.ARGS:
                 items = convert_value(as_array, env, node.run(env), node, self.path)
                 values += items
-                makers += [None] * len(items)
+                producers += [None] * len(items)
                 spread = True
             else:
                 values.append(node.run(env))
-                makers.append(node)
+                producers.append(node)
         if spread and not self._spec.takes_count(len(values) + 1):
             raise ReqlQueryLogicError(f"Expected {self._spec.arity()} but found {len(values) + 1}.", self.path)
         kinds = self._kinds
         for at, value in enumerate(values):
             kind = kinds[at] if at < len(kinds) else kinds[-1]
             if kind is not None:
-                maker = makers[at]
-                if maker is None:
+                producer = producers[at]
+                if producer is None:
                     values[at] = convert_at_path(kind, env, value, self.path)
                 else:
-                    values[at] = convert_value(kind, env, value, maker, self.path)
+                    values[at] = convert_value(kind, env, value, producer, self.path)
         return self._prepare(env, *values)
 
     def blame(self, env: Env, error: ReqlError) -> None:
@@ -283,7 +283,7 @@ class ObjectTermPlan:
 
 
 def _no_body(env: Env) -> Any:
-    raise AssertionError("the term on one row is only written as code")
+    raise AssertionError("this node exists only for code generation")
 
 
 def _gather_names(spec: Any, names: set[str]) -> bool:

@@ -94,7 +94,7 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     def run(env: Env) -> Any:
         value = run_value(env)
         if value.__class__ is Grouped:
-            return over_groups(env, value, lambda held: apply(env, held))
+            return over_groups(env, value, lambda group_value: apply(env, group_value))
         return apply(env, value)
 
     def apply(env: Env, value: Any) -> Any:

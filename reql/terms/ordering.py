@@ -69,7 +69,7 @@ class OrderBy(Node):
         try:
             grouped = grouped_value(env, value)
             if grouped is not None:
-                return over_groups(env, grouped, lambda held: self._order(env, held, count))
+                return over_groups(env, grouped, lambda group_value: self._order(env, group_value, count))
             return self._order(env, value, count)
         except ReqlError as error:
             if error.path is None:
@@ -136,7 +136,7 @@ def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | Non
 
 
 class SortState:
-    """The state of an in-memory sort; a `parts.Reading`. `count` limits it to the first rows."""
+    """The state of an in-memory sort; a `StreamConsumer`. `count` limits it to the first rows."""
 
     is_full = False
 
@@ -163,9 +163,9 @@ class SortState:
     def part(self, env: Env) -> SortState | None:
         return SortState(self._sort_keys, self._count)
 
-    def kept(self, env: Env) -> tuple[int, list[Any]]:
+    def partial_result(self, env: Env) -> tuple[int, list[Any]]:
         if not self._sorter.is_plain:
-            raise NotParallelizable("which rows are compared decides about errors")
+            raise NotParallelizable("the error depends on which rows are compared")
         return self._passed, self._sorter.rows()
 
     def add(self, env: Env, kept: tuple[int, list[Any]]) -> None:
@@ -195,7 +195,7 @@ class TextSortState(SortState):
     def _next(self, env: Env, stream: Stream) -> tuple[Rows, list[bytes]] | None:
         """Returns the next partially decoded rows and their texts."""
         if stream.operations:
-            return stream.kept(env, self._reads)
+            return stream.filtered_chunk(env, self._reads)
         texts = stream.source_texts(env)
         return None if texts is None else (decoder(self._reads)(texts), texts)
 

@@ -24,7 +24,7 @@ class Predicate:
 
     Args:
         default: Decides for rows that raise a non-existence error; None drops them.
-        keeps_absent: The default is constantly true.
+        keeps_missing: The default is constantly true.
     """
 
     __slots__ = ("_default", "_flat", "_pattern", "func", "keeps_missing")
@@ -47,8 +47,8 @@ class Predicate:
             return [row for row in yielding_rows(func.env, rows) if self.holds(row)]
         code = func.row_code(len(rows))
         if code is not None:
-            instead = self.keeps_missing if self._default is None or self.keeps_missing else USE_FALLBACK
-            return func.run_code(code, code.keep, rows, self.holds, instead)
+            on_missing = self.keeps_missing if self._default is None or self.keeps_missing else USE_FALLBACK
+            return func.run_code(code, code.keep, rows, self.holds, on_missing)
         slot, run, env = func.slots[0], func.run, func.env
         values = env.slots
         out: list[Any] = []
@@ -72,9 +72,9 @@ class Predicate:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
         if not all(row.__class__ is dict and d.PTYPE_KEY not in row for row in rows):
             return [row for row in rows if self.holds(row)]
-        for key, wanted in fields:
-            rows = [row for row in rows if row.get(key) == wanted]
-            if wanted.__class__ is not str:
+        for key, expected in fields:
+            rows = [row for row in rows if row.get(key) == expected]
+            if expected.__class__ is not str:
                 rows = [row for row in rows if row[key].__class__ is not bool]
         return rows
 
@@ -146,15 +146,15 @@ def matches(pattern: dict[str, Any], row: Any, path: Path) -> bool | str:
             error.path = path[:-1]
             raise
     for key in sorted(pattern) if len(pattern) > 1 else pattern:
-        wanted = pattern[key]
+        expected = pattern[key]
         found = row.get(key, _MISSING)
         if found is _MISSING:
             return key
-        if wanted.__class__ is dict and d.is_object(wanted) and d.is_object(found):
-            result = matches(wanted, found, path)
+        if expected.__class__ is dict and d.is_object(expected) and d.is_object(found):
+            result = matches(expected, found, path)
             if result is not True:
                 return result
-        elif not order.equal(found, wanted):
+        elif not order.equal(found, expected):
             return False
     return True
 

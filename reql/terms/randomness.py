@@ -73,18 +73,18 @@ def sample(env: Env, value: Any, count: int) -> Any:
     check_array_size(env, count)
     selection = as_selection(env, value) if is_selection(value) else None
     stream = as_stream(env, value) if selection is None else selection.stream
-    dice = env.world.random()
-    kept: list[Any] = []
+    rng = env.world.random()
+    reservoir: list[Any] = []
     are_texts = stream.keeps_texts()
     for passed, row in enumerate(chain.from_iterable(stream.chunks(env, are_texts))):
         if passed < count:
-            kept.append(row)
-        elif (place := dice.randrange(passed + 1)) < count:
-            kept[place] = row
-    dice.shuffle(kept)
+            reservoir.append(row)
+        elif (position := rng.randrange(passed + 1)) < count:
+            reservoir[position] = row
+    rng.shuffle(reservoir)
     if are_texts:
-        kept = list(map(d.loads, kept))
-    return kept if selection is None else Selection(selection.table, ArrayStream(kept))
+        reservoir = list(map(d.loads, reservoir))
+    return reservoir if selection is None else Selection(selection.table, ArrayStream(reservoir))
 
 
 # ---- uuid ------------------------------------------------------------------------------------------------------

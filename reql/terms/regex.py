@@ -108,15 +108,15 @@ def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
     words = _literal_tests(pattern)
     if words is None:
         return general
-    has_cases, tests = words
-    if has_cases and len(tests) == 1 and tests[0][0] is str.__contains__:
+    is_case_sensitive, tests = words
+    if is_case_sensitive and len(tests) == 1 and tests[0][0] is str.__contains__:
         word = tests[0][1]
         return lambda text: word in text if len(text) < SHORT_TEXT_LENGTH else general(text)
 
     def search(text: str) -> bool:
         if len(text) >= SHORT_TEXT_LENGTH:
             return general(text)
-        if not has_cases:
+        if not is_case_sensitive:
             if not text.isascii():
                 return general(text)  # a non-ASCII letter may case-fold to an ASCII one
             text = text.lower()
@@ -149,8 +149,8 @@ def _literal_tests(pattern: str) -> tuple[bool, list[StringTest]] | None:
     found = _LITERAL_PATTERN.match(pattern)
     if found is None:
         return None
-    has_cases = found[1] is None
-    if not has_cases and not pattern.isascii():
+    is_case_sensitive = found[1] is None
+    if not is_case_sensitive and not pattern.isascii():
         return None
     tests: list[StringTest] = []
     for part in found[2].split("|"):
@@ -161,5 +161,5 @@ def _literal_tests(pattern: str) -> tuple[bool, list[StringTest]] | None:
         test = (
             str.__eq__ if begins and ends else str.startswith if begins else str.endswith if ends else str.__contains__
         )
-        tests.append((test, word if has_cases else word.lower()))
-    return has_cases, tests
+        tests.append((test, word if is_case_sensitive else word.lower()))
+    return is_case_sensitive, tests

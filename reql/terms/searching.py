@@ -44,12 +44,14 @@ def is_empty(env: Env, value: Any) -> bool:
 
 
 @term(Term.CONTAINS, "contains", "1..*", takes=(as_rows, None), traits=INLINABLE | SIZE_SCALAR, lifts=ALL)
-def contains(env: Env, value: Any, *wanted: Any) -> bool:
+def contains(env: Env, value: Any, *targets: Any) -> bool:
     """Whether there is a row for each of the values and functions; a row counts for one value and one function."""
     stream = ungrouped_stream(env, value)
-    funcs = [want for want in wanted if isinstance(want, Func)]
+    funcs = [target for target in targets if isinstance(target, Func)]
     data = [
-        convert_argument(as_datum, env, want, at) for at, want in enumerate(wanted, 1) if not isinstance(want, Func)
+        convert_argument(as_datum, env, target, at)
+        for at, target in enumerate(targets, 1)
+        if not isinstance(target, Func)
     ]
     try:
         if len(data) == 1 and not funcs:
@@ -58,7 +60,7 @@ def contains(env: Env, value: Any, *wanted: Any) -> bool:
             return _contains_match(env, stream, funcs[0])
         for rows in stream.chunks(env):
             for row in yielding_rows(env, rows):
-                _drop_first(data, [order.equal(want, row) for want in data])
+                _drop_first(data, [order.equal(target, row) for target in data])
                 _drop_first(funcs, (as_bool(env, func.datum(row)) for func in funcs))
                 if not data and not funcs:
                     return True
@@ -67,11 +69,11 @@ def contains(env: Env, value: Any, *wanted: Any) -> bool:
         stream.close()
 
 
-def _contains_one(env: Env, stream: Stream, wanted: Any) -> bool:
+def _contains_one(env: Env, stream: Stream, target: Any) -> bool:
     equal = order.equal
-    if wanted.__class__ is str:
-        return any(wanted in rows for rows in stream.chunks(env))
-    return any(equal(wanted, row) for rows in stream.chunks(env) for row in rows)
+    if target.__class__ is str:
+        return any(target in rows for rows in stream.chunks(env))
+    return any(equal(target, row) for rows in stream.chunks(env) for row in rows)
 
 
 def _contains_match(env: Env, stream: Stream, func: Func) -> bool:
@@ -97,12 +99,12 @@ def _holds_for_any(env: Env, func: Func, rows: Rows) -> bool:
     return any(as_bool(env, func.datum(row)) for row in yielding_rows(env, rows))
 
 
-def _drop_first(wanted: list[Any], holds: Iterable[bool]) -> None:
+def _drop_first(targets: list[Any], holds: Iterable[bool]) -> None:
     """Removes the first satisfied entry by moving the last into its slot, as RethinkDB does."""
-    for at, held in enumerate(holds):
-        if held:
-            wanted[at] = wanted[-1]
-            wanted.pop()
+    for at, is_match in enumerate(holds):
+        if is_match:
+            targets[at] = targets[-1]
+            targets.pop()
             return
 
 
@@ -135,11 +137,11 @@ class OffsetStream(Stream):
 
 
 @term(Term.OFFSETS_OF, "offsets_of", "2", needs_path=True, traits=PROPAGATES_ROWS, lifts=ALL)
-def offsets_of(env: Env, value: Any, wanted: Any, *, path: Path) -> Any:
-    if isinstance(wanted, Func):
-        holds: Any = Predicate(wanted).holds
+def offsets_of(env: Env, value: Any, target: Any, *, path: Path) -> Any:
+    if isinstance(target, Func):
+        holds: Any = Predicate(target).holds
     else:
-        datum = convert_argument(as_datum, env, wanted, 1)
+        datum = convert_argument(as_datum, env, target, 1)
 
         def holds(row: Any) -> bool:
             return order.equal(row, datum)

@@ -131,14 +131,14 @@ def compile_table(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
 
 def _cached_per_revision(run: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    kept: tuple[Any, int, Any] = (None, 0, None)
+    cached: tuple[Any, int, Any] = (None, 0, None)
 
     def find(env: Env) -> Any:
-        nonlocal kept
+        nonlocal cached
         catalog = env.data.catalog
-        if kept[0] is not catalog or kept[1] != catalog.revision:
-            kept = (catalog, catalog.revision, run(env))
-        return kept[2]
+        if cached[0] is not catalog or cached[1] != catalog.revision:
+            cached = (catalog, catalog.revision, run(env))
+        return cached[2]
 
     return find
 
@@ -194,10 +194,10 @@ _LAZY_GET: Final = replace(TERMS[Term.GET], body=_lazy_get)
 def _failing_selection(table: Table, key: Any, error: ReqlError) -> SingleSelection:
     """Returns a selection that raises the error only when it is read. A write reports its own error."""
 
-    def refuse() -> bytes:
+    def raise_error() -> bytes:
         raise error
 
-    return SingleSelection(table, key, None, _FROM_GET, refuse)
+    return SingleSelection(table, key, None, _FROM_GET, raise_error)
 
 
 @term(

@@ -114,10 +114,10 @@ class LockstepMap(Stream):
         self._waiting = [rows[size:] for rows in waiting]
         return out
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
-        super().set_chunk_size(portion)
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
+        super().set_chunk_size(chunk_size)
         for stream in self.streams:
-            stream.set_chunk_size(portion)
+            stream.set_chunk_size(chunk_size)
 
     def close(self) -> None:
         for stream in self.streams:
@@ -177,7 +177,7 @@ class ConcatMap(Operation):
             yield out
 
     def apply(self, env: Env, rows: Rows) -> Rows:
-        return [row for piece in self.expand(env, rows) for row in piece]
+        return [row for chunk in self.expand(env, rows) for row in chunk]
 
     def _stream(self, env: Env, value: Any) -> Stream:
         """Converts the function's result to a stream. A non-datum is blamed on its body, a datum on the function."""
@@ -254,7 +254,10 @@ def filter_(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return _filter(env, value, condition, (), path, default)
         if value.__class__ is Grouped:
             return convert_at_path(
-                lambda env, grouped: over_groups(env, grouped, lambda held: apply(env, held)), env, value, path
+                lambda env, grouped: over_groups(env, grouped, lambda group_value: apply(env, group_value)),
+                env,
+                value,
+                path,
             )
         return apply(env, value)
 

@@ -53,9 +53,9 @@ class SliceStream(Stream):
         if not self.inner.operations and (self.right is None or last < self.right):  # otherwise already hinted
             self.inner.expect(last)
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
-        super().set_chunk_size(portion)
-        self.inner.set_chunk_size(portion)
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
+        super().set_chunk_size(chunk_size)
+        self.inner.set_chunk_size(chunk_size)
 
     @property
     def has_texts(self) -> bool:  # type: ignore[override]
@@ -186,7 +186,7 @@ def _top_n_runner(order_by: OrderBy, number: Node, path: Path, run_plainly: Any)
             return run_plainly(env)  # raises the error
         value = order_by.run_leading(env, count)
         if value.__class__ is Grouped:
-            return over_groups(env, value, lambda held: limit(env, held, count))
+            return over_groups(env, value, lambda group_value: limit(env, group_value, count))
         return convert_at_path(lambda env, value: limit(env, value, count), env, value, path)
 
     return run

@@ -105,20 +105,20 @@ class Sorter:
         elif self._columns is None:
             ordered = sort_pairwise(kept, self._sort_keys, self._decode)
         else:
-            ordered = [kept[place] for place in self._order()]
+            ordered = [kept[index] for index in self._order()]
         return ordered if self._count is None else ordered[: self._count]
 
     def _order(self) -> list[int]:
         assert self._columns is not None
-        places = list(range(len(self._kept)))
+        indexes = list(range(len(self._kept)))
         for column, sort_key in zip(reversed(self._columns), reversed(self._sort_keys), strict=True):
-            places.sort(key=_keys(column).__getitem__, reverse=sort_key.descending)
-        return places
+            indexes.sort(key=_keys(column).__getitem__, reverse=sort_key.descending)
+        return indexes
 
-    def _cut(self, places: list[int]) -> None:
+    def _cut(self, indexes: list[int]) -> None:
         assert self._columns is not None
-        self._kept = [self._kept[place] for place in places]
-        self._columns = [[column[place] for place in places] for column in self._columns]
+        self._kept = [self._kept[index] for index in indexes]
+        self._columns = [[column[index] for index in indexes] for column in self._columns]
 
 
 def sorted_indexes(env: Env, keys: list[Any]) -> Iterator[int]:
@@ -128,8 +128,8 @@ def sorted_indexes(env: Env, keys: list[Any]) -> Iterator[int]:
         runs.append(sorted(range(at, min(at + ROWS_PER_RUN, len(keys))), key=keys.__getitem__))
         env.fibers.maybe_yield()
     merged = heapq.merge(*runs, key=keys.__getitem__)
-    while places := list(itertools.islice(merged, ROWS_PER_RUN)):
-        yield from places
+    while indexes := list(itertools.islice(merged, ROWS_PER_RUN)):
+        yield from indexes
         env.fibers.maybe_yield()
 
 
@@ -178,7 +178,7 @@ def sort_pairwise(kept: list[Any], sort_keys: list[SortKey], decode: Callable[[A
         return sorted(kept, key=cmp_to_key(compare))
     rows = [decode(item) for item in kept]
 
-    def compare_places(left: int, right: int) -> int:
+    def compare_indexes(left: int, right: int) -> int:
         return compare(rows[left], rows[right])
 
-    return [kept[place] for place in sorted(range(len(rows)), key=cmp_to_key(compare_places))]
+    return [kept[index] for index in sorted(range(len(rows)), key=cmp_to_key(compare_indexes))]

@@ -46,43 +46,43 @@ def _as_separator(env: Env, value: Any) -> str | None:
     lifts=ALL,
     result_kind="array",
 )
-def split(env: Env, text: str, separator: str | None = None, most: int = -1) -> list[str]:
+def split(env: Env, text: str, separator: str | None = None, max_splits: int = -1) -> list[str]:
     """The parts between separators: white space unless given, each character for an empty one."""
-    if not -1 <= most <= env.array_limit - 1:
+    if not -1 <= max_splits <= env.array_limit - 1:
         fail(f"Error: `split` size argument must be in range [-1, {env.array_limit - 1}].")
-    if most < 0:
-        most = env.array_limit  # one part too many is enough to know that there are too many
+    if max_splits < 0:
+        max_splits = env.array_limit  # one part too many is enough to know that there are too many
     if separator is None:
-        parts = _words(text, most)
+        parts = _words(text, max_splits)
     elif separator == "":
-        parts = _characters(text, most)
+        parts = _characters(text, max_splits)
     else:
-        parts = text.split(separator, most)
+        parts = text.split(separator, max_splits)
     check_array_size(env, len(parts))
     return parts
 
 
-def _words(text: str, most: int) -> list[str]:
-    if len(text) <= most:  # then there are fewer words than the limit
+def _words(text: str, max_splits: int) -> list[str]:
+    if len(text) <= max_splits:  # then there are fewer words than the limit
         return _WORD.findall(text)
     parts: list[str] = []
     for word in _WORD.finditer(text):
-        if len(parts) == most:
+        if len(parts) == max_splits:
             return [*parts, text[word.start() :]]
         parts.append(word[0])
     return parts
 
 
-def _characters(text: str, most: int) -> list[str]:
-    """Splits into characters with their combining marks. After `most` parts, the rest is one part."""
+def _characters(text: str, max_splits: int) -> list[str]:
+    """Splits into characters with their combining marks. After `max_splits` parts, the rest is one part."""
     if text.isascii():
-        return list(text) if len(text) <= most else [*text[:most], text[most:]]
+        return list(text) if len(text) <= max_splits else [*text[:max_splits], text[max_splits:]]
     parts: list[str] = []
     begin = 0
     for at in range(1, len(text) + 1):
         if at < len(text) and unicodedata.category(text[at]).startswith("M"):
             continue
-        if len(parts) == most:
+        if len(parts) == max_splits:
             return [*parts, text[begin:]]
         parts.append(text[begin:at])
         begin = at

@@ -150,11 +150,11 @@ def time_of_day(env: Env, value: dict[str, Any]) -> int | float:
 
 def _date_part(id: Term) -> None:
     name = id.name.lower()
-    portion_of = times.portion_of(name)
+    part_of = times.portion_of(name)
 
     @term(id, name, "1", takes=(as_time,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
-    def portion(env: Env, value: dict[str, Any]) -> int | float:
-        return portion_of(value)
+    def part(env: Env, value: dict[str, Any]) -> int | float:
+        return part_of(value)
 
 
 for _id in (

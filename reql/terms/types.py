@@ -317,7 +317,7 @@ def _source_code(function: Func) -> str:
     if not function.raw:
         return ""
     captured, values = function.captured, function.env.slots
-    held = [f"{name}: {d.pretty_text(values[slot])}" for name, slot in sorted(captured.variables.items())]
+    bindings = [f"{name}: {d.pretty_text(values[slot])}" for name, slot in sorted(captured.variables.items())]
     blob = from_func_term(function.raw)
     arguments = ", ".join(map(_variable, blob.arg_ids))
     if captured.implicit_depth == 0:
@@ -327,7 +327,7 @@ def _source_code(function: Func) -> str:
     else:
         slot = captured.implicit_slot
         implicit = f"implicit: {'(not stored)' if slot < 0 else d.pretty_text(values[slot])}"
-    captures = ", ".join([implicit, *held])
+    captures = ", ".join([implicit, *bindings])
     return f"function (captures = [{captures}]) (args = [{arguments}]) {term_text(blob.body, _NAMES)}"
 
 
@@ -341,11 +341,11 @@ _SORTING: Final = {0: "UNORDERED", 1: "ASCENDING", -1: "DESCENDING"}
 
 def _slice_info(part: TableSlice) -> dict[str, Any]:
     out: dict[str, Any] = {"index": part.index, "sorting": _SORTING[part.sorting]}
-    for side, bound, is_open, endless in (
+    for side, bound, is_open, extreme in (
         ("left", part.low, part.low_open, d.MINVAL),
         ("right", part.high, part.high_open, d.MAXVAL),
     ):
-        if bound is endless:
+        if bound is extreme:
             out[f"{side}_bound_type"] = "unbounded"
         elif bound is d.MINVAL or bound is d.MAXVAL:
             out[f"{side}_bound_type"] = "unachievable"

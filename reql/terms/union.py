@@ -76,10 +76,10 @@ class UnionStream(Stream):
     def is_stored(self) -> bool:  # type: ignore[override]
         return all(stream.is_stored for stream in self.streams)
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
-        super().set_chunk_size(portion)
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
+        super().set_chunk_size(chunk_size)
         for stream in self.streams:
-            stream.set_chunk_size(portion)
+            stream.set_chunk_size(chunk_size)
 
     def notes(self) -> list[int]:
         return sorted({note for stream in self.streams for note in stream.notes()})
@@ -174,10 +174,10 @@ class MergedStream(Stream):
                 break
         return out or None
 
-    def set_chunk_size(self, portion: ChunkSize) -> None:
-        super().set_chunk_size(portion)
+    def set_chunk_size(self, chunk_size: ChunkSize) -> None:
+        super().set_chunk_size(chunk_size)
         for stream in self.streams:
-            stream.set_chunk_size(portion)
+            stream.set_chunk_size(chunk_size)
 
     def close(self) -> None:
         for stream in self.streams:
@@ -230,7 +230,9 @@ def union(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                     )
             grouped = grouped_value(env, values[0]) if values and values[0].__class__ not in DATUM_TYPES else None
             if grouped is not None:
-                return over_groups(env, grouped, lambda held: _union(env, [held, *values[1:]], order, path))
+                return over_groups(
+                    env, grouped, lambda group_value: _union(env, [group_value, *values[1:]], order, path)
+                )
             return _union(env, values, order, path)
         except ReqlError as error:
             if error.path is None:

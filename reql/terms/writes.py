@@ -62,7 +62,7 @@ def as_durability(env: Env, value: Any) -> str:
 
 
 def _as_return_changes(env: Env, value: Any) -> int:
-    """Converts false, true or "always" to the constants that `Stats` uses."""
+    """Converts false, true or "always" to the constants that `WriteStats` uses."""
     value = as_datum(env, value)
     if value.__class__ is str:
         if value != "always":
@@ -107,18 +107,20 @@ INSERT_OPTARGS = {
 # ---- insert ------------------------------------------------------------------------------------------------------
 
 
-def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
+def insert(env: Env, table: Table, documents: Any, **optargs: Any) -> dict[str, Any]:
     """Inserts a document or a sequence of documents, generating missing primary keys."""
     _check_hook_use(env, table, optargs)
     stats = WriteStats(optargs.get("return_changes", NO_CHANGES), env.array_limit)
     conflict = optargs.get("conflict", "error")
     ignore_hook = optargs.get("ignore_write_hook", False)
     insertion = _Insertion(env, table, conflict, optargs.get("durability"), stats, ignore_hook)
-    document = what.datum() if what.__class__ is SingleSelection else what
+    document = documents.datum() if documents.__class__ is SingleSelection else documents
     if document.__class__ is dict and not d.is_ptype(document, d.BINARY):
         insertion.add(document)
     else:
-        stream = DrainingArrayStream(what) if _is_disposable(env, what) else ungrouped_stream(env, what, 1)
+        stream = (
+            DrainingArrayStream(documents) if _is_disposable(env, documents) else ungrouped_stream(env, documents, 1)
+        )
         with WriteIsolation(env) as before:
             for rows in before.chunks(stream):
                 insertion.add_all(rows)
@@ -126,14 +128,14 @@ def insert(env: Env, table: Table, what: Any, **optargs: Any) -> dict[str, Any]:
     return insertion.finish()
 
 
-def _is_disposable(env: Env, what: Any) -> bool:
-    """Whether `what` is a large array literal that the query does not use after this insert.
+def _is_disposable(env: Env, documents: Any) -> bool:
+    """Whether `documents` is a large array literal that the query does not use after this insert.
 
     Each document can then be freed once it is written. Otherwise 60,000 documents of 1 KB would be in memory three
     times: as query text, parsed and serialized. The evaluator caches the literals of short queries only.
     """
-    is_large = what.__class__ is list and len(what) > MAX_CHUNK
-    return is_large and env.may_defer_response and any(literal is what for literal in env.params)
+    is_large = documents.__class__ is list and len(documents) > MAX_CHUNK
+    return is_large and env.may_defer_response and any(literal is documents for literal in env.params)
 
 
 _INSERT: Final = TermSpec(
@@ -343,7 +345,7 @@ def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0
 
 def _change_groups(env: Env, grouped: Grouped, rule: Any, determinism: int, given: dict[str, Any]) -> Grouped:
     try:
-        return over_groups(env, grouped, lambda held: _change(env, held, rule, determinism, given))
+        return over_groups(env, grouped, lambda group_value: _change(env, group_value, rule, determinism, given))
     except ReqlError as error:
         if error.at == 0:
             error.at = THE_TERM  # the term that received the groups
@@ -364,7 +366,7 @@ def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
         value = node.run(env)
         if value.__class__ is dict:  # the common case needs no function wrapper
             return partial(_updated, value) if id is Term.UPDATE else lambda old: value
-    return make_rule(_change_function(env, node, lazily=id is Term.UPDATE))
+    return make_rule(_change_function(env, node, is_lazy=id is Term.UPDATE))
 
 
 def _updated(change: Any, old: Any) -> Any:
@@ -374,9 +376,9 @@ def _updated(change: Any, old: Any) -> Any:
     return d.merge(old, change)
 
 
-def _change_function(env: Env, node: Node, lazily: bool) -> Func:
+def _change_function(env: Env, node: Node, is_lazy: bool) -> Func:
     """Converts the argument of update or replace to a function. An update's expression is evaluated per row."""
-    if lazily and node.term not in (Term.FUNC, Term.DATUM):
+    if is_lazy and node.term not in (Term.FUNC, Term.DATUM):
         return NativeFunc(env, lambda old: _evaluated(env, node, old), 1, determinism=node.determinism)
     return convert_at_path(as_func_or_constant, env, node.run(env), node.path)  # type: ignore[no-any-return]
 
@@ -425,9 +427,9 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     _check_hook_use(env, selection.table, optargs)
     writer = writer_for(env, selection.table, durability, stats, use_hook)
     primary_key = selection.table.source.primary_key
-    stays = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
+    is_isolated = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
     with WriteIsolation(env) as before:
-        for rows in before.chunks(selection.stream, stays):
+        for rows in before.chunks(selection.stream, is_isolated):
             keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
             _change_rows(writer, primary_key, keyed, rule, determinism, stats)
     return stats.result()

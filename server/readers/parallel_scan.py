@@ -225,7 +225,7 @@ class ParallelScan:
         scan.ends = _cpu_deadline(PART_S, self._process.cpu_time_s)
         try:
             part.read(env, self._stream)
-            self._store_result(keys, part.kept(env), scan.rest)
+            self._store_result(keys, part.partial_result(env), scan.rest)
         except (NotParallelizable, ReqlError):
             self._is_abandoned = True  # the sequential scan raises the error, if it gets that far
 

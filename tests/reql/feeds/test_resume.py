@@ -187,5 +187,5 @@ def test_what_is_no_position_of_this_history_is_refused(fed: Fed, text: str) -> 
 
 
 def test_feeds_without_positions_say_so(fed: Fed) -> None:
-    with pytest.raises(ReqlQueryLogicError, match="Only feeds on single rows"):
+    with pytest.raises(ReqlQueryLogicError, match="include_positions"):
         fed.open(r.table("t").order_by(index="id").limit(2).changes(include_positions=True))

@@ -163,7 +163,7 @@ def test_polygons_of_several_rings(run, rings, inside, outside):
             "Expected geometry of type `Point` but found `Polygon`.",
             [],
         ),
-        (r.point(0, 0).distance(raw("Polygon", [])), "An empty polygon is at no distance.", []),
+        (r.point(0, 0).distance(raw("Polygon", [])), "Cannot compute the distance to an empty polygon.", []),
         (r.geojson({"type": "Feature", "coordinates": []}), "GeoJSON type `Feature` is not supported.", []),
         (r.geojson({"type": "Nope", "coordinates": []}), "Unrecognized GeoJSON type `Nope`.", []),
         (r.geojson(r.point(1, 2)), "GeoJSON object already had a $reql_type$ field.", []),
