@@ -22,17 +22,18 @@ from uuid import UUID, uuid5
 
 import msgspec
 
+from rewinddb.model import errors
 from rewinddb.model.errors import (
     NO_LEADER,
     NotLeader,
     ReqlError,
+    ReqlInternalError,
     ReqlOpFailedError,
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.forward_errors import decode_error, encode_error
 from rewinddb.proxy.frames import as_atom
 from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
 from rewinddb.proxy.query_start import QueryEntryPoint
@@ -424,3 +425,27 @@ class _UnsentResponse:
 
     def sent(self, _result: None, error: BaseException | None) -> None:
         self._forwarder._unsent.discard(self)
+
+
+def encode_error(error: BaseException) -> tuple[str, str, list[Any] | None]:
+    """Returns the (class name, message, path) of an error."""
+    if isinstance(error, ReqlError):
+        return _public_class_name(error), error.message, None if error.path is None else list(error.path)
+    return type(error).__name__, str(error), None
+
+
+def _public_class_name(error: ReqlError) -> str:
+    """Returns the name of the nearest class that `model.errors` defines, which every member knows."""
+    names: list[str] = [kind.__name__ for kind in type(error).__mro__]
+    known = [name for name, kind in zip(names, type(error).__mro__, strict=True) if getattr(errors, name, None) is kind]
+    return known[0]
+
+
+def decode_error(name: str, message: str, path: list[Any] | None) -> Exception:
+    """Reconstructs the error raised on another server. NotLeader means that the query had no effect."""
+    if name == "NotLeader":
+        return NotLeader(message)
+    kind = getattr(errors, name, None)
+    if isinstance(kind, type) and issubclass(kind, ReqlError):
+        return kind(message, None if path is None else tuple(path))
+    return ReqlInternalError(message)

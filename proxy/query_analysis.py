@@ -1,14 +1,15 @@
-"""Inspects a query's terms to decide whether it needs the leader and whether it can be retried.
+"""Inspects a query's terms: whether it needs the leader, can be retried, or accepts stale data.
 
-When in doubt, a query is assumed to write and to need the leader.
+When in doubt, a query is assumed to write, to need the leader and to need current data.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from rewinddb.model.datum import dumps
+from rewinddb.model.errors import ReqlError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
@@ -18,6 +19,9 @@ from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITE
 CHANGES_MARKER: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER
 _SYSTEM_DB_TERM: Final = [int(Term.DB), [SYSTEM_DB]]
+
+OUTDATED: Final = "outdated"
+TERMS_PER_YIELD: Final = 2000
 
 
 def may_write(body: bytes) -> bool:
@@ -70,3 +74,35 @@ def iter_terms(raw: Any) -> Iterator[list[Any]]:
                     stack += part
                 elif part.__class__ is dict:
                     stack += part.values()
+
+
+def accepts_outdated(body: bytes, maybe_yield: Callable[[], object] = lambda: None) -> bool:
+    """Whether every table of a query has the read mode "outdated", and the query writes to no user table.
+
+    Without tables, the global option decides. A mode that has to be computed counts as not outdated. Writes to system
+    tables are accepted because some of them, such as `branches`, belong to each server.
+    """
+    if OUTDATED.encode() not in body:  # avoids parsing nearly all queries
+        return False
+    try:
+        _, root, *rest = parse_query(body, maybe_yield)
+    except ReqlError:
+        return False
+    defaults = _options(rest)
+    has_table = has_user_table = writes = False
+    for count, term in enumerate(iter_terms(root), 1):
+        if count % TERMS_PER_YIELD == 0:
+            maybe_yield()
+        writes = writes or has_trait(term[0], WRITES_ROWS)
+        if term[0] == Term.TABLE:
+            options = defaults | _options(term[1:])
+            if options.get("read_mode") != OUTDATED:
+                return False
+            arguments = term[1] if len(term) > 1 and term[1].__class__ is list else []
+            has_table = True
+            has_user_table |= (arguments[0] if len(arguments) > 1 else options.get("db")) != _SYSTEM_DB_TERM
+    return not (writes and has_user_table) if has_table else defaults.get("read_mode") == OUTDATED
+
+
+def _options(parts: list[Any]) -> dict[str, Any]:
+    return next((part for part in parts if part.__class__ is dict), {})

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.delivery import Threads, send
+from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource, Row
 from rewinddb.server.alerts.service import AlertService, LocalAlertStore, ReplicatedAlertStore
 from rewinddb.server.alerts.state import AlertDelays
@@ -19,6 +19,7 @@ from rewinddb.server.alerts.targets_table import LATER_FIELDS, targets_table
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.monitoring.issues import LEADERLESS, IssueRegistry
 from rewinddb.server.monitoring.leader_issues import share_leader_issues
@@ -43,7 +44,6 @@ def wire_alerts(
 
     `soon` runs a function on the reactor thread.
     """
-    threads = Threads(soon)
 
     def current() -> Iterable[Issue]:
         return issues.current(catalog)
@@ -55,7 +55,7 @@ def wire_alerts(
         return AlertSource(cluster.name, cluster.cluster_id)
 
     def deliver(target: Row, sender: AlertSource, told: Sequence[Row]) -> Deferred[None]:
-        return threads.run(partial(send, target, sender, told))
+        return in_daemon_thread(soon, "alert", partial(send, target, sender, told))
 
     parts: Any = (targets, sender, deliver, time.monotonic, records.now_ms, delays)
     of_leader = AlertService(ReplicatedAlertStore(records), current, *parts)

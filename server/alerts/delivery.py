@@ -10,14 +10,11 @@ import json
 import logging
 import smtplib
 import ssl
-import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
-
-from twisted.internet.defer import Deferred
 
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_line
@@ -50,28 +47,6 @@ class DeliveryFailed(RewindError):
 
     delivered = 0
     retry_to: Sequence[str] = ()
-
-
-class Threads:
-    """Runs work in daemon threads. `soon` runs a function on the reactor thread."""
-
-    def __init__(self, soon: Callable[..., object]) -> None:
-        self._soon = soon
-
-    def run(self, work: Callable[[], None]) -> Deferred[None]:
-        """Runs `work` in a new thread and returns its outcome as a Deferred."""
-        done: Deferred[None] = Deferred()
-
-        def run() -> None:
-            try:
-                work()
-            except Exception as error:
-                self._soon(done.errback, error)
-            else:
-                self._soon(done.callback, None)
-
-        threading.Thread(target=run, name="alert", daemon=True).start()
-        return done
 
 
 def send(target: Row, sender: AlertSource, records: Sequence[Row]) -> None:

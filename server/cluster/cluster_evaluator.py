@@ -10,7 +10,7 @@ from typing import Any
 
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
-from rewinddb.proxy.read_mode import accepts_outdated
+from rewinddb.proxy.query_analysis import accepts_outdated
 from rewinddb.reql.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 

@@ -32,6 +32,7 @@ from rewinddb.consensus.snapshot_transfer import transfer_id_of
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError
 from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, SnapshotReader, list_files
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 
@@ -55,22 +56,11 @@ def _lower_thread_priority() -> None:
 def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
     """Returns a function that runs each call in a new low-priority thread."""
 
-    def begin(call: Callable[[], Any]) -> Deferred[Any]:
-        done: Deferred[Any] = Deferred()
+    def run(call: Callable[[], Any]) -> Any:
+        _lower_thread_priority()
+        return call()
 
-        def run() -> None:
-            try:
-                _lower_thread_priority()
-                result = call()
-            except Exception as error:
-                reactor.callFromThread(done.errback, error)
-            else:
-                reactor.callFromThread(done.callback, result)
-
-        threading.Thread(target=run, name="snapshot", daemon=True).start()
-        return done
-
-    return begin
+    return lambda call: in_daemon_thread(reactor.callFromThread, "snapshot", lambda: run(call))
 
 
 class _CachedSnapshot:

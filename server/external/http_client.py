@@ -11,20 +11,18 @@ import ipaddress
 import logging
 import socket
 import time
-from collections.abc import Callable
-from concurrent.futures import Future
 from threading import Event
 from typing import Any, Final
 
 import certifi
 import pycurl
-from twisted.internet.defer import Deferred
 
+from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.env import Env
 from rewinddb.reql.http_interface import HttpFailure, HttpRequest, HttpResponse
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.external.user_threads import UserThreads
+from rewinddb.server.host.work_threads import CallFromThread, UserThreads
 
 log = logging.getLogger("rewinddb.server")
 
@@ -72,16 +70,14 @@ def is_public(address: str) -> bool:
 
 
 class HttpClient:
-    """Implements the `Web` interface.
+    """Performs the requests of `r.http`.
 
     Args:
         soon: Schedules a function on the reactor thread.
         max_bytes: The size limit of a response body.
     """
 
-    def __init__(
-        self, soon: Callable[[Callable[[], None]], object], private_addresses: bool, max_bytes: int, agent: str
-    ) -> None:
+    def __init__(self, soon: CallFromThread, private_addresses: bool, max_bytes: int, agent: str) -> None:
         self._private_addresses = private_addresses
         self._max_bytes = max_bytes
         self._agent = agent
@@ -90,10 +86,19 @@ class HttpClient:
 
     def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
         exchange = HttpExchange(request, self._private_addresses, self._max_bytes, self._agent)
+        self._in_flight.add(exchange)
         try:
-            response: HttpResponse = env.fibers.wait(self._submit(exchange, env.user), request.timeout_ms / 1000)
+            running = self._threads.submit(env.user, exchange.run, exchange.aborted.set)
+            response: HttpResponse = env.fibers.wait(running, request.timeout_ms / 1000)
         except WaitTimeout:
             raise _timed_out(request) from None
+        except (HttpFailure, ReqlError):
+            raise
+        except Exception:
+            log.exception("r.http failed unexpectedly")
+            raise HttpFailure("unknown error") from None
+        finally:
+            self._in_flight.discard(exchange)
         return response
 
     def close(self) -> None:
@@ -101,28 +106,6 @@ class HttpClient:
         for exchange in list(self._in_flight):
             exchange.aborted.set()
         self._threads.close()
-
-    def _submit(self, exchange: HttpExchange, user: str) -> Deferred[HttpResponse]:
-        answer: Deferred[HttpResponse] = Deferred(lambda _: exchange.aborted.set())
-
-        def report(future: Future[HttpResponse]) -> None:
-            self._in_flight.discard(exchange)
-            if answer.called:
-                return
-            error = None if future.cancelled() else future.exception()
-            if future.cancelled():
-                answer.errback(HttpFailure("interrupted"))
-            elif isinstance(error, HttpFailure):
-                answer.errback(error)
-            elif error is not None:
-                log.error("r.http failed unexpectedly", exc_info=error)
-                answer.errback(HttpFailure("unknown error"))
-            else:
-                answer.callback(future.result())
-
-        self._in_flight.add(exchange)
-        self._threads.submit(user, exchange.run, report)
-        return answer
 
 
 def _timed_out(request: HttpRequest) -> HttpFailure:

@@ -14,18 +14,19 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
 from itertools import count
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
 
 import orjson
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.python.failure import Failure
 
+from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.env import Env
-from rewinddb.server.external.user_threads import UserThreads
+from rewinddb.server.host.work_threads import CallFromThread, UserThreads
 
 log = logging.getLogger("rewinddb.server")
 
@@ -141,7 +142,7 @@ class JavascriptSession:
 class JavascriptEngines:
     """The worker pool, started on demand. `soon` schedules a function on the reactor thread."""
 
-    def __init__(self, soon: Callable[[Callable[[], None]], object]) -> None:
+    def __init__(self, soon: CallFromThread) -> None:
         self._threads = UserThreads(UserSlots(MAX_WORKERS, RESERVED_FOR_ADMIN), "javascript", soon)
         self._lock = Lock()
         self._idle: list[JavascriptWorker] = []
@@ -156,14 +157,14 @@ class JavascriptEngines:
         self, work: Callable[[JavascriptWorker], list[WorkerMessage]], session: int, user: str
     ) -> Deferred[list[WorkerMessage]]:
         """Runs `work` with a worker, in a thread. Cancelling the Deferred kills that worker."""
-        at: list[JavascriptWorker] = []
+        acquired: list[JavascriptWorker] = []
         is_cancelled = False
 
         def run() -> list[WorkerMessage]:
             if is_cancelled:
                 return []
             worker = self._acquire(session)
-            at.append(worker)
+            acquired.append(worker)
             if is_cancelled:  # cancelled during startup, when there was no worker to kill
                 worker.kill()
             try:
@@ -171,23 +172,19 @@ class JavascriptEngines:
             finally:
                 self._release(worker, session)
 
-        def cancel(deferred: Deferred[list[WorkerMessage]]) -> None:
+        def cancel() -> None:
             nonlocal is_cancelled
             is_cancelled = True
-            if at and at[0] in self._busy:
-                at[0].kill()
+            if acquired and acquired[0] in self._busy:
+                acquired[0].kill()
 
-        answer: Deferred[list[WorkerMessage]] = Deferred(cancel)
+        def report_crash(failure: Failure) -> list[WorkerMessage]:
+            if isinstance(failure.value, CancelledError | ReqlError):
+                failure.raiseException()
+            log.error("JavaScript worker failed: %s", failure.value)
+            return [CRASHED]
 
-        def report(future: Future[list[WorkerMessage]]) -> None:
-            error = None if future.cancelled() else future.exception()
-            if error is not None:
-                log.error("a worker for JavaScript could not be used: %s", error)
-            if not answer.called:
-                answer.callback([CRASHED] if future.cancelled() or error is not None else future.result())
-
-        self._threads.submit(user, run, report)
-        return answer
+        return self._threads.submit(user, run, cancel).addErrback(report_crash)
 
     def close(self) -> None:
         """Kills all workers."""

@@ -1,48 +1,124 @@
-"""A thread pool for long query steps that release the GIL, such as regular expression matching.
+"""Runs blocking work in dedicated threads and delivers its outcome to the reactor thread as a Deferred.
 
-The pool is small so that the reactor always gets a CPU. Further steps are queued.
+Short work that needs no pool of its own uses Twisted's `deferToThread` instead.
 """
 
 from __future__ import annotations
 
+import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.model.errors import ReqlOpIndeterminateError
+from rewinddb.proxy.session import SHUTTING_DOWN
+from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.env import Env
 
-THREADS: Final = 2
+T = TypeVar("T")
+
+WORK_THREADS: Final = 2  # few, so that the reactor always gets a CPU
+
+CallFromThread = Callable[..., object]
+"""Schedules a function and its arguments on the reactor thread, like `reactor.callFromThread`."""
+
+
+def _to_deferred(future: Future[T], soon: CallFromThread, on_cancel: Callable[[], object] | None = None) -> Deferred[T]:
+    """Returns a Deferred that fires on the reactor thread with the future's outcome.
+
+    Cancelling the Deferred discards work that has not started, and calls `on_cancel` to stop work that has. If a
+    closing pool cancels the future, the Deferred fails with ReqlOpIndeterminateError.
+    """
+
+    def cancel(_: Deferred[T]) -> None:
+        future.cancel()
+        if on_cancel is not None:
+            on_cancel()
+
+    def deliver(future: Future[T]) -> None:
+        if deferred.called:
+            return
+        error = ReqlOpIndeterminateError(SHUTTING_DOWN) if future.cancelled() else future.exception()
+        if error is None:
+            deferred.callback(future.result())
+        else:
+            deferred.errback(error)
+
+    deferred: Deferred[T] = Deferred(cancel)
+    future.add_done_callback(partial(soon, deliver))
+    return deferred
+
+
+def _complete(future: Future[T], work: Callable[[], T]) -> None:
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
+
+
+def in_daemon_thread(soon: CallFromThread, name: str, work: Callable[[], T]) -> Deferred[T]:
+    """Runs `work` in a new thread that does not delay the exit of the process."""
+    future: Future[T] = Future()
+    deferred = _to_deferred(future, soon)
+    threading.Thread(target=_complete, args=(future, work), name=name, daemon=True).start()
+    return deferred
 
 
 class WorkThreads:
-    """The pool. `soon` schedules a function on the reactor thread."""
+    """A pool for long query steps that release the GIL, such as regular expression matching."""
 
-    def __init__(self, soon: Callable[..., object]) -> None:
+    def __init__(self, soon: CallFromThread) -> None:
         self._soon = soon
-        self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="query")
+        self._threads = ThreadPoolExecutor(WORK_THREADS, thread_name_prefix="query")
 
     def run(self, env: Env, work: Callable[[], Any]) -> Any:
         """Runs `work` in a thread and returns its result or raises its error. Other queries run meanwhile."""
-        answer: Deferred[Any] = Deferred()
-
-        def report(future: Future[Any]) -> None:
-            error = future.exception()
-            self._soon(_answer, answer, future.result() if error is None else None, error)
-
-        self._threads.submit(work).add_done_callback(report)
-        return env.fibers.wait(answer)
+        return env.fibers.wait(_to_deferred(self._threads.submit(work), self._soon))
 
     def close(self) -> None:
-        """Accepts no more work."""
+        """Stops the pool and fails the queries whose work has not started."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
 
-def _answer(deferred: Deferred[Any], found: Any, error: BaseException | None) -> None:
-    if deferred.called:
-        return  # the query was aborted meanwhile
-    if error is None:
-        deferred.callback(found)
-    else:
-        deferred.errback(error)
+class UserThreads:
+    """A pool with per-user quotas, for scripts and HTTP requests. Work that exceeds a quota delays no other user."""
+
+    def __init__(self, slots: UserSlots, name: str, soon: CallFromThread) -> None:
+        self._slots = slots
+        self._soon = soon
+        self._threads = ThreadPoolExecutor(slots.count, thread_name_prefix=name)
+        self._queue: deque[tuple[str, Future[Any], Callable[[], Any]]] = deque()
+
+    def submit(self, user: str, work: Callable[[], T], on_cancel: Callable[[], object]) -> Deferred[T]:
+        """Runs `work` in a thread once `user` has a free slot. Cancelling the Deferred calls `on_cancel`."""
+        future: Future[T] = Future()
+        self._queue.append((user, future, work))
+        self._start_queued()
+        return _to_deferred(future, self._soon, on_cancel)
+
+    def close(self) -> None:
+        """Stops the pool and fails the queued work."""
+        while self._queue:
+            self._queue.popleft()[1].cancel()
+        self._threads.shutdown(wait=False)
+
+    def _start_queued(self) -> None:
+        """Starts all queued work that has a free slot, in arrival order."""
+        full: set[str] = set()
+        for entry in list(self._queue):
+            user, future, work = entry
+            if user in full or not self._slots.can_acquire(user):
+                full.add(user)
+                continue
+            self._queue.remove(entry)
+            self._slots.acquire(user)
+            self._threads.submit(_complete, future, work).add_done_callback(partial(self._soon, self._release, user))
+
+    def _release(self, user: str, _: Future[None]) -> None:
+        self._slots.release(user)
+        self._start_queued()

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
-from rewinddb.proxy.read_mode import accepts_outdated
+from rewinddb.proxy.query_analysis import accepts_outdated
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.evaluator import CompiledQuery

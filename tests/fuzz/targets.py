@@ -302,8 +302,7 @@ def query(directory):
     from rethinkdb import r
     from rethinkdb.ast import ReQLEncoder
 
-    from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
-    from rewinddb.proxy.read_mode import accepts_outdated
+    from rewinddb.proxy.query_analysis import accepts_outdated, is_emergency_repair, may_write, rewrite_for_any_member
     from rewinddb.reql.compiler import Compiler
     from rewinddb.reql.query_parser import START, parse_query
     from rewinddb.reql.shapes import lift

@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.proxy.read_mode import accepts_outdated
+from rewinddb.proxy.query_analysis import accepts_outdated
 
 STALE = {"read_mode": "outdated"}
 PLAIN, OUTDATED = r.table("t"), r.table("t", **STALE)

@@ -7,13 +7,16 @@ import socket
 import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet import reactor
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import Deferred
 
+from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.http_interface import HttpCredentials, HttpFailure, HttpRequest
-from rewinddb.server.external.http_client import HttpClient, HttpExchange, is_public
+from rewinddb.reql.responses import Interrupted
+from rewinddb.server.external.http_client import HttpClient, is_public
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -80,10 +83,10 @@ def clients():
         client.close()
 
 
-def fetch(client, method, url, **more):
-    """The Deferred behind `HttpClient.fetch`."""
-    request = HttpRequest(method, url, **more)
-    return client._submit(HttpExchange(request, client._private_addresses, client._max_bytes, client._agent), "admin")
+def fetch(client, method, url, **options):
+    """Runs a request in a fiber, and returns a Deferred of its response."""
+    env = SimpleNamespace(fibers=FiberPool(reactor), user="admin")
+    return env.fibers.run_task(lambda: client.fetch(env, HttpRequest(method, url, **options)))
 
 
 @pytest.mark.parametrize(
@@ -171,10 +174,11 @@ async def test_timeout_and_cancellation(clients, site):
     with pytest.raises(HttpFailure, match=r"timed out after 0\.050 seconds") as caught:
         await fetch(client, "GET", f"{site}/slow", timeout_ms=50)
     assert not caught.value.in_time
-    running = fetch(client, "GET", f"{site}/slow")
-    running.cancel()
-    with pytest.raises(CancelledError):
-        await running
+    env, item, ended = SimpleNamespace(fibers=FiberPool(reactor), user="admin"), SimpleNamespace(), Deferred()
+    request = HttpRequest("GET", f"{site}/slow")
+    env.fibers.run(lambda _: client.fetch(env, request), item, lambda *outcome: ended.callback(outcome))
+    env.fibers.interrupt(item, "killed")
+    assert isinstance((await ended)[2], Interrupted)
 
 
 async def test_private_addresses_are_blocked(clients, site):
