@@ -17,7 +17,7 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.os_calls import sync_path
+from rewinddb.os_calls import sync_path, write_atomically
 
 RECORD_FILE: Final = "branch.json"
 DATA_DIR: Final = "data"
@@ -63,11 +63,7 @@ class BranchRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 def write_record(folder: Path, record: BranchRecord) -> None:
     """Keeps it durably. Raises OSError."""
-    new = folder / f"{RECORD_FILE}.new"
-    new.touch(mode=0o600)
-    new.write_bytes(msgspec.json.encode(record))
-    sync_path(new)
-    new.replace(folder / RECORD_FILE)
+    write_atomically(folder / RECORD_FILE, msgspec.json.encode(record), mode=0o600)
     sync_path(folder)
 
 

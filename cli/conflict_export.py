@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, TextIO
 
 from rewinddb.cli.admin_client import AdminClient, system_table
 from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.os_calls import atomic_file
 
 
 @contextmanager
@@ -19,16 +21,14 @@ def replacing(file: Path) -> Iterator[TextIO]:
     if file.exists() and not file.is_file():
         raise BadSetting(f"{file} is not a regular file.")
     partial = file.with_name(f".{file.name}.{secrets.token_hex(4)}")
-    try:
-        handle = partial.open("x", encoding="utf-8")
-    except OSError as error:
-        raise BadSetting(f"{file} cannot be written: {error.strerror}.") from error
-    try:
-        with handle:
-            yield handle
-        partial.replace(file)
-    finally:
-        partial.unlink(missing_ok=True)
+    with ExitStack() as stack:
+        try:
+            raw = stack.enter_context(atomic_file(file, temporary=partial))
+        except OSError as error:
+            raise BadSetting(f"{file} cannot be written: {error.strerror}.") from error
+        text = TextIOWrapper(raw, encoding="utf-8")
+        yield text
+        text.detach()  # flushes, and leaves closing to `atomic_file`
 
 
 def export_conflicts(client: AdminClient, asked: Mapping[str, Any], row: Mapping[str, Any], handle: TextIO) -> int:

@@ -33,6 +33,7 @@ from rewinddb.consensus.link_protocol import Channel, Hello, LinkIdentity, LinkL
 from rewinddb.consensus.messages import Kind, Message, encode_message, entries_bytes
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.snapshot_transfer import SnapshotSender, SnapshotSink, SnapshotSource, SnapshotStore
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting
 
 _log = logging.getLogger("rewinddb.consensus")
@@ -74,7 +75,7 @@ class PeerLink:
         self._held: deque[Message] = deque()
         """Throttled catch-up messages, and later appends that must stay behind them."""
         self._release_call: Any = None
-        self._retry_s = links.limits.retry_first_s
+        self._backoff = Backoff(links.limits.retry_first_s, links.limits.retry_max_s)
         self._connector: Any = None
         self._retry: Any = None
         self._is_open = True
@@ -89,7 +90,7 @@ class PeerLink:
         peer = connection.peer
         assert peer is not None
         self.connection = connection
-        self._retry_s = self.links.limits.retry_first_s
+        self._backoff.reset()
         self.status.is_up, self.status.problem = True, ""
         _log.info("linked to member %d", self.member_id)
         self.snapshot_sender.link_up()
@@ -107,8 +108,7 @@ class PeerLink:
         self.status.is_up, self.status.problem = False, problem
         if self._is_open:
             self.snapshot_sender.tick(self.links.reactor.seconds())
-            delay = self._retry_s * random.uniform(0.5, 1.0)
-            self._retry_s = min(self._retry_s * 2, self.links.limits.retry_max_s)
+            delay = self._backoff.next_delay_s() * random.uniform(0.5, 1.0)
             self._retry = self.links.reactor.callLater(delay, self.connect)
 
     def connect_now(self) -> None:

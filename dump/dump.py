@@ -7,7 +7,6 @@ it is complete and synced, and after the row counts have been compared with the 
 from __future__ import annotations
 
 import hashlib
-import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -40,7 +39,7 @@ from rewinddb.dump.source import (
 from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import Selection
-from rewinddb.os_calls import sync_file, sync_path
+from rewinddb.os_calls import atomic_file, sync_path
 
 
 @dataclass(frozen=True)
@@ -203,6 +202,10 @@ def now_iso() -> str:
 def rename_durably(complete: Path, name: Path) -> None:
     """Renames a file or directory durably. Raises OSError."""
     complete.replace(name)
+    _sync_name(name)
+
+
+def _sync_name(name: Path) -> None:
     with suppress(PermissionError):  # a write-only directory cannot be opened
         sync_path(name.parent)
 
@@ -214,18 +217,9 @@ def open_destination(file: Path | None) -> Iterator[IO[bytes]]:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
-    part = file.with_name(file.name + ".part")
     try:
-        descriptor = os.open(part, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600)
-        with os.fdopen(descriptor, "w+b") as raw:
+        with atomic_file(file, mode=0o600, temporary=file.with_name(f"{file.name}.part")) as raw:
             yield raw
-            raw.flush()
-            sync_file(raw.fileno())
-        rename_durably(part, file)
+        _sync_name(file)
     except OSError as error:
-        with suppress(OSError):  # fails too if the file could not be created
-            part.unlink()
         raise ToolFailed(f"Cannot write {file}: {error.strerror or error}.") from error
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise

@@ -18,6 +18,7 @@ from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 
@@ -154,7 +155,7 @@ def _wait_for_indexes(session: DriverSession, made: dict[TableName, list[str]], 
     for name, indexes in made.items():
         table = r.db(name.database).table(name.table)
         shown = 0
-        wait_s = _MIN_POLL_S
+        backoff = Backoff(_MIN_POLL_S, _MAX_POLL_S)
         while True:
             status = session.run(f"progress of indexes of {name}", table.index_status(r.args(indexes)))
             progress = int(sum(100 if index["ready"] else 100 * index.get("progress", 0) for index in status))
@@ -163,8 +164,7 @@ def _wait_for_indexes(session: DriverSession, made: dict[TableName, list[str]], 
                 shown = progress
             if all(index["ready"] for index in status):
                 break
-            time.sleep(wait_s)
-            wait_s = min(2 * wait_s, _MAX_POLL_S)
+            time.sleep(backoff.next_delay_s())
 
 
 def restore_hooks(

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.os_calls import sync_file
+from rewinddb.os_calls import write_atomically
 
 MAX_BYTES: Final = 16 << 20
 OVERHEAD_BYTES: Final = 200  # memory per row, in addition to its data
@@ -71,12 +71,7 @@ class ReplacedRowHistory:
     def save(self, file: Path, applied_index: int) -> None:
         """Saves the history up to `applied_index`. Raises OSError."""
         kept = [change for change in self._kept if change[0] <= applied_index]
-        new = file.with_suffix(".new")
-        with new.open("wb") as written:
-            written.write(msgspec.msgpack.encode(_Saved(applied_index, self.first_index, kept)))
-            written.flush()
-            sync_file(written.fileno())
-        new.replace(file)
+        write_atomically(file, msgspec.msgpack.encode(_Saved(applied_index, self.first_index, kept)))
 
     def load(self, file: Path, applied_index: int) -> None:
         """Loads a saved history, unless it was saved at another applied index and so would be incomplete."""

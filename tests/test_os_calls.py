@@ -46,3 +46,32 @@ def test_a_path_can_be_synced_that_is_not_open(tmp_path):
     os_calls.sync_path(tmp_path)
     with pytest.raises(FileNotFoundError):
         os_calls.sync_path(tmp_path / "absent")
+
+
+def test_atomic_write_replaces_file_and_leftover(tmp_path):
+    path = tmp_path / "state.json"
+    path.write_bytes(b"old")
+    (tmp_path / "state.json.new").write_bytes(b"a longer leftover with other permissions")
+    os_calls.write_atomically(path, b"new", mode=0o600)
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("state.json", b"new")]
+    assert path.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "full"), KeyboardInterrupt()])
+def test_failed_atomic_write_keeps_old_file(tmp_path, error):
+    path = tmp_path / "state"
+    path.write_bytes(b"old")
+    with pytest.raises(type(error)), os_calls.atomic_file(path) as file:
+        file.write(b"new")
+        raise error
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("state", b"old")]
+
+
+@pytest.mark.parametrize(("sync", "expected"), [(True, [{"state.new": b"new"}]), (False, [])])
+def test_atomic_write_syncs_complete_contents_before_rename(tmp_path, monkeypatch, sync, expected):
+    seen = []
+    monkeypatch.setattr(
+        os_calls, "sync_file", lambda _: seen.append({one.name: one.read_bytes() for one in tmp_path.iterdir()})
+    )
+    os_calls.write_atomically(tmp_path / "state", b"new", sync=sync)
+    assert seen == expected

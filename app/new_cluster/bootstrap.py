@@ -21,6 +21,7 @@ import msgspec
 from rewinddb.backup.vaults.access import VaultAccess, access_for_url
 from rewinddb.backup.vaults.locations import directory_url
 from rewinddb.conf.settings import Bootstrap
+from rewinddb.model.backoff import Backoff
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 
 WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
@@ -50,7 +51,7 @@ class Bootstrapper:
         self._staging = folder.path / STAGING
         self._request = BootstrapRequest(settings, str(self._staging))
         self._say = say
-        self._pause_s = INITIAL_BACKOFF_S
+        self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._child: subprocess.Popen[bytes] | None = None
 
     async def attempt(self) -> bool | None:
@@ -63,12 +64,12 @@ class Bootstrapper:
         code = await self._run_child()
         if code == 0:
             return self._staging.exists()
+        delay_s = self._backoff.next_delay_s()
         self._say(
             f"Not ready: the restore from bootstrap.vault failed (exit code {code}), and is tried again in "
-            f"{self._pause_s:.0f} s. To start with an empty database instead, remove the setting"
+            f"{delay_s:.0f} s. To start with an empty database instead, remove the setting"
         )
-        await asyncio.sleep(self._pause_s)
-        self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
+        await asyncio.sleep(delay_s)
         return None
 
     def close(self) -> None:

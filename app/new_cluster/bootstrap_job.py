@@ -30,7 +30,9 @@ from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_t
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.model.clocks import WallClock
 from rewinddb.model.errors import RewindError
+from rewinddb.os_calls import wall_seconds
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
 PROGRESS_EVERY_S: Final = 30.0
@@ -41,7 +43,7 @@ def restore_newest(
     cluster: str,
     staging: Path,
     say: Callable[[str], None],
-    now_s: Callable[[], float] = time.time,
+    now_s: WallClock = wall_seconds,
     sleep: Callable[[float], None] = time.sleep,
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.

@@ -28,6 +28,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms, skewed_ranges
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, packed_contents
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.os_calls import write_atomically
 from rewinddb.server.jobs.pipe import ServerPipe
 from rewinddb.storage.catalog_documents import creation_effects
 
@@ -199,9 +200,8 @@ def _load_cache(file: Path) -> ActivityCache:
 
 def _save_cache(file: Path, known: ActivityCache) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    new = file.with_suffix(f".{time.monotonic_ns()}")
-    new.write_bytes(msgspec.msgpack.encode(known))
-    new.replace(file)
+    temporary = file.with_suffix(f".{time.monotonic_ns()}")  # several workers may save at once
+    write_atomically(file, msgspec.msgpack.encode(known), sync=False, temporary=temporary)
 
 
 def _summary(known: ActivityCache, from_ms: int, to_ms: int, step_ms: int) -> dict[str, Any]:

@@ -10,12 +10,11 @@ import errno
 import os
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
 from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, partial_name
-from rewinddb.os_calls import sync_file, sync_path
+from rewinddb.os_calls import sync_path, write_atomically
 
 T = TypeVar("T")
 
@@ -39,16 +38,7 @@ class DirectoryStore:
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         directory, part = Path(path).parent, Path(partial_name(path))
         self._make(directory)
-        try:
-            with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
-                file.write(content)
-                file.flush()
-                sync_file(file.fileno())
-            part.replace(path)
-        except Exception:
-            with suppress(OSError):  # keep the original error; `Vault.sweep` removes leftovers
-                part.unlink()
-            raise
+        write_atomically(Path(path), content, mode=FILE_MODE, temporary=part)  # `Vault.sweep` removes leftovers
         if sync_directory:
             sync_path(directory)
 

@@ -27,6 +27,7 @@ from rewinddb.backup.vaults.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
 from rewinddb.backup.vaults.shipping import HistoryMismatch, LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.jobs.pipe import ServerPipe
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
@@ -61,7 +62,7 @@ class _ArchiveLoop:
         self._shipper: Shipper | None = None
         self._fence: WriterLease | None = None
         self._is_ours = False  # whether this server holds the lease
-        self._pause_s = MIN_RETRY_DELAY_S
+        self._backoff = Backoff(MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
         self._marked_s = 0.0
         self._merged_s = time.monotonic()
 
@@ -75,7 +76,7 @@ class _ArchiveLoop:
             known, quiet_ms = Known(order["first_index"], order["last_index"], terms), order["quiet_ms"]
             try:
                 self._step(known, quiet_ms)
-                self._pause_s = MIN_RETRY_DELAY_S
+                self._backoff.reset()
             except LeaseHeld as error:
                 self._shipper, self._is_ours = None, False
                 self._pipe.send_event("others_write", message=str(error), is_seen=error.is_seen)
@@ -86,9 +87,9 @@ class _ArchiveLoop:
                     self._shipper = self._fence = None
                 elif isinstance(error, LastSegmentMissing):
                     self._shipper = None
-                self._pipe.send_event("error", message=str(error), retry_s=self._pause_s)
-                time.sleep(self._pause_s)
-                self._pause_s = min(self._pause_s * 2, MAX_RETRY_DELAY_S)
+                delay_s = self._backoff.next_delay_s()
+                self._pipe.send_event("error", message=str(error), retry_s=delay_s)
+                time.sleep(delay_s)
 
     def _step(self, known: Known, quiet_ms: int | None) -> None:
         if self._shipper is None or self._has_new_files():

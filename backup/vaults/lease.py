@@ -29,7 +29,7 @@ from typing import Any, Final, NoReturn
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.os_calls import boot_seconds
+from rewinddb.os_calls import boot_seconds, write_atomically
 
 WRITERS: Final = "writers"
 RENEW_INTERVAL_S: Final = 10.0
@@ -122,9 +122,7 @@ def save_token(data_dir: Path, key: str, token: str) -> None:
     """Records a lease token in a data directory. `key` is `LastToken.key`."""
     file = _token_file(data_dir, key)
     file.parent.mkdir(mode=0o700, exist_ok=True)
-    new = file.with_suffix(".new")
-    new.write_text(json.dumps({"folder": data_dir_inode(data_dir), "sign": token}), encoding="utf-8")
-    new.replace(file)
+    write_atomically(file, json.dumps({"folder": data_dir_inode(data_dir), "sign": token}).encode(), sync=False)
 
 
 def data_dir_inode(data_dir: Path) -> int:

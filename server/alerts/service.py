@@ -18,6 +18,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.backup.service.untyped_rows import time_at
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed
@@ -123,7 +124,7 @@ class _Delivery:
     of: Row
     is_in_flight: bool = False
     retry_s: float = 0.0
-    pause_s: float = INITIAL_BACKOFF_S
+    backoff: Backoff = field(default_factory=lambda: Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S))
     error: str = ""
     failing_since_s: float = 0.0
     repeated_s: float = float("-inf")
@@ -246,7 +247,8 @@ class AlertService:
         if delivery is None:
             self._deliveries[name] = delivery = _Delivery(target)
         elif delivery.of != target:
-            delivery.of, delivery.retry_s, delivery.pause_s = target, 0.0, INITIAL_BACKOFF_S
+            delivery.of, delivery.retry_s = target, 0.0
+            delivery.backoff.reset()
             delivery.error, delivery.retry = "", None
         if delivery.is_in_flight or now_s < delivery.retry_s:
             return
@@ -286,7 +288,8 @@ class AlertService:
         self._mark_delivered(name, delivery, states)
 
     def _mark_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
-        delivery.pause_s, delivery.delivered_ms = INITIAL_BACKOFF_S, self._now_ms()
+        delivery.backoff.reset()
+        delivery.delivered_ms = self._now_ms()
         delivery.unwritten |= states
         self._persist_deliveries(name, delivery)
 
@@ -318,4 +321,4 @@ class AlertService:
             delivery.failing_since_s = now_s
             log.warning("alerts do not reach %s: %s", name, text)
         delivery.error = text
-        delivery.retry_s, delivery.pause_s = now_s + delivery.pause_s, min(2 * delivery.pause_s, MAX_BACKOFF_S)
+        delivery.retry_s = now_s + delivery.backoff.next_delay_s()

@@ -29,7 +29,7 @@ from typing import Any
 from uuid import uuid4
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
-from rewinddb.os_calls import sync_file, sync_path
+from rewinddb.os_calls import sync_path, write_atomically
 
 FORMAT = 1
 FIRST_MEMBER = 1
@@ -308,13 +308,7 @@ class DataDirectory:
 
     def _replace_file(self, name: str, text: str) -> None:
         """Atomically and durably replaces a small file."""
-        new = self.path / f"{name}.new"
-        new.touch(mode=0o600)
-        with new.open("w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            sync_file(file.fileno())
-        new.replace(self.path / name)
+        write_atomically(self.path / name, text.encode(), mode=0o600)
         for directory in (self.path, self.path.parent):
             sync_path(directory)
 

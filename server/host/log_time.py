@@ -19,11 +19,12 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
+from rewinddb.model.clocks import WallSeconds
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
-from rewinddb.os_calls import boot_id, boot_ns
+from rewinddb.os_calls import boot_id, boot_ns, write_atomically
 
 log = logging.getLogger("rewinddb.server")
 
@@ -71,6 +72,10 @@ def newest_timestamp_ms(store: LogStore, log_index: int) -> int:
     return 0
 
 
+def _write_unsynced(file: Path, content: bytes) -> None:
+    write_atomically(file, content, sync=False)
+
+
 class LogTime:
     """The server's log clock. `file` persists it across restarts; `uptime` and `system` return nanoseconds."""
 
@@ -80,9 +85,11 @@ class LogTime:
         store: LogStore,
         uptime: Callable[[], int] = boot_ns,
         system: Callable[[], int] = time.time_ns,
+        write_file: Callable[[Path, bytes], None] = _write_unsynced,
         boot: Callable[[], str] = boot_id,
     ) -> None:
         self._file, self._store, self._uptime, self._system = file, store, uptime, system
+        self._write_file = write_file
         persisted, self._boot = _read(file), boot()
         offset = persisted.offset if persisted is not None and persisted.boot == self._boot != "" else None
         newest, next_index = newest_timestamp_ms(store, store.last_index()), store.last_index() + 1
@@ -122,8 +129,8 @@ class LogTime:
     def now_ms(self) -> int:
         return self.clock.now_ms(self._uptime())
 
-    def now_s(self) -> float:
-        return max(self._uptime() + self.clock.offset, self.now_ms() * MS) / 1e9
+    def now_s(self) -> WallSeconds:
+        return WallSeconds(max(self._uptime() + self.clock.offset, self.now_ms() * MS) / 1e9)
 
     def retention_ms(self) -> int:
         """The timestamp for retention decisions; see `LogClock.retention_ms`."""
@@ -234,12 +241,9 @@ class LogTime:
             if abs(offset - clock.offset) < PERSIST_CHANGE_MS * MS and now - persisted < PERSIST_INTERVAL_S * SECOND:
                 return
         self._persisted = (clock.offset, now)
-        new = self._file.with_suffix(".new")
+        saved = _PersistedClock(self._boot, clock.offset, self._settings, clock.unconfirmed)
         try:
-            new.write_bytes(
-                msgspec.json.encode(_PersistedClock(self._boot, clock.offset, self._settings, clock.unconfirmed))
-            )
-            new.replace(self._file)
+            self._write_file(self._file, msgspec.json.encode(saved))
         except OSError as error:
             log.warning("the log's time cannot be kept for the next start: %s", error)
 

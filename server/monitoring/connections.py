@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 
+from rewinddb.model.clocks import WallClock
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
@@ -27,7 +28,7 @@ class ConnectionSource(Protocol):
 def connections_table(
     system: SystemTables,
     processes: Sequence[ConnectionSource],
-    wall_s: Callable[[], float],
+    wall_s: WallClock,
     seconds: Callable[[], float],
 ) -> SystemTable:
     """Builds the table for this server's `processes`.

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from rewinddb.model.issue import Issue
+from rewinddb.os_calls import wall_seconds
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
@@ -72,7 +73,7 @@ def add_monitoring(
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())
     system.add(processes_table(system, processes, rpc.ask))
-    system.add(connections_table(system, connections, time.time, time.monotonic))
+    system.add(connections_table(system, connections, wall_seconds, time.monotonic))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.ask))
     return jobs
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from twisted.internet.defer import Deferred, DeferredList
 
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, HandoffState
@@ -102,7 +103,7 @@ class ReaderSupervisor:
         self.running = publisher.running
         self._checkpoint_index: int | None = None  # the applied index when the checkpoint in progress began
         self._checkpoint_count = 0
-        self._backoff_s = INITIAL_BACKOFF_S
+        self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._ticks_since_failure = 0
         self._is_started = self._is_stopping = False
         self._pending_requests: dict[int, Callable[[Any], None]] = {}
@@ -146,7 +147,7 @@ class ReaderSupervisor:
         self._send_user_counts()
         self._ticks_since_failure += 1
         if self._ticks_since_failure > BACKOFF_RESET_TICKS:
-            self._backoff_s = INITIAL_BACKOFF_S
+            self._backoff.reset()
         for reader in self.running:
             silent_s = reader.tick()
             if silent_s > (HANG_TIMEOUT_S if reader.is_ready else STARTUP_TIMEOUT_S):
@@ -289,9 +290,7 @@ class ReaderSupervisor:
     def _next_backoff_s(self) -> float:
         """Returns the next backoff delay after a failure."""
         self._ticks_since_failure = 0
-        retry_s = self._backoff_s
-        self._backoff_s = min(2 * retry_s, MAX_BACKOFF_S)
-        return retry_s
+        return self._backoff.next_delay_s()
 
     def _handle_message(self, reader: ReaderHandle, kind: MessageKind, body: Any) -> None:
         if kind == MessageKind.STATUS:

@@ -1,6 +1,7 @@
-"""Portable wrappers for durable file syncs and for a monotonic clock that keeps running during suspend.
+"""Portable file syncs, atomic file replacement, and the system's clocks.
 
-All code that needs either must use this module, since operating systems differ in both.
+Operating systems differ in how to make a file durable and in which clock keeps running during suspend, so all code that
+needs either must use this module.
 """
 
 from __future__ import annotations
@@ -9,10 +10,13 @@ import errno
 import fcntl
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final, cast
+
+from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds, WallClock
 
 _FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 """macOS only. Its `fsync` leaves data in the drive's cache, which a power loss discards."""
@@ -50,13 +54,54 @@ def sync_path(path: Path) -> None:
         os.close(handle)
 
 
+@contextmanager
+def atomic_file(
+    path: Path, *, mode: int = 0o666, sync: bool = True, temporary: Path | None = None
+) -> Iterator[BinaryIO]:
+    """Opens a temporary file that replaces `path` if the block succeeds, and is deleted otherwise. Raises OSError.
+
+    The rename is durable only once the caller has synced the directory with `sync_path`.
+
+    Args:
+        mode: The permissions of the new file, before the umask.
+        sync: Syncs the contents before the rename. Without it, a power loss can leave `path` empty or incomplete.
+        temporary: The name to write under, by default `path` with ".new" appended. A leftover file is replaced, so
+            concurrent writers need unique names.
+    """
+    temporary = temporary or path.with_name(f"{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    handle = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode)
+    try:
+        with os.fdopen(handle, "w+b") as file:
+            yield file
+            if sync:
+                file.flush()
+                sync_file(handle)
+        temporary.replace(path)
+    except BaseException:
+        with suppress(OSError):  # keep the original error
+            temporary.unlink()
+        raise
+
+
+def write_atomically(
+    path: Path, content: bytes, *, mode: int = 0o666, sync: bool = True, temporary: Path | None = None
+) -> None:
+    """Replaces a file's contents through `atomic_file`. Raises OSError."""
+    with atomic_file(path, mode=mode, sync=sync, temporary=temporary) as file:
+        file.write(content)
+
+
+wall_seconds: Final = cast(WallClock, time.time)
+monotonic_seconds: Final = cast(MonotonicClock, time.monotonic)
+
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _BOOT_CLOCK)
 """Monotonic nanoseconds, including time suspended. Implemented in C, because every read calls it."""
 
 
-def boot_seconds() -> float:
+def boot_seconds() -> MonotonicSeconds:
     """`boot_ns` in seconds."""
-    return time.clock_gettime(_BOOT_CLOCK)
+    return MonotonicSeconds(time.clock_gettime(_BOOT_CLOCK))
 
 
 def boot_id(file: Path = Path("/proc/sys/kernel/random/boot_id")) -> str:

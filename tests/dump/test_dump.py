@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
+from rewinddb import os_calls
 from rewinddb.cli import dump
 from rewinddb.dump import dump as module
 from rewinddb.dump.driver_client import r
@@ -194,7 +195,7 @@ def test_all_is_on_the_disk_before_it_has_its_name(tmp_path, monkeypatch):
     synced = []
     (tmp_path / "all.tar.part").write_bytes(b"of a run that was killed")
     monkeypatch.setattr(
-        module, "sync_file", lambda _: synced.append({path.name: path.read_bytes() for path in tmp_path.iterdir()})
+        os_calls, "sync_file", lambda _: synced.append({path.name: path.read_bytes() for path in tmp_path.iterdir()})
     )
     with open_destination(tmp_path / "all.tar") as raw:
         raw.write(b"rows")

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
+from rewinddb import os_calls
 from rewinddb.cli import dump
 from rewinddb.dump import cleanup, exports, index_rebuild, loader, progress, restore_archive
 from rewinddb.dump import dump as dump_module
@@ -442,7 +443,7 @@ def test_a_dump_that_finds_no_space_leaves_no_archive_and_the_older_one_as_it_wa
     def full(handle):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(dump_module, "sync_file", full)
+    monkeypatch.setattr(os_calls, "sync_file", full)
     said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
     assert "No space left on device" in said
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("shop.tar", b"of yesterday")]
@@ -516,7 +517,7 @@ def test_writers_that_wait_for_rows_or_keep_others_waiting_lose_none(server, tmp
     class Busy(loader.queue.Queue):
         """Nothing is there, and nothing has room, at each first attempt."""
 
-        attempts = {"get": 0, "put": 0}  # noqa: RUF012
+        attempts = {"get": 0, "put": 0}
 
         def _is_vain(self, name):
             self.attempts[name] += 1

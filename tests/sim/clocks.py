@@ -28,12 +28,6 @@ class Memory:
 
     def __init__(self) -> None:
         self.content: bytes | None = None
-        self._new: Memory | None = None
-
-    def with_suffix(self, suffix: str) -> Memory:
-        """Another file."""
-        self._new = Memory()
-        return self._new
 
     def read_bytes(self) -> bytes:
         """Raises FileNotFoundError."""
@@ -44,10 +38,6 @@ class Memory:
     def write_bytes(self, content: bytes) -> None:
         """Keep it."""
         self.content = content
-
-    def replace(self, other: Memory) -> None:
-        """Take the other's place."""
-        other.content = self.content
 
 
 class Log:
@@ -86,7 +76,14 @@ class Member:
     def start(self) -> None:
         """The server starts with what is on the disk."""
         file: Any = self.file
-        self.time = LogTime(file, self.cluster.log, lambda: self.uptime, self.system, lambda: f"boot {self.boots}")
+        self.time = LogTime(
+            file,
+            self.cluster.log,
+            lambda: self.uptime,
+            self.system,
+            lambda: f"boot {self.boots}",
+            write_file=Memory.write_bytes,
+        )
         self.time.connect(self, self.cluster.catalog.documents, self.cluster.propose, self)
 
     def boot(self) -> None:

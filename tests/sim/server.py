@@ -280,7 +280,7 @@ class SimServer:
         """The log's time; each run has a boot of its own."""
         file: Any = Memory()
         uptime = lambda: int(self.clock.seconds() * SECOND)  # noqa: E731
-        self.time = LogTime(file, self.store, uptime, self.system, lambda: "")
+        self.time = LogTime(file, self.store, uptime, self.system, lambda: "", write_file=Memory.write_bytes)
         self.time.connect(self.node, lambda kind: self.machine.catalog.documents(kind), self._tell, self)
         self._tick(self.clock)
 

@@ -5,7 +5,7 @@ import os
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.storage import replaced_rows as replaced_module
+from rewinddb import os_calls
 from rewinddb.storage.replaced_rows import OVERHEAD_BYTES, ReplacedRowHistory
 
 CHANGES = st.lists(st.tuples(st.integers(0, 2), st.integers(1, 2), st.integers(0, 3)), max_size=60)
@@ -80,13 +80,13 @@ def test_what_was_read_back_counts_as_kept(tmp_path):
 
 
 def test_a_power_cut_leaves_the_file_of_before_or_the_whole_new_one(tmp_path, monkeypatch):
-    replaced, sizes, sync_file = ReplacedRowHistory(1), [], replaced_module.sync_file
+    replaced, sizes, sync_file = ReplacedRowHistory(1), [], os_calls.sync_file
 
     def noted(number):
         sizes.append((os.fstat(number).st_size, (tmp_path / "replaced").exists()))
         sync_file(number)
 
-    monkeypatch.setattr(replaced_module, "sync_file", noted)
+    monkeypatch.setattr(os_calls, "sync_file", noted)
     replaced.note(1, 1, b"a", bytes(100))
     replaced.save(tmp_path / "replaced", 1)
     assert sizes == [((tmp_path / "replaced").stat().st_size, False)]

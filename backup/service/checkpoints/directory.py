@@ -30,7 +30,7 @@ from rewinddb.backup.recovery.checkpoints import (
 )
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.model.errors import RewindError
-from rewinddb.os_calls import sync_path
+from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.wal.segment import Segment
 from rewinddb.wal.segment import parse_name as parse_segment
@@ -157,10 +157,7 @@ class CheckpointDirectory:
     def _save_terms(self) -> None:
         terms = self.terms
         if terms != self._stored_terms:
-            new = self._terms_file.with_suffix(".new")
-            new.write_text(json.dumps(terms), encoding="ascii")
-            sync_path(new)
-            new.replace(self._terms_file)
+            write_atomically(self._terms_file, json.dumps(terms).encode())
             self._stored_terms = terms
 
     def take(self, segment: Segment) -> bool:
