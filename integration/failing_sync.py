@@ -13,7 +13,7 @@ from rewinddb.wal.files import OsFiles
 
 
 def fail_when(trigger):
-    sync, told = OsFiles.datasync, AioSyncer._told
+    sync, told = OsFiles.datasync, AioSyncer._on_result
 
     def datasync(self, handle):
         if trigger.exists():
@@ -23,7 +23,7 @@ def fail_when(trigger):
     def telling(self, result):
         told(self, -errno.EIO if trigger.exists() else result)  # as the kernel tells it, and caio since 1.0
 
-    OsFiles.datasync, AioSyncer._told = datasync, telling
+    OsFiles.datasync, AioSyncer._on_result = datasync, telling
 
 
 if __name__ == "__main__":

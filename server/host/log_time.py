@@ -85,8 +85,8 @@ class LogTime:
         store: LogStore,
         uptime: Callable[[], int] = boot_ns,
         system: Callable[[], int] = time.time_ns,
-        write_file: Callable[[Path, bytes], None] = _write_unsynced,
         boot: Callable[[], str] = boot_id,
+        write_file: Callable[[Path, bytes], None] = _write_unsynced,
     ) -> None:
         self._file, self._store, self._uptime, self._system = file, store, uptime, system
         self._write_file = write_file

@@ -354,7 +354,7 @@ def test_a_store_that_may_wait_for_space_says_so_and_goes_on(monkeypatch):
         seen.append(store.is_out_of_space)
         disk.fail_at, has_to_yield[0] = None, False
 
-    store._writer.space._make_room = make_room
+    store._writer.space._free_space = make_room
     disk.fail_with, disk.fail_at = errno.ENOSPC, 1
     opened.append(entries(1, 2))
     has_to_yield[0] = True

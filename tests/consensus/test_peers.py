@@ -368,7 +368,7 @@ def test_it_is_told_when_what_a_member_sent_last_may_be_lost() -> None:
     town.wires.let_pass(1.0)
     assert town.links[2].has_incoming(1)
     # A second call takes the place of the first, whose last words may be on their way.
-    town.links[1]._links[2].call()
+    town.links[1]._links[2].connect()
     town.wires.let_pass()
     assert town.unheard == [(2, 1)] * 2
     assert town.links[2].has_incoming(1)
@@ -824,7 +824,7 @@ def test_only_who_was_refused_is_logged_as_such(caplog: pytest.LogCaptureFixture
     town, probe = Town(), _Mute()
     town.open()
     town.wires.connectTCP("127.0.0.1", 2, probe, 1.0)
-    town.links[1]._links[2].call()  # takes the place of the first connection
+    town.links[1]._links[2].connect()  # takes the place of the first connection
     town.wires.let_pass()
     probe.transport.loseConnection()
     town.wires.let_pass()

@@ -199,7 +199,7 @@ def test_all_is_on_the_disk_before_it_has_its_name(tmp_path, monkeypatch):
     )
     with open_destination(tmp_path / "all.tar") as raw:
         raw.write(b"rows")
-    assert synced == [{"all.tar.part": b"rows"}]
+    assert synced == [{"all.tar.part": b"rows"}, {"all.tar": b"rows"}]  # the file, then its directory
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("all.tar", b"rows")]
 
 
