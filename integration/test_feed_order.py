@@ -1,4 +1,4 @@
-"""Programs close a feed once their write is answered, so what they wrote has to have reached them by then."""
+"""A change reaches its feeds before the write is acknowledged, since applications then close their feeds."""
 
 import json
 
@@ -21,14 +21,14 @@ FEEDS = {
 }
 
 
-def heard(driver):
-    """The tokens of the responses of one read, and of those that have come meanwhile."""
+def tokens_received(driver):
+    """Reads once, and returns the tokens of the nonempty responses."""
     return [token for token, body in driver.heard() if json.loads(body)["r"]]
 
 
 @pytest.fixture(scope="module")
 def follower(tmp_path_factory):
-    """A member of a cluster that does not lead."""
+    """A follower in a cluster of three."""
     cluster = Cluster(
         tmp_path_factory.mktemp("cluster"), "--cache-bytes", "67108864", "--readers", "1", is_proxied=False
     )
@@ -40,7 +40,7 @@ def follower(tmp_path_factory):
 
 @pytest.mark.parametrize("durability", ["hard", "soft"])
 @pytest.mark.parametrize("kind", FEEDS)
-def test_a_change_is_told_before_its_write_is_answered(server, kind, durability):
+def test_change_is_delivered_before_the_write_is_acknowledged(server, kind, durability):
     with server.connect() as conn:
         for name in ("rows", "others"):
             r.table_create(name).run(conn)
@@ -48,7 +48,7 @@ def test_a_change_is_told_before_its_write_is_answered(server, kind, durability)
 
 
 @pytest.mark.parametrize("durability", ["hard", "soft"])
-def test_so_it_is_at_a_member_that_does_not_lead(follower, durability):
+def test_order_holds_on_a_follower(follower, durability):
     with follower.connect() as conn:
         r.expr(["rows", "others"]).set_difference(r.table_list()).for_each(lambda name: r.table_create(name)).run(conn)
     for feed in (*FEEDS.values(), r.table("rows", read_mode="outdated").changes()):
@@ -57,8 +57,8 @@ def test_so_it_is_at_a_member_that_does_not_lead(follower, durability):
 
 @pytest.mark.own_placement
 @pytest.mark.parametrize("durability", ["hard", "soft"])
-def test_so_it_is_for_drivers_whose_server_led_when_they_came(follower, durability):
-    """Every other one of them is in its reader."""
+def test_order_holds_after_the_leader_steps_down(follower, durability):
+    """Every other connection is served by the server's reader process."""
     command(follower, "member", "transfer-leadership", follower.name)
     with follower.connect() as conn:
         r.expr(["rows", "others"]).set_difference(r.table_list()).for_each(lambda name: r.table_create(name)).run(conn)
@@ -73,7 +73,7 @@ def test_so_it_is_for_drivers_whose_server_led_when_they_came(follower, durabili
 
 
 def check_order(same, other, feed, durability):
-    """Writes over a connection with a feed, and looks what it and another one have been told by the answer."""
+    """Writes on a connection with a feed, and checks that both connections have the change by the response."""
     try:
         same.ask(encode(TABLE.insert({"id": 0, "n": 1}, conflict="replace")))
         for driver in (same, other):
@@ -84,12 +84,12 @@ def check_order(same, other, feed, durability):
             same.ask(b"[5]")
             other.ask(b"[5]")  # by now the feeds wait
             same.say(WRITE, encode(TABLE.get(0).update({"n": r.row["n"] + 1}), durability=durability))
-            answers = []
-            while WRITE not in answers:
-                answers += heard(same)
-            assert answers == [FEED, WRITE]
+            tokens = []
+            while WRITE not in tokens:
+                tokens += tokens_received(same)
+            assert tokens == [FEED, WRITE]
             other.socket.setblocking(False)
-            assert heard(other) == [FEED]
+            assert tokens_received(other) == [FEED]
             other.socket.setblocking(True)
     finally:
         same.close()

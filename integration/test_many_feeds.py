@@ -1,4 +1,4 @@
-"""Ten thousand changefeeds on one server, ten thousand connections, and readers that do not read."""
+"""Ten thousand changefeeds or connections on one server, and clients that stop reading."""
 
 import json
 import resource
@@ -18,9 +18,9 @@ QUERIES = {
 }
 
 
-def open_feeds(crowd, query_of):
-    """Opens the feeds and asks each for its first change."""
-    for at, driver in enumerate(crowd.drivers):
+def open_feeds(pool, query_of):
+    """Opens the feeds and sends a CONTINUE for each."""
+    for at, driver in enumerate(pool.drivers):
         for number in range(FEEDS_EACH):
             driver.say(number + 1, encode(query_of(at * FEEDS_EACH + number)))
     opened = 0
@@ -31,43 +31,43 @@ def open_feeds(crowd, query_of):
         opened += 1
         driver.say(token, CONTINUE)
 
-    return crowd.listen(handle, lambda: opened == CONNECTIONS * FEEDS_EACH, 120)
+    return pool.listen(handle, lambda: opened == CONNECTIONS * FEEDS_EACH, 120)
 
 
-def hear_of_it(crowd, stamp):
-    """Waits until every feed has told of a change, and asks each for the next."""
-    waiting = {(driver, token + 1) for driver in crowd.drivers for token in range(FEEDS_EACH)}
+def await_change(pool, stamp):
+    """Waits until every feed has reported the change, and continues each."""
+    waiting = {(driver, token + 1) for driver in pool.drivers for token in range(FEEDS_EACH)}
 
     def handle(driver, token, body):
         if stamp in body:
             waiting.discard((driver, token))
         driver.say(token, CONTINUE)
 
-    return crowd.listen(handle, lambda: not waiting, 120)
+    return pool.listen(handle, lambda: not waiting, 120)
 
 
 @pytest.mark.parametrize("kind", QUERIES)
-def test_ten_thousand_feeds_are_told_within_one_gibibyte(start, kind):
+def test_ten_thousand_feeds_fit_in_one_gibibyte(start, kind):
     server = start("--no-http")
     with server.connect() as conn:
         r.table_create("t").run(conn)
         r.table("t").insert([{"id": n, "n": n, "stamp": "", "filling": "x" * 500} for n in range(100)]).run(conn)
         before = resident_bytes(server.pid)
-        crowd = DriverPool(server.port, CONNECTIONS)
+        pool = DriverPool(server.port, CONNECTIONS)
         try:
-            open_s = open_feeds(crowd, QUERIES[kind])
+            open_s = open_feeds(pool, QUERIES[kind])
             opened = resident_bytes(server.pid)
             took = []
-            for turn in range(3):
-                stamp = f"stamp {turn}"
+            for number in range(3):
+                stamp = f"stamp {number}"
                 changed = r.table("t") if kind == "row" else r.table("t").get(5)
                 changed.update({"stamp": stamp}).run(conn, durability="soft")
-                took.append(hear_of_it(crowd, stamp.encode()))
+                took.append(await_change(pool, stamp.encode()))
             after = resident_bytes(server.pid)
         finally:
-            crowd.close()
+            pool.close()
         print(  # noqa: T201
-            f"10,000 feeds on {kind}: opened in {open_s:.1f} s, told of a change in {min(took):.2f}-{max(took):.2f} s; "
+            f"10,000 feeds on {kind}: opened in {open_s:.1f} s, notified in {min(took):.2f}-{max(took):.2f} s; "
             f"resident {before / MIB:.0f} MB before, {opened / MIB:.0f} MB with them, {after / MIB:.0f} MB at the end"
         )
         assert after < 1024 * MIB
@@ -76,56 +76,56 @@ def test_ten_thousand_feeds_are_told_within_one_gibibyte(start, kind):
 
 
 def read_all(server, conn, reader, rows):
-    """Writes rows of 20 KB, 10 at a time, each of which the reader hears of; how much memory that took at most."""
-    told, highest = 0, 0
+    """Writes 20 KB rows in batches of 10 while the reader keeps up. Returns the peak resident memory."""
+    received, highest = 0, 0
     for number in range(rows // 10):
         batch = [{"id": number * 10 + at, "filling": "x" * 20_000} for at in range(10)]
         r.table("t").insert(batch).run(conn, durability="soft")
-        while told < (number + 1) * 10:
+        while received < (number + 1) * 10:
             for token, body in reader.heard():
-                told += body.count(b'"new_val"')
+                received += body.count(b'"new_val"')
                 reader.say(token, CONTINUE)
         highest = max(highest, resident_bytes(server.pid))
     return highest
 
 
-def test_a_reader_that_stops_reading_costs_a_bounded_queue_and_no_one_else(start, tmp_path):
+def test_stalled_reader_has_a_bounded_queue(start, tmp_path):
     rows, grown = 3000, []
-    for has_sleeper in (False, True):
-        server = start("--no-http", data_dir=tmp_path / str(has_sleeper))
+    for has_stalled_reader in (False, True):
+        server = start("--no-http", data_dir=tmp_path / str(has_stalled_reader))
         with server.connect() as conn:
             r.table_create("t").run(conn)
-            sleeper, reader = RawDriver(server.port), RawDriver(server.port)
+            stalled, reader = RawDriver(server.port), RawDriver(server.port)
             feed = r.table("t").changes(changefeed_queue_size=100)
-            if has_sleeper:
-                assert sleeper.ask(encode(feed), 1).startswith(b'{"t":3')
+            if has_stalled_reader:
+                assert stalled.ask(encode(feed), 1).startswith(b'{"t":3')
                 for _ in range(500):
-                    sleeper.say(1, CONTINUE)  # it asks, and does not read
+                    stalled.say(1, CONTINUE)  # requests batches but never reads them
             assert reader.ask(encode(r.table("t").changes()), 1).startswith(b'{"t":3')
             reader.say(1, CONTINUE)
             before = resident_bytes(server.pid)
             grown.append(read_all(server, conn, reader, rows) - before)
-            heard, skipped = 0, 0
-            while has_sleeper and heard + skipped < rows:
-                for _, body in sleeper.heard():
+            delivered, skipped = 0, 0
+            while has_stalled_reader and delivered + skipped < rows:
+                for _, body in stalled.heard():
                     for element in json.loads(body)["r"]:
                         if "error" in element:
                             skipped += int(element["error"].split()[-2])
                         else:
-                            heard += 1
-        for driver in (sleeper, reader):
+                            delivered += 1
+        for driver in (stalled, reader):
             driver.close()
         server.stop()
-    print(f"grown by {grown[0] / MIB:.0f} MB without, {grown[1] / MIB:.0f} MB with a reader that sleeps")  # noqa: T201
+    print(f"grown by {grown[0] / MIB:.0f} MB without, {grown[1] / MIB:.0f} MB with a stalled reader")  # noqa: T201
     assert grown[1] - grown[0] < 40 * MIB  # of 60 MB that were written
     assert skipped > rows / 2
-    assert heard + skipped == rows
+    assert delivered + skipped == rows
 
 
-def test_ten_thousand_idle_connections_cost_little(start):
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    count = min(8_900, most - 500)  # as many as one user gets, or this machine lets a process have
+def test_idle_connections_use_little_memory(start):
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    count = min(8_900, hard_limit - 500)  # the per-user limit, or the process's file limit
     server = start("--no-http")
     before = resident_bytes(server.pid)
     drivers = [RawDriver(server.port) for _ in range(count)]

@@ -1,4 +1,4 @@
-"""No query ends a server or keeps it from others: hostile ones beside a client that asks for one row all the time."""
+"""Expensive queries neither crash the server nor starve a client that keeps reading one row."""
 
 import resource
 import threading
@@ -10,16 +10,16 @@ from rethinkdb import errors, r
 from integration.raw_driver import encode
 
 
-class Neighbour:
-    """Asks for one row again and again. `longest_s`: what the slowest answer took."""
+class PointReader:
+    """Reads one row in a loop. `longest_s` is the highest latency."""
 
     def __init__(self, server):
         self.longest_s = 0.0
         self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._ask, args=(server.connect(),), daemon=True)
+        self._thread = threading.Thread(target=self._read, args=(server.connect(),), daemon=True)
         self._thread.start()
 
-    def _ask(self, conn):
+    def _read(self, conn):
         while not self._stop.is_set():
             began = time.monotonic()
             r.table("t").get(1).run(conn)
@@ -32,41 +32,37 @@ class Neighbour:
 
 
 def doubled(times):
-    return r.range(times).fold(1, lambda held, _: [held, held])
+    return r.range(times).fold(1, lambda value, _: [value, value])
 
 
-def repeated(array, times):
-    return array.do(lambda held: r.range(times).map(lambda _: held).coerce_to("array"))
-
-
-HOSTILE = {
-    "a value that is written without end": doubled(40),
-    "a comparison without end": doubled(40) == doubled(40),
+EXPENSIVE = {
+    "exponential serialization": doubled(40),
+    "exponential comparison": doubled(40) == doubled(40),
     "an array of one array": r.range(30_000)
     .coerce_to("array")
     .do(lambda a: r.range(30_000).map(lambda _: a).coerce_to("array")),
-    "a string that doubles": r.range(40).fold("0123456789", lambda held, _: held + held),
+    "a string that doubles": r.range(40).fold("0123456789", lambda value, _: value + value),
     "a pattern of many groups": r.expr("aaa").match("(a|b)?" * 50_000),
-    "a search without end": r.expr("a" * 1_000_000).match("(a?){1000}" * 20 + "b"),
+    "an expensive search": r.expr("a" * 1_000_000).match("(a?){1000}" * 20 + "b"),
 }
 
 
-def test_hostile_queries_fail_and_others_are_answered(start):
+def test_expensive_queries_fail_and_others_are_served(start):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
     r.table("t").insert({"id": 1}).run(conn)
-    neighbour = Neighbour(server)
-    for name, query in HOSTILE.items():
+    reader = PointReader(server)
+    for name, query in EXPENSIVE.items():
         with pytest.raises(errors.ReqlResourceLimitError):
             print(name, str(query.run(conn))[:100])  # noqa: T201
-    neighbour.stop()
-    assert neighbour.longest_s < 20  # a processor second, on a machine that others use as well
+    reader.stop()
+    assert reader.longest_s < 20  # one CPU second, with a margin for a loaded machine
     assert server.is_running
 
 
-def test_queries_that_fill_the_memory_are_ended(start):
-    """The process may have 700 MB; three clients want as much each."""
+def test_queries_that_exhaust_memory_are_aborted(start):
+    """The process is limited to 700 MB, and each of three queries needs that much."""
     server = start(limit=lambda: resource.setrlimit(resource.RLIMIT_DATA, (700 << 20, 700 << 20)))
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -91,7 +87,7 @@ def test_queries_that_fill_the_memory_are_ended(start):
     assert 'r.range(...).map(x => {...}).order_by(...).count() (user "admin" from 127.0.0.1:' in server.output
 
 
-def test_the_longest_query_is_as_long_as_rethinkdbs(start):
+def test_query_size_limit_matches_rethinkdb(start):
     conn = start().connect()
     envelope = len(encode(""))
     with pytest.raises(errors.ReqlDriverError, match=r"Query size \(134217728\) greater than maximum \(134217727\)"):

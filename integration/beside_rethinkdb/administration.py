@@ -1,7 +1,7 @@
-"""Random administration: databases, tables, indexes, configuration, users, and what system tables show of it.
+"""Generates random administration queries: databases, tables, indexes, configuration, users and system tables.
 
-One rule: a program depends on its seed alone, and begins with one database of one table. (RethinkDB's tables are not
-always ready at once after a change: what it says then is no difference.)
+A program depends only on its seed, and starts from one database with one table. RethinkDB's tables are not always ready
+right after a change; errors caused by that are not real differences.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ def _system(name: str) -> list[Any]:
 
 
 _IS_OTHER: Final = term("FUNC", array(2), term("NE", term("BRACKET", term("VAR", 2), "id"), "admin"))
-_OWN: Final = {DATABASE, "adm_a", "adm_b", "ok_1"}  # what programs make
+_OWN: Final = {DATABASE, "adm_a", "adm_b", "ok_1"}  # the databases that programs create
 
 
 def conflicting_objects(databases: dict[str, list[str]], users: list[str]) -> list[str]:
-    """What programs would drop although none of them made it. databases: the tables of each."""
+    """Lists the objects that programs would drop but did not create. `databases` maps names to their tables."""
     found = [
         name for name, tables in databases.items() if name not in {*_OWN, "rethinkdb"} and (tables or name != "test")
     ]
@@ -48,53 +48,53 @@ RESET_QUERIES: Final = (
     _MAKE_TABLE,
     term("INSERT", term("TABLE", term("DB", "adm_a"), "t1"), array({"id": 1, "a": array(1, 2), "n": 1}, {"id": 2})),
 )  # fmt: skip
-"""Makes a database with one table, and drops what programs before have made."""
+"""Drops what earlier programs created, and creates a database with one table."""
 
 
 class Administration:
-    """Makes programs out of chance."""
+    """Generates programs from a seed."""
 
     def __init__(self, seed: int) -> None:
-        self._dice = random.Random(seed)
+        self._rng = random.Random(seed)
 
     def program(self) -> list[Any]:
-        """Some changes, each with a look at something behind it."""
-        dice = self._dice
+        """Returns several changes, each followed by a read."""
+        rng = self._rng
         out = []
         for _ in range(QUERIES):
-            out.append(dice.choice(_CHANGES)(self))
-            out.append(dice.choice(_READS)(self))
+            out.append(rng.choice(_CHANGES)(self))
+            out.append(rng.choice(_READS)(self))
         return out
 
     def one_of(self, *choices: Any) -> Any:
-        return self._dice.choice(choices)
+        return self._rng.choice(choices)
 
     def some(self, **optargs: Any) -> dict[str, Any]:
-        """Some of the optargs; of tuples one item."""
-        dice = self._dice
+        """Returns a random subset of the optargs, choosing one item from each tuple."""
+        rng = self._rng
         return {
-            name: dice.choice(value) if isinstance(value, tuple) else value
+            name: rng.choice(value) if isinstance(value, tuple) else value
             for name, value in optargs.items()
-            if dice.random() < 0.3
+            if rng.random() < 0.3
         }
 
     def database(self) -> list[Any]:
-        return term("DB", self._dice.choice(DATABASES[:3] if self._dice.random() < 0.8 else DATABASES))
+        return term("DB", self._rng.choice(DATABASES[:3] if self._rng.random() < 0.8 else DATABASES))
 
     def table(self) -> list[Any]:
-        dice = self._dice
-        return term("TABLE", self.database(), dice.choice(TABLES[:3] if dice.random() < 0.85 else TABLES))
+        rng = self._rng
+        return term("TABLE", self.database(), rng.choice(TABLES[:3] if rng.random() < 0.85 else TABLES))
 
     def index(self) -> str:
-        return self._dice.choice(INDEXES[:3] if self._dice.random() < 0.8 else INDEXES)
+        return self._rng.choice(INDEXES[:3] if self._rng.random() < 0.8 else INDEXES)
 
     def key_function(self) -> list[Any]:
         row = term("VAR", 5)
-        body = self._dice.choice((
+        body = self._rng.choice((
             term("BRACKET", row, "a"), term("BRACKET", row, "n"), array(term("BRACKET", row, "n"), 1), row, 1,
             term("RANDOM"), term("COUNT", term("TABLE", "t")), term("ADD", term("BRACKET", row, "n"), 1),
         ))  # fmt: skip
-        return self._dice.choice((term("FUNC", array(5), body), term("FUNC", array(5), body), 1, "n"))
+        return self._rng.choice((term("FUNC", array(5), body), term("FUNC", array(5), body), 1, "n"))
 
     def permissions(self) -> Any:
         return self.one_of(

@@ -1,6 +1,6 @@
-"""Two servers side by side: the same rows in both, the same query to both, and whether the answers are the same.
+"""Loads the same rows into two servers, sends both the same query, and compares the responses.
 
-One rule: answers are the same if a driver could not tell them apart, but for identifiers and the order of grouped rows.
+Responses match if a driver could not distinguish them, apart from UUIDs and the order of grouped rows.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ _ROW_IN_MESSAGE: Final = re.compile(r"(in object|from object|in):\\n\{.*", re.DO
 
 
 def prepare(port: int) -> None:
-    """Makes the database `beside` anew, with the rows and indexes that the queries know."""
-    dice = random.Random(7)
+    """Recreates the database `beside` with the rows and indexes that the queries use."""
+    rng = random.Random(7)
     rows = []
     for at in range(24):
         row: dict[str, Any] = {"id": at, "k": at % 3, "m": [at, f"x{at}", None, True, [at], {"q": at}][at % 6]}
-        row["s"] = dice.choice(["foo", "bar", "Ba z", "é", "", "12", "a,b"]) + ("" if at % 2 else str(at % 4))
-        row["a"] = [dice.randint(0, 4) for _ in range(at % 4)]
+        row["s"] = rng.choice(["foo", "bar", "Ba z", "é", "", "12", "a,b"]) + ("" if at % 2 else str(at % 4))
+        row["a"] = [rng.randint(0, 4) for _ in range(at % 4)]
         row["t"] = r.epoch_time(1.4e9 + at * 86400.5 * (1 if at % 2 else -300))
         if at % 5:
-            row["n"] = dice.choice([at * 1.5, -at, at, 0, 2**40 + at])
+            row["n"] = rng.choice([at * 1.5, -at, at, 0, 2**40 + at])
         if at % 4:
             row["b"] = [True, False, None][at % 3]
         if at % 3 != 2:
@@ -72,16 +72,16 @@ def contents(port: int) -> tuple[dict[str, list[str]], list[str]]:
         return databases, [user["id"] for user in r.db("rethinkdb").table("users").run(conn)]
 
 
-class Side:
-    """One of the two servers. Its connection is made anew after it was lost."""
+class Endpoint:
+    """One of the two servers. It reconnects after a lost connection."""
 
     def __init__(self, port: int) -> None:
         self._port = port
         self._driver = RawDriver(port)
         self.name: str = self._ask(SERVER_INFO)["r"][0]["name"]
 
-    def nameless(self, answer: dict[str, Any]) -> dict[str, Any]:
-        """An answer without the server's name."""
+    def anonymize(self, answer: dict[str, Any]) -> dict[str, Any]:
+        """Replaces the server's name in a response."""
         text = orjson.dumps(answer).decode()
         for quote in ('"', "`", '\\"'):
             text = text.replace(f"{quote}{self.name}{quote}", f"{quote}SERVER{quote}")
@@ -89,7 +89,7 @@ class Side:
         return found
 
     def answer(self, query: Any) -> dict[str, Any]:
-        """The whole answer: a stream is read to its end. {"lost": ...} if the server went away over it."""
+        """Returns the complete response, reading a stream to its end, or {"lost": ...} if the server went away."""
         try:
             response = self._ask(orjson.dumps([1, query, DEFAULT_DATABASE]))
             rows = list(response["r"])
@@ -113,7 +113,7 @@ RESET_QUERY: Final = array(
     term("DELETE", WRITTEN, durability="soft"),
     term("INSERT", WRITTEN, _FEW, durability="soft"),
 )
-"""Gives `w` the first rows of `t`."""
+"""Resets `w` to the first rows of `t`."""
 STATE: Final = array(
     term("COERCE_TO", WRITTEN_ROWS, "array"),
     *(
@@ -121,23 +121,23 @@ STATE: Final = array(
         for index in ("n", "a_multi", "k_n")
     ),
 )
-"""All that is in `w`, and what its indexes make of that."""
+"""Reads all rows of `w`, and their order in its indexes."""
 
 
 def writes_of(seed: int) -> list[Any]:
-    """The queries of a seed that change the table `w`, which begins `RESET_QUERY`; after each comes `STATE`."""
+    """Returns a seed's writes to the table `w`, preceded by `RESET_QUERY` and each followed by `STATE`."""
     queries = Queries(seed, wrong=(0.0, 0.02, 0.06)[seed % 3])
     return [RESET_QUERY, *(query for _ in range(WRITES) for query in (queries.write(), STATE))]
 
 
 def _reconnect(port: int) -> RawDriver:
-    """A new connection, also to a server that is being started again (random queries end RethinkDB now and then)."""
-    gives_up_s = time.monotonic() + RESTART_S
+    """Reconnects, waiting for a restart if needed: random queries occasionally crash RethinkDB."""
+    deadline_s = time.monotonic() + RESTART_S
     while True:
         try:
             return RawDriver(port)
         except OSError:
-            if time.monotonic() > gives_up_s:
+            if time.monotonic() > deadline_s:
                 raise
             time.sleep(0.1)
 
@@ -148,26 +148,24 @@ def query_of(seed: int) -> Any:
 
 
 def responses_match(one: dict[str, Any], other: dict[str, Any]) -> bool:
-    """Whether two answers are the same."""
     if "lost" in one or "lost" in other:
         return False
     text, others = plain(one), plain(other)
     if text == others or _loose(orjson.loads(text)) == _loose(orjson.loads(others)):
         return True
-    # An error shows one row of several that have it: which one is chance where shards work side by side.
+    # An error shows one row of several that have it: with parallel shards, it may be any of them.
     is_error = "e" in one and one.get("e") == other.get("e") and one.get("b") == other.get("b")
     return is_error and _ROW_IN_MESSAGE.sub("", text) == _ROW_IN_MESSAGE.sub("", others)
 
 
 def plain(answer: Any) -> str:
-    """As text, without what is chance, and what a write hook looks like inside."""
+    """Serializes a response without UUIDs and write hook internals."""
     text = orjson.dumps(answer, option=orjson.OPT_SORT_KEYS).decode()
     return _HOOK.sub('"function":0', _UUID.sub("UUID", text))
 
 
 def _loose(value: Any) -> Any:
-    """Without the order of rows, which groups of unordered rows do not have, and without which error of a write's
-    several was the first."""
+    """Ignores row order, which unordered groups lack, and which of a write's several errors came first."""
     if isinstance(value, dict):
         has_several = value.get("errors", 0) > 1 if isinstance(value.get("errors", 0), int) else False
         items = ((key, "" if has_several and key == "first_error" else item) for key, item in value.items())
@@ -178,7 +176,7 @@ def _loose(value: Any) -> Any:
 
 
 def text_of(raw: Any) -> str:
-    """A query for people."""
+    """Formats a raw query for display."""
     if isinstance(raw, dict):
         return "{" + ", ".join(f"{key}: {text_of(value)}" for key, value in raw.items()) + "}"
     if not isinstance(raw, list):

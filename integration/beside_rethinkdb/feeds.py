@@ -1,7 +1,7 @@
-"""Random changefeeds on both servers while rows change, and what they tell differently.
+"""Runs random changefeeds on both servers while rows change, and compares their output.
 
-One rule: what is compared is what was told about the same writes: the next write waits until both have told as much, or
-one of them has had its time. The order of what one write brings is of no matter, as shards tell theirs side by side.
+Each write waits until both servers have reported the same changes, or until a timeout. The order of one write's changes
+is ignored, since shards report theirs in parallel.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ TIMEOUT_S: Final = 1.0
 QUIET_S: Final = 0.03
 STOP: Final = b"[3]"
 _PARTIAL: Final = 3
-_ASK: Final = 1 << 20
+_QUERY_TOKEN: Final = 1 << 20
 
 
 class Program:
-    """The feeds of a seed, and the writes that they tell of."""
+    """A seed's feeds, and the writes that they observe."""
 
     def __init__(self, seed: int) -> None:
-        self._dice = random.Random(seed)
+        self._rng = random.Random(seed)
         self._queries = Queries(seed, wrong=0.0)
         self.squashes = False
         self.feeds = [self._feed() for _ in range(FEEDS)]
@@ -40,45 +40,45 @@ class Program:
         self.writes = [self._write(is_ordered) for _ in range(CHANGES)]
 
     def _feed(self) -> Any:
-        dice = self._dice
+        rng = self._rng
         rows, is_limit = self._rows()
-        if not is_limit and dice.random() < 0.4:
+        if not is_limit and rng.random() < 0.4:
             rows = self._transformed(rows)
         optargs = {
-            name: dice.random() < 0.5
+            name: rng.random() < 0.5
             for name in ("include_initial", "include_types", "include_states", "include_offsets", "squash")
-            if dice.random() < (0.1 if name in ("include_offsets", "squash") else 0.4)
+            if rng.random() < (0.1 if name in ("include_offsets", "squash") else 0.4)
         }
         self.squashes = self.squashes or optargs.get("squash", False)
         feed = term("CHANGES", rows, **optargs)
-        # Of rows that are there before, it is chance which come first.
-        return self._transformed(feed) if dice.random() < 0.25 and "include_initial" not in optargs else feed
+        # Initial rows come in no fixed order.
+        return self._transformed(feed) if rng.random() < 0.25 and "include_initial" not in optargs else feed
 
     def _rows(self) -> tuple[Any, bool]:
-        """What is watched, and whether it is the first rows of an order."""
-        dice, literal = self._dice, self._queries.literal
-        index = dice.choice(("id", "k", "n", "s", "a_multi", "k_n"))
+        """Returns the selection to watch, and whether it is an `order_by.limit`."""
+        rng, literal = self._rng, self._queries.literal
+        index = rng.choice(("id", "k", "n", "s", "a_multi", "k_n"))
         bounds = literal("bound"), literal("bound")
-        kind = dice.choice(("table", "table", "get", "get_all", "get_all", "between", "filter", "limit", "limit"))
+        kind = rng.choice(("table", "table", "get", "get_all", "get_all", "between", "filter", "limit", "limit"))
         if kind == "get":
-            return term("GET", WRITTEN, dice.choice(KEYS)), False
+            return term("GET", WRITTEN, rng.choice(KEYS)), False
         if kind == "get_all":
-            keys = [dice.choice(KEYS) for _ in range(dice.randint(1, 3))]
+            keys = [rng.choice(KEYS) for _ in range(rng.randint(1, 3))]
             return term("GET_ALL", WRITTEN, *keys, index=index), False
         if kind == "between":
             return term("BETWEEN", WRITTEN, *bounds, index=index), False
         if kind == "filter":
-            return term("FILTER", WRITTEN, {dice.choice(("k", "n", "b")): literal("small")}), False
+            return term("FILTER", WRITTEN, {rng.choice(("k", "n", "b")): literal("small")}), False
         if kind == "limit":
-            order = dice.choice((index, term("ASC", index), term("DESC", index)))
-            rows = WRITTEN if dice.random() < 0.6 else term("BETWEEN", WRITTEN, *bounds, index=index)
-            return term("LIMIT", term("ORDER_BY", rows, index=order), dice.randint(1, 4)), True
+            order = rng.choice((index, term("ASC", index), term("DESC", index)))
+            rows = WRITTEN if rng.random() < 0.6 else term("BETWEEN", WRITTEN, *bounds, index=index)
+            return term("LIMIT", term("ORDER_BY", rows, index=order), rng.randint(1, 4)), True
         return WRITTEN, False
 
     def _transformed(self, rows: Any) -> Any:
-        dice, row = self._dice, term("VAR", 1)
-        field = dice.choice(("id", "k", "n", "new_val"))
-        return dice.choice((
+        rng, row = self._rng, term("VAR", 1)
+        field = rng.choice(("id", "k", "n", "new_val"))
+        return rng.choice((
             term("PLUCK", rows, "id", field),
             term("WITHOUT", rows, "t", field),
             term("MERGE", rows, {"more": 1}),
@@ -90,22 +90,22 @@ class Program:
             term("COUNT", rows),
         ))  # fmt: skip
 
-    def _write(self, is_of_one: bool) -> Any:
-        """is_of_one: only one row changes. Of several, which is told first is chance, and so which are the first."""
-        dice, key = self._dice, self._dice.choice(KEYS)
-        row = {"id": key, **self._queries.row(), "n": self._queries.literal("small"), "k": dice.randint(0, 3)}
+    def _write(self, is_single_row: bool) -> Any:
+        """With `is_single_row`, changes only one row: limit feeds depend on the order of several, which varies."""
+        rng, key = self._rng, self._rng.choice(KEYS)
+        row = {"id": key, **self._queries.row(), "n": self._queries.literal("small"), "k": rng.randint(0, 3)}
         row["id"] = key
         one = term("GET", WRITTEN, key)
         ones = (
             term("INSERT", WRITTEN, row, conflict="replace"),
             term("INSERT", WRITTEN, row, conflict="update"),
             term("UPDATE", one, {"n": self._queries.literal("small")}),
-            term("UPDATE", one, {"k": dice.randint(0, 3), "a": self._queries.literal("numbers")}),
+            term("UPDATE", one, {"k": rng.randint(0, 3), "a": self._queries.literal("numbers")}),
             term("DELETE", one),
             term("REPLACE", one, row),
         )
         many = (term("UPDATE", WRITTEN, {"n": self._queries.literal("small")}), self._queries.write())
-        return dice.choice(ones if is_of_one else (*ones, *many))
+        return rng.choice(ones if is_single_row else (*ones, *many))
 
 
 def _names(raw: Any) -> set[str]:
@@ -118,7 +118,7 @@ def _names(raw: Any) -> set[str]:
 
 
 class Listener:
-    """One connection to one server, and what its feeds have told."""
+    """A connection to one server, with the output of its feeds."""
 
     def __init__(self, port: int) -> None:
         self._driver = RawDriver(port)
@@ -126,50 +126,50 @@ class Listener:
         self._selector.register(self._driver.socket, selectors.EVENT_READ)
         self._is_open: set[int] = set()
         self._answer: Any = None
-        self.told: dict[int, list[str]] = {}
+        self.received: dict[int, list[str]] = {}
 
     def open(self, feeds: list[Any]) -> None:
-        """Feeds are known by their number from here on."""
-        self.told = {number: [] for number in range(len(feeds))}
-        self._is_open = set(self.told)
+        """Opens the feeds, using their indexes as tokens."""
+        self.received = {number: [] for number in range(len(feeds))}
+        self._is_open = set(self.received)
         for number, feed in enumerate(feeds):
             self._driver.say(number, _start(feed))
 
     def ask(self, query: Any) -> None:
-        """Returns when it is answered."""
+        """Runs a query and waits for its response."""
         self._answer = None
-        self._driver.say(_ASK, _start(query))
+        self._driver.say(_QUERY_TOKEN, _start(query))
         while self._answer is None:
-            self.hear(TIMEOUT_S)
+            self.receive(TIMEOUT_S)
 
-    def hear(self, most_s: float) -> bool:
-        """Takes what has come, or comes within that time; whether anything did."""
-        if not self._selector.select(most_s):
+    def receive(self, timeout_s: float) -> bool:
+        """Reads the responses that arrive within the timeout. Returns whether there were any."""
+        if not self._selector.select(timeout_s):
             return False
         for number, body in self._driver.heard():
             response = orjson.loads(body)
-            if number == _ASK:
+            if number == _QUERY_TOKEN:
                 self._answer = response
                 continue
-            told = self.told[number]
+            received = self.received[number]
             if "e" in response:
-                told.append(plain(response))
+                received.append(plain(response))
             else:
-                if not told:  # the first answer tells what kind of a feed it is
-                    told.append(f"notes {sorted(response.get('n', []))}")
-                told += [plain(row) for row in response["r"]]
+                if not received:  # the first response has the feed's notes
+                    received.append(f"notes {sorted(response.get('n', []))}")
+                received += [plain(row) for row in response["r"]]
             if response["t"] == _PARTIAL:
                 self._driver.say(number, CONTINUE)
             else:
                 self._is_open.discard(number)
-                told.append(f"ends with {response['t']}")
+                received.append(f"ends with {response['t']}")
         return True
 
     def close(self) -> None:
         """Stops the feeds that are still open."""
         for number in list(self._is_open):
             self._driver.say(number, STOP)
-        while self._is_open and self.hear(TIMEOUT_S):
+        while self._is_open and self.receive(TIMEOUT_S):
             pass
         self._selector.close()
         self._driver.close()
@@ -180,42 +180,42 @@ def _start(query: Any) -> bytes:
 
 
 def difference(program: Program, ports: tuple[int, int]) -> tuple[int, list[list[str]]] | None:
-    """Runs a program on both: the first feed that tells something else and what it told, or None."""
+    """Runs a program on both servers. Returns the first differing feed and its differences, or None."""
     listeners = [Listener(port) for port in ports]
     try:
         for listener in listeners:
             listener.ask(RESET_QUERY)
         for listener in listeners:
             listener.open(program.feeds)
-        _receive_all(listeners)  # nobody says when a feed has begun to listen
+        _receive_all(listeners)  # there is no signal that a feed is subscribed
         for write in program.writes:
             for listener in listeners:
                 listener.ask(write)
-            if program.squashes:  # of two writes, one may tell the outcome and the other one each
+            if program.squashes:  # one server might squash two writes and the other not
                 _receive_all(listeners)
             if _settle(listeners) is not None:
                 break
         _receive_all(listeners)
-        return _settle(listeners)  # the last news may have come to one just after it was heard
+        return _settle(listeners)  # the last change may have arrived after the final read
     finally:
         for listener in listeners:
             listener.close()
 
 
 def _receive_all(listeners: list[Listener]) -> None:
-    """Returns when nothing comes any more."""
+    """Reads until no more responses arrive."""
     for listener in listeners:
-        while listener.hear(QUIET_S):
+        while listener.receive(QUIET_S):
             pass
 
 
 def _settle(listeners: list[Listener]) -> tuple[int, list[list[str]]] | None:
-    """Waits until both have told the same, at most for `TIMEOUT_S`; what they tell differently then."""
-    ends = time.monotonic() + TIMEOUT_S
+    """Waits up to `TIMEOUT_S` for both outputs to agree. Returns the remaining difference."""
+    deadline = time.monotonic() + TIMEOUT_S
     found = None
-    while time.monotonic() < ends:
+    while time.monotonic() < deadline:
         for listener in listeners:
-            listener.hear(0.005)
+            listener.receive(0.005)
         found = _differ(listeners)
         if found is None:
             return None
@@ -224,9 +224,9 @@ def _settle(listeners: list[Listener]) -> tuple[int, list[list[str]]] | None:
 
 def _differ(listeners: list[Listener]) -> tuple[int, list[list[str]]] | None:
     one, other = listeners
-    for number in one.told:
-        told = [sorted(one.told[number]), sorted(other.told[number])]
-        if told[0] != told[1]:
-            more, others = Counter(told[0]), Counter(told[1])
+    for number in one.received:
+        received = [sorted(one.received[number]), sorted(other.received[number])]
+        if received[0] != received[1]:
+            more, others = Counter(received[0]), Counter(received[1])
             return number, [list((more - others).elements()), list((others - more).elements())]
     return None

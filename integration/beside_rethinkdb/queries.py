@@ -1,7 +1,7 @@
-"""Random queries as drivers send them, of terms that mostly get what they want and now and then what they do not.
+"""Generates random raw queries whose terms mostly get valid arguments, and occasionally invalid ones.
 
-One rule: a query depends on its seed alone. Tables are read in the order of a key wherever order shows. Reads are of
-the table `t`, which stays as it is; writes are to `w`.
+A query depends only on its seed. Tables are read in key order wherever the order is visible. Reads use the table `t`,
+which never changes; writes go to `w`.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ TIMESTAMPS: Final = (
     "2014-01-02T03:04:05Z", "1970-01-01T00:00:00Z", "2000-02-29T23:59:59.999+05:30", "1999-12-31T23:30:00-08:00",
 )  # fmt: skip
 WRONG: Final = ("num", "str", "bool", "null", "obj", "arr", "time", "bin", "point", "rows", "table", "row", "func1:any")
-"""What may come instead of what a term wants."""
+"""The kinds used for invalid arguments."""
 TO_WRITE: Final = ("w", "w_row", "w_rows")
 NO_ROWS: Final = tuple(kind for kind in WRONG if kind not in ("rows", "table", "row"))
-"""What may come instead of `TO_WRITE`: the rows of `t` stay as they are."""
+"""The invalid substitutes for `TO_WRITE`, chosen so that `t` is never modified."""
 
 
 def term(name: str, *arguments: Any, **optargs: Any) -> list[Any]:
@@ -62,33 +62,33 @@ SIGNATURES: Final = {**BY_RESULT, **WRITES_BY_RESULT}
 
 
 class Queries:
-    """Makes queries out of chance. wrong: how often a term gets what it does not want."""
+    """Generates queries from a seed. `wrong` is the probability that an argument is invalid."""
 
     def __init__(self, seed: int, wrong: float) -> None:
-        self._dice = random.Random(seed)
+        self._rng = random.Random(seed)
         self._wrong = wrong
         self._variables = 0
 
     def query(self) -> Any:
-        dice = self._dice
-        return self._make(dice.choice(list(BY_RESULT)), dice.choice((1, 2, 2, 3, 3, 4)), [])
+        rng = self._rng
+        return self._make(rng.choice(list(BY_RESULT)), rng.choice((1, 2, 2, 3, 3, 4)), [])
 
     def write(self) -> Any:
-        """A query that changes the rows of `w`, or would if it were right."""
-        return self._call(self._dice.choice(SIGNATURES["write"]), self._dice.choice((1, 2, 2, 3)), [])
+        """Returns a write to `w`, which may be invalid."""
+        return self._call(self._rng.choice(SIGNATURES["write"]), self._rng.choice((1, 2, 2, 3)), [])
 
     # -- literals -------------------------------------------------------------------------------------------------
 
     def literal(self, kind: str) -> Any:
-        """Something of a kind that needs no further terms, or hardly any."""
+        """Returns a value of a kind, with few or no terms in it."""
         make = _LITERALS.get(kind)
         if make is not None:
-            return make(self, self._dice)
-        return self._dice.choice(_CHOICES[kind])
+            return make(self, self._rng)
+        return self._rng.choice(_CHOICES[kind])
 
     def object(self, *kinds: str) -> dict[str, Any]:
-        dice = self._dice
-        return {dice.choice(FIELDS): self.literal(dice.choice(kinds)) for _ in range(dice.randint(0, 3))}
+        rng = self._rng
+        return {rng.choice(FIELDS): self.literal(rng.choice(kinds)) for _ in range(rng.randint(0, 3))}
 
     def row(self) -> dict[str, Any]:
         fields = {
@@ -101,55 +101,55 @@ class Queries:
             "k": "small",
             "t": "time",
         }
-        return {field: self.literal(kind) for field, kind in fields.items() if self._dice.random() < 0.6}
+        return {field: self.literal(kind) for field, kind in fields.items() if self._rng.random() < 0.6}
 
     def document(self) -> dict[str, Any]:
         """A row for `w`, most often with a key."""
-        dice = self._dice
-        key = {"id": dice.choice(KEYS)} if dice.random() < 0.85 else {}
+        rng = self._rng
+        key = {"id": rng.choice(KEYS)} if rng.random() < 0.85 else {}
         return (
-            {**key, **self.row(), **key} if dice.random() < 0.5 else {**key, **self.object("num", "str", "obj", "arr")}
+            {**key, **self.row(), **key} if rng.random() < 0.5 else {**key, **self.object("num", "str", "obj", "arr")}
         )
 
     # -- terms ----------------------------------------------------------------------------------------------------
 
     def _make(self, kind: str, depth: int, scope: list[tuple[int, str]]) -> Any:
-        """Something of a kind; scope: (variable, kind) of the functions around it."""
-        dice = self._dice
+        """Returns an expression of a kind. `scope` has the (variable, kind) pairs of the enclosing functions."""
+        rng = self._rng
         if kind.startswith("func"):
             return self._function(kind, depth, scope)
-        if dice.random() < self._wrong:
-            kind = dice.choice(NO_ROWS if kind in TO_WRITE else WRONG)
+        if rng.random() < self._wrong:
+            kind = rng.choice(NO_ROWS if kind in TO_WRITE else WRONG)
             if kind.startswith("func"):
                 return self._function(kind, depth, scope)
-        if scope and (kind == "old" or dice.random() < 0.45) and (found := self._from_scope(kind, scope)) is not None:
+        if scope and (kind == "old" or rng.random() < 0.45) and (found := self._from_scope(kind, scope)) is not None:
             return found
         if depth <= 0:
             return self.literal(kind)
         if kind == "change":
-            return {dice.choice(FIELDS): self._make("changed", depth - 1, scope) for _ in range(dice.randint(1, 3))}
-        if kind == "layer" or (kind == "obj" and dice.random() < 0.3):
-            return {dice.choice(FIELDS): self._make("any", depth - 1, scope) for _ in range(dice.randint(0, 3))}
-        if kind == "arr" and dice.random() < 0.3:
-            return array(*(self._make("any", depth - 1, scope) for _ in range(dice.randint(0, 3))))
-        if kind in _PARTS and dice.random() < 0.5:
-            kind = dice.choice(_PARTS[kind])
-        if kind not in SIGNATURES or dice.random() < 0.15:
+            return {rng.choice(FIELDS): self._make("changed", depth - 1, scope) for _ in range(rng.randint(1, 3))}
+        if kind == "layer" or (kind == "obj" and rng.random() < 0.3):
+            return {rng.choice(FIELDS): self._make("any", depth - 1, scope) for _ in range(rng.randint(0, 3))}
+        if kind == "arr" and rng.random() < 0.3:
+            return array(*(self._make("any", depth - 1, scope) for _ in range(rng.randint(0, 3))))
+        if kind in _PARTS and rng.random() < 0.5:
+            kind = rng.choice(_PARTS[kind])
+        if kind not in SIGNATURES or rng.random() < 0.15:
             return self.literal(kind)
-        return self._call(dice.choice(SIGNATURES[kind]), depth, scope)
+        return self._call(rng.choice(SIGNATURES[kind]), depth, scope)
 
     def _call(self, signature: Signature, depth: int, scope: list[tuple[int, str]]) -> list[Any]:
-        dice = self._dice
+        rng = self._rng
         name, kinds, optargs = signature
         arguments = [self._make(kind, depth - 1, scope) for kind in kinds]
-        if dice.random() < self._wrong / 3:
-            arguments = [*arguments, 1] if dice.random() < 0.5 else arguments[:-1]
-        if arguments and dice.random() < self._wrong / 3:
+        if rng.random() < self._wrong / 3:
+            arguments = [*arguments, 1] if rng.random() < 0.5 else arguments[:-1]
+        if arguments and rng.random() < self._wrong / 3:
             arguments[-1] = term("ARGS", array(arguments[-1]))
         given = {
             optarg: self._make(OPTARGS_OF[optarg], depth - 1, scope)
             for optarg in optargs
-            if dice.random() < (0.85 if optarg == "index" else 0.25)
+            if rng.random() < (0.85 if optarg == "index" else 0.25)
         }
         return term(name, *arguments, **given)
 
@@ -164,45 +164,45 @@ class Queries:
         return term("FUNC", array(*variables), body)
 
     def _from_scope(self, kind: str, scope: list[tuple[int, str]]) -> Any:
-        dice = self._dice
-        for variable, of in dice.sample(scope, len(scope)):
+        rng = self._rng
+        for variable, of in rng.sample(scope, len(scope)):
             if of == kind or kind == "any":
                 return term("VAR", variable)
             if of in ("obj", "old") and kind in _FIELDS_OF:
-                return term("BRACKET", term("VAR", variable), dice.choice(_FIELDS_OF[kind]))
+                return term("BRACKET", term("VAR", variable), rng.choice(_FIELDS_OF[kind]))
         return None
 
 
-def _field_function(queries: Queries, dice: random.Random) -> Any:
-    return term("FUNC", array(900), term("BRACKET", term("VAR", 900), dice.choice(FIELDS)))
+def _field_function(queries: Queries, rng: random.Random) -> Any:
+    return term("FUNC", array(900), term("BRACKET", term("VAR", 900), rng.choice(FIELDS)))
 
 
-def _direction(dice: random.Random, what: Any) -> Any:
-    return dice.choice((what, what, term("ASC", what), term("DESC", what)))
+def _direction(rng: random.Random, what: Any) -> Any:
+    return rng.choice((what, what, term("ASC", what), term("DESC", what)))
 
 
-def _polygon(queries: Queries, dice: random.Random) -> Any:
-    (x, y), size = dice.choice(((0, 0), (1, 1), (10, 10), (-122, 37))), dice.choice((1, 5, 0.5, 20))
+def _polygon(queries: Queries, rng: random.Random) -> Any:
+    (x, y), size = rng.choice(((0, 0), (1, 1), (10, 10), (-122, 37))), rng.choice((1, 5, 0.5, 20))
     corners = ((x, y), (x + size, y), (x + size, y + size), (x, y + size))
     return term("POLYGON", *(term("POINT", *corner) for corner in corners))
 
 
-def _slice(queries: Queries, dice: random.Random) -> Any:
+def _slice(queries: Queries, rng: random.Random) -> Any:
     bounds = queries.literal("bound"), queries.literal("bound")
     return term("ORDER_BY", term("BETWEEN", TABLE, *bounds), index="id")
 
 
-def _written(queries: Queries, dice: random.Random) -> Any:
+def _written(queries: Queries, rng: random.Random) -> Any:
     """Some rows of `w`."""
-    bounds, field = (queries.literal("bound"), queries.literal("bound")), dice.choice(("n", "k", "s"))
-    return dice.choice((
+    bounds, field = (queries.literal("bound"), queries.literal("bound")), rng.choice(("n", "k", "s"))
+    return rng.choice((
         WRITTEN,
         WRITTEN_ROWS,
         term("LIMIT", WRITTEN_ROWS, 3),
-        term("GET_ALL", WRITTEN, *(dice.choice(KEYS) for _ in range(dice.randint(0, 3)))),
-        term("GET_ALL", WRITTEN, queries.literal("small"), index=dice.choice(INDEXES)),
+        term("GET_ALL", WRITTEN, *(rng.choice(KEYS) for _ in range(rng.randint(0, 3)))),
+        term("GET_ALL", WRITTEN, queries.literal("small"), index=rng.choice(INDEXES)),
         term("BETWEEN", WRITTEN, *bounds),
-        term("BETWEEN", WRITTEN, *bounds, index=dice.choice(INDEXES)),
+        term("BETWEEN", WRITTEN, *bounds, index=rng.choice(INDEXES)),
         term("FILTER", WRITTEN, {field: queries.literal("small")}),
         term("FILTER", WRITTEN, term("FUNC", array(903), term("GT", term("BRACKET", term("VAR", 903), field), 1))),
     ))  # fmt: skip
@@ -212,61 +212,61 @@ def _merged(variable: int) -> Any:
     return term("MERGE", term("VAR", variable), {"n": term("ADD", term("BRACKET", term("VAR", variable), "n"), 1)})
 
 
-def _conflict(queries: Queries, dice: random.Random) -> Any:
+def _conflict(queries: Queries, rng: random.Random) -> Any:
     """A name, or a function of the key, the old row and the new one."""
-    body = dice.choice((term("VAR", 905), term("VAR", 906), None, 1, _merged(905), _merged(906), term("ERROR", "no"),
+    body = rng.choice((term("VAR", 905), term("VAR", 906), None, 1, _merged(905), _merged(906), term("ERROR", "no"),
                         term("MERGE", term("VAR", 905), {"k": term("VAR", 904)}), queries.document()))  # fmt: skip
-    return dice.choice(("error", "replace", "update", "wrong", term("FUNC", array(904, 905, 906), body)))
+    return rng.choice(("error", "replace", "update", "wrong", term("FUNC", array(904, 905, 906), body)))
 
 
-def _hook(queries: Queries, dice: random.Random) -> Any:
+def _hook(queries: Queries, rng: random.Random) -> Any:
     """A function of the context, the old row and the new one."""
     old, new = term("VAR", 908), term("VAR", 909)
-    body = dice.choice((new, new, old, None, 1, _merged(909), term("ERROR", "no"), term("MERGE", new, {"id": 3}),
+    body = rng.choice((new, new, old, None, 1, _merged(909), term("ERROR", "no"), term("MERGE", new, {"id": 3}),
                         term("MERGE", new, {"by": term("BRACKET", term("VAR", 907), "primary_key")}),
                         term("BRANCH", term("EQ", new, None), term("ERROR", "kept"), new),
                         term("DEFAULT", term("MERGE", new, {"was": old}), None)))  # fmt: skip
-    return dice.choice((None, term("FUNC", array(907, 908, 909), body), term("FUNC", array(907, 908, 909), body), 1))
+    return rng.choice((None, term("FUNC", array(907, 908, 909), body), term("FUNC", array(907, 908, 909), body), 1))
 
 
 def _array_of(kind: str) -> Callable[[Queries, random.Random], Any]:
-    return lambda queries, dice: array(*(queries.literal(kind) for _ in range(dice.randint(0, 4))))
+    return lambda queries, rng: array(*(queries.literal(kind) for _ in range(rng.randint(0, 4))))
 
 
 _ITEMS: Final = ("num", "str", "bool", "obj")
 _ALWAYS: Final = term("FUNC", array(901, 902), True)
 _LITERALS: Final[dict[str, Callable[[Queries, random.Random], Any]]] = {
-    "any": lambda q, dice: q.literal(dice.choice(("num", "str", "bool", "null", "obj", "arr", "time", "numbers"))),
-    "arr": lambda q, dice: array(*(q.literal(dice.choice(_ITEMS)) for _ in range(dice.randint(0, 4)))),
+    "any": lambda q, rng: q.literal(rng.choice(("num", "str", "bool", "null", "obj", "arr", "time", "numbers"))),
+    "arr": lambda q, rng: array(*(q.literal(rng.choice(_ITEMS)) for _ in range(rng.randint(0, 4)))),
     "numbers": _array_of("small"),
-    "objects": lambda q, dice: array(*(q.row() for _ in range(dice.randint(0, 4)))),
-    "obj": lambda q, dice: q.object("num", "str", "bool", "null", "numbers"),
-    "layer": lambda q, dice: q.object("num", "str", "bool", "null", "obj"),
-    "time": lambda q, dice: term("ISO8601", dice.choice(TIMESTAMPS)),
-    "point": lambda q, dice: term("POINT", dice.choice((0, 1, -1, 20.5, 179)), dice.choice((0, 1, -1, 37.7, 89))),
-    "line": lambda q, dice: term("LINE", q.literal("point"), q.literal("point")),
+    "objects": lambda q, rng: array(*(q.row() for _ in range(rng.randint(0, 4)))),
+    "obj": lambda q, rng: q.object("num", "str", "bool", "null", "numbers"),
+    "layer": lambda q, rng: q.object("num", "str", "bool", "null", "obj"),
+    "time": lambda q, rng: term("ISO8601", rng.choice(TIMESTAMPS)),
+    "point": lambda q, rng: term("POINT", rng.choice((0, 1, -1, 20.5, 179)), rng.choice((0, 1, -1, 37.7, 89))),
+    "line": lambda q, rng: term("LINE", q.literal("point"), q.literal("point")),
     "polygon": _polygon,
-    "geo": lambda q, dice: q.literal(dice.choice(("point", "line", "polygon"))),
-    "row": lambda q, dice: term("GET", TABLE, q.literal("key")),
+    "geo": lambda q, rng: q.literal(rng.choice(("point", "line", "polygon"))),
+    "row": lambda q, rng: term("GET", TABLE, q.literal("key")),
     "slice": _slice,
-    "values": lambda q, dice: term("BRACKET", ROWS, dice.choice(FIELDS)),
-    "pairs": lambda q, dice: term("INNER_JOIN", q.literal("objects"), q.literal("objects"), _ALWAYS),
-    "groups": lambda q, dice: term("GROUP", ROWS, dice.choice(FIELDS)),
-    "field_or_function": lambda q, dice: _direction(dice, dice.choice((dice.choice(FIELDS), _field_function(q, dice)))),
-    "w": lambda q, dice: WRITTEN,
-    "w_row": lambda q, dice: term("GET", WRITTEN, dice.choice(KEYS)),
+    "values": lambda q, rng: term("BRACKET", ROWS, rng.choice(FIELDS)),
+    "pairs": lambda q, rng: term("INNER_JOIN", q.literal("objects"), q.literal("objects"), _ALWAYS),
+    "groups": lambda q, rng: term("GROUP", ROWS, rng.choice(FIELDS)),
+    "field_or_function": lambda q, rng: _direction(rng, rng.choice((rng.choice(FIELDS), _field_function(q, rng)))),
+    "w": lambda q, rng: WRITTEN,
+    "w_row": lambda q, rng: term("GET", WRITTEN, rng.choice(KEYS)),
     "w_rows": _written,
-    "kept_rows": lambda q, dice: dice.choice((WRITTEN_ROWS, term("LIMIT", WRITTEN_ROWS, 2), ROWS)),
-    "document": lambda q, dice: q.document(),
-    "documents": lambda q, dice: array(*(q.document() for _ in range(dice.randint(0, 4)))),
-    "change": lambda q, dice: q.object("num", "str", "obj", "arr", "time"),
-    "kept": lambda q, dice: q.document(),
-    "old": lambda q, dice: {"id": dice.choice(KEYS), **q.row()},
-    "changed": lambda q, dice: q.literal("any"),
-    "write": lambda q, dice: q.write(),
+    "kept_rows": lambda q, rng: rng.choice((WRITTEN_ROWS, term("LIMIT", WRITTEN_ROWS, 2), ROWS)),
+    "document": lambda q, rng: q.document(),
+    "documents": lambda q, rng: array(*(q.document() for _ in range(rng.randint(0, 4)))),
+    "change": lambda q, rng: q.object("num", "str", "obj", "arr", "time"),
+    "kept": lambda q, rng: q.document(),
+    "old": lambda q, rng: {"id": rng.choice(KEYS), **q.row()},
+    "changed": lambda q, rng: q.literal("any"),
+    "write": lambda q, rng: q.write(),
     "conflict": _conflict,
     "hook": _hook,
-    "index_in_order": lambda q, dice: _direction(dice, dice.choice(INDEXES)),
+    "index_in_order": lambda q, rng: _direction(rng, rng.choice(INDEXES)),
 }  # fmt: skip
 
 _CHOICES: Final[dict[str, tuple[Any, ...]]] = {
@@ -297,7 +297,7 @@ _CHOICES: Final[dict[str, tuple[Any, ...]]] = {
     "month": (1, 2, 12, 0, 13),
     "day": (1, 28, 29, 31, 32),
     "unit": ("m", "km", "mi", "x"),
-    "told": (True, True, False, "always", "always", "wrong"),
+    "return_changes": (True, True, False, "always", "always", "wrong"),
     "durability": ("hard", "soft", "wrong"),
     "outcome": ("inserted", "changes", "errors", "first_error", "replaced", "unchanged", "skipped", "deleted"),
     "geojson": ({"type": "Point", "coordinates": array(1, 2)}, {"type": "Foo", "coordinates": array()}, {}),

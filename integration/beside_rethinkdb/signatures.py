@@ -1,6 +1,6 @@
-"""What terms take and give, in the words of `queries`: a line is a term, its arguments' kinds, and its result's.
+"""Term signatures, in the kinds that `queries` generates. Each line is: terms | arguments | result | optargs.
 
-One rule: a term whose answer is chance, or depends on the order of an unordered table, is not here.
+Terms whose result is random, or depends on the order of an unordered table, are omitted.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ Signature = tuple[str, tuple[str, ...], tuple[str, ...]]
 OPTARGS_OF: Final = {
     "left_bound": "openness", "right_bound": "openness", "default": "default", "index": "index", "ordered": "bool",
     "multi": "bool", "interleave": "bool", "unit": "unit", "emit": "func3any:arr", "default_timezone": "zone",
-    "max_results": "small", "fill": "bool", "conflict": "conflict", "return_changes": "told",
+    "max_results": "small", "fill": "bool", "conflict": "conflict", "return_changes": "return_changes",
     "durability": "durability", "ignore_write_hook": "bool", "non_atomic": "bool",
 }  # fmt: skip
 
@@ -208,7 +208,7 @@ def _read(lines: str) -> dict[str, list[Signature]]:
 
 
 BY_RESULT: Final = _read(_LINES)
-"""The signatures of terms by what they give."""
+"""Signatures by result kind."""
 
 WRITES_BY_RESULT: Final = _read(_WRITES)
-"""Those of writes to the table `w`, and of what they are given."""
+"""The same for writes to the table `w` and for their arguments."""

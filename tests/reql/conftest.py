@@ -1,7 +1,7 @@
-"""A small world for tests of terms: the real evaluator over a real state machine in memory, without network.
+"""An in-memory world for query tests: the real evaluator over a real state machine, without a network.
 
-One rule: everything happens at once. A commit is applied before it returns and an index is built at the next
-query, so no test has to wait.
+Indexes are built before the next query starts, so no test has to wait. `SmallWorld` applies each log entry as it is
+proposed. The `world` fixture applies entries late, as a real log does: while a query waits, or after it has ended.
 
     def test_something(run, table):
         table("t", [{"id": 1}])
@@ -37,7 +37,7 @@ DATABASE = "d1000000-0000-4000-8000-000000000000"
 
 
 class InstantLog:
-    """A log of one server that applies what is proposed at once."""
+    """A single-server log that applies each proposal immediately."""
 
     can_serve = True
     accepts_proposals = True
@@ -71,7 +71,7 @@ class InstantLog:
 
 
 class InstantFibers:
-    """Fibers for a world in which nothing has to be waited for."""
+    """Implements `Fibers` for operations that complete immediately."""
 
     current: Any = None
 
@@ -88,14 +88,14 @@ class InstantFibers:
         return value
 
     def maybe_yield(self) -> None:
-        """Nobody else wants a turn."""
+        """Does nothing: no other query is running."""
 
     def run_s(self) -> float:
         return 0.0
 
 
 class SmallWorld:
-    """The World port: one database `test`, a clock that stands still, dice that fall the same way every time."""
+    """Implements `World` with one database `test`, a fixed clock and a seeded RNG."""
 
     feeds: Any = None
     http: Any = None
@@ -110,7 +110,7 @@ class SmallWorld:
         fibers: Any = None,
         now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """now_ms: the time of entries in the log."""
+        """`now_ms` provides the timestamps of log entries."""
         self.machine = machine or Machine(MemoryEngine(), index_function)
         self.log = log = log or InstantLog(self.machine)
         self.fibers = fibers or InstantFibers()
@@ -124,18 +124,18 @@ class SmallWorld:
         self.array_limit, self.durability = 100_000, "hard"
         self.permissions = PermissionsCache(self)
         self.evaluator = ReqlEvaluator(self)
-        self.user = "admin"  # who asks
-        self._dice = random.Random(7)
+        self.user = "admin"  # the user who runs queries
+        self._rng = random.Random(7)
         self._uuids = 0
-        if DATABASE not in self.machine.catalog.databases_by_uuid:  # not where the data are of an earlier world
+        if DATABASE not in self.machine.catalog.databases_by_uuid:  # it exists if the machine is reused
             self.apply((Kind.CREATE_DATABASE, DATABASE, "test"))
 
     def apply(self, *effects: Any) -> None:
-        """Makes changes that no query made."""
+        """Applies effects directly, without a query."""
         self.log.propose(encode(list(effects), 0))
 
     def make_table(self, name: str, rows: list[dict[str, Any]], primary_key: str = "id") -> None:
-        """A table of database `test` with these rows."""
+        """Creates a table with these rows in the database `test`."""
         table_id = self.machine.catalog.next_id
         uuid = f"7ab1e000-0000-4000-8000-{table_id:012}"
         self.apply((Kind.CREATE_TABLE, table_id, uuid, DATABASE, name, primary_key, {}))
@@ -158,7 +158,7 @@ class SmallWorld:
         return self.now_s()
 
     def random(self) -> random.Random:
-        return self._dice
+        return self._rng
 
     def new_uuid(self) -> str:
         self._uuids += 1
@@ -172,19 +172,18 @@ class SmallWorld:
         raise ReqlOpFailedError(f"View `{view}` does not exist.")
 
     def start(self, query: RqlQuery | list[Any], accepts_deferred: bool = False, **optargs: Any) -> Response:
-        """The first answer to a query of the official driver, or to a raw term."""
+        """Returns the first response to a driver query or a raw term."""
         while self.machine.build_step():
             pass
         body = ReQLEncoder().encode([1, query, optargs]).encode()
         return self.evaluator.start(body, self.context(self.user, accepts_deferred))
 
     def context(self, user: str, accepts_deferred: bool = False) -> QueryContext:
-        """Of a query of this user."""
         fibers: Any = self.fibers
         return QueryContext(user, ("127.0.0.1", 0), 1, fibers, accepts_deferred=accepts_deferred)
 
     def run(self, query: RqlQuery | list[Any], **optargs: Any) -> Any:
-        """What a query comes to; a stream is read to its end, as a list."""
+        """Returns a query's result. A stream is read to its end and returned as a list."""
         answer = self.start(query, **optargs)
         items = list(answer.items)
         while answer.kind == PARTIAL:
@@ -192,17 +191,80 @@ class SmallWorld:
             answer = answer.cursor.next_batch()
             items += answer.items
         values = [orjson.loads(item) for item in items]
-        return values[0] if answer.kind == ATOM else values  # an array is its items
+        return values[0] if answer.kind == ATOM else values  # an array response holds its elements
+
+
+class LaggingLog(InstantLog):
+    """A log whose proposals stay pending until `catch_up`."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self._proposed: list[tuple[int, bytes]] = []
+        self._waiters: list[tuple[int, Callable[[Exception | None], None]]] = []
+
+    def propose(self, payload: bytes) -> tuple[int, int]:
+        log_index = self.applied_index + len(self._proposed) + 1
+        self._proposed.append((log_index, payload))
+        return log_index, 1
+
+    def when_applied(self, log_index: int, raft_term: int, done: Callable[[Exception | None], None]) -> None:
+        if log_index <= self.applied_index:
+            super().when_applied(log_index, raft_term, done)
+        else:
+            self._waiters.append((log_index, done))
+
+    def catch_up(self) -> None:
+        while self._proposed:
+            entries, self._proposed = self._proposed, []
+            self.machine.apply(entries)
+            self.pending.settle(self.applied_index)
+            waiters, self._waiters = self._waiters, []
+            for log_index, done in waiters:
+                self.when_applied(log_index, 1, done)
+
+
+class LaggingFibers(InstantFibers):
+    """Lets the log catch up only when a query has to wait."""
+
+    def __init__(self, log: LaggingLog) -> None:
+        self._log = log
+
+    def wait_for(self, begin: Callable[[Any], object], timeout_s: float | None = None) -> Any:
+        def begin_and_catch_up(done: Any) -> None:
+            begin(done)
+            self._log.catch_up()
+
+        return super().wait_for(begin_and_catch_up)
+
+
+class LaggingWorld(SmallWorld):
+    """A world in which a query's proposals are applied only while it waits, or after it has ended."""
+
+    log: LaggingLog
+
+    def __init__(self) -> None:
+        log = LaggingLog(Machine(MemoryEngine(), index_function))
+        super().__init__(log.machine, log, LaggingFibers(log))
+
+    def apply(self, *effects: Any) -> None:
+        super().apply(*effects)
+        self.log.catch_up()
+
+    def start(self, query: RqlQuery | list[Any], accepts_deferred: bool = False, **optargs: Any) -> Response:
+        try:
+            return super().start(query, accepts_deferred, **optargs)
+        finally:
+            self.log.catch_up()
 
 
 @pytest.fixture
 def world() -> SmallWorld:
-    return SmallWorld()
+    return LaggingWorld()
 
 
 @pytest.fixture(scope="module")
 def world_of_module() -> SmallWorld:
-    """One world for tests that only read, such as those of Hypothesis."""
+    """One world per module, for read-only and Hypothesis tests."""
     return SmallWorld()
 
 
@@ -214,13 +276,13 @@ def run(world: SmallWorld) -> Callable[..., Any]:
 
 @pytest.fixture
 def table(world: SmallWorld) -> Callable[..., None]:
-    """table(name, rows, primary_key="id") makes a table."""
+    """table(name, rows, primary_key="id") creates a table."""
     return world.make_table
 
 
 @pytest.fixture
 def failure(world: SmallWorld) -> Callable[..., tuple[str, str, list[int | str]]]:
-    """failure(query, **optargs) -> (class, first line of the message, backtrace) of the error that a query ends in."""
+    """failure(query, **optargs) -> (class, first line of the message, backtrace) of the query's error."""
 
     def find(query: RqlQuery | list[Any], **optargs: Any) -> tuple[str, str, list[int | str]]:
         with pytest.raises(ReqlError) as caught:

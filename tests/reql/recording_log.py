@@ -1,4 +1,4 @@
-"""A log whose entries can be looked at, for a `SmallWorld`."""
+"""A log for `SmallWorld` that records its entries."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.reql.conftest import InstantLog
 
 
 class RecordingLog(InstantLog):
-    """entries: (log index, effects as they are read from the disk)."""
+    """`entries` holds (log index, effects as decoded from their stored form)."""
 
     def __init__(self) -> None:
         super().__init__(Machine(MemoryEngine(), index_function))
         self.entries: list[tuple[int, list[Any]]] = []
 
     def propose(self, payload: bytes) -> tuple[int, int]:
-        place = super().propose(payload)
-        self.entries.append((place[0], decode_stored(payload).effects))
-        return place
+        position = super().propose(payload)
+        self.entries.append((position[0], decode_stored(payload).effects))
+        return position

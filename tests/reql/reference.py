@@ -1,7 +1,7 @@
-"""A second reading of ReQL, as plain as can be: walks the raw tree and computes with Python values.
+"""A naive reference evaluator for ReQL, which walks the raw tree and computes with Python values.
 
-One rule: shares no code with the server but the total order of data, and knows only the terms that the random
-expressions of `test_random_expressions` are made of.
+It shares no code with the server except the datum order, and supports only the terms that `test_random_expressions`
+generates.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from rewinddb.model import order
 from rewinddb.reql.ids import Term
 
 
-class Absent(Exception):
+class NonExistenceError(Exception):
     """A non-existence error."""
 
 
-class Wrong(Exception):
+class LogicError(Exception):
     """A logic error."""
 
 
@@ -70,7 +70,7 @@ class Reference:
         values = self._all(arguments, scope)
         for value in values:
             if not _is_number(value):
-                raise Absent if value is None else Wrong
+                raise NonExistenceError if value is None else LogicError
         return values
 
     def _add(self, arguments: list[Any], scope: dict[int, Any]) -> Any:
@@ -80,7 +80,7 @@ class Reference:
         if None in values:
             raise _mixed(values)
         if len(kinds) > 1 or kinds <= {"bool", "dict"}:
-            raise Wrong
+            raise LogicError
         total = first
         for value in values[1:]:
             total = total + value
@@ -132,7 +132,7 @@ class Reference:
     def _default(self, arguments: list[Any], scope: dict[int, Any]) -> Any:
         try:
             value = self.run(arguments[0], scope)
-        except Absent:
+        except NonExistenceError:
             value = None
         return value if value is not None else self.run(arguments[1], scope)
 
@@ -164,7 +164,7 @@ class Reference:
             try:
                 if _truth(self._call(arguments[1], scope, item)):
                     out.append(item)
-            except Absent:
+            except NonExistenceError:
                 continue
         return out
 
@@ -201,9 +201,9 @@ class Reference:
         for row in _sequence(self.run(arguments[0], scope)):
             value = row.get(arguments[1]) if row is not None and _of_object(row) else None
             if value is None:
-                continue  # what is absent does not count
+                continue  # missing values are skipped
             if not _is_number(value):
-                raise Wrong
+                raise LogicError
             total += value
         return _number(total)
 
@@ -213,18 +213,18 @@ def _kind(value: Any) -> str:
 
 
 def _mixed(values: list[Any]) -> Exception:
-    """The error for null among what is to be added: it depends on which comes first."""
+    """The error for adding null, which depends on the order of the operands."""
     first = values[0]
     if first is None:
-        return Absent()
+        return NonExistenceError()
     if _kind(first) in ("bool", "dict"):
-        return Wrong()
+        return LogicError()
     for value in values[1:]:
         if value is None:
-            return Absent()
+            return NonExistenceError()
         if _kind(value) != _kind(first):
-            return Wrong()
-    return Wrong()
+            return LogicError()
+    return LogicError()
 
 
 def _is_number(value: Any) -> bool:
@@ -242,21 +242,21 @@ def _truth(value: Any) -> bool:
 def _sequence(value: Any) -> list[Any]:
     if isinstance(value, list):
         return value
-    raise Absent if value is None else Wrong
+    raise NonExistenceError if value is None else LogicError
 
 
 def _of_object(value: Any) -> bool:
     if isinstance(value, dict):
         return True
-    raise Absent if value is None else Wrong
+    raise NonExistenceError if value is None else LogicError
 
 
 def _field(value: Any, key: str) -> Any:
     if isinstance(value, dict):
         if key not in value:
-            raise Absent
+            raise NonExistenceError
         return value[key]
     if isinstance(value, list):
-        present = [item for item in value if item is not None]  # what is absent inside is left out
+        present = [item for item in value if item is not None]  # null elements are skipped
         return [item[key] for item in present if _of_object(item) and key in item]
-    raise Absent if value is None else Wrong
+    raise NonExistenceError if value is None else LogicError

@@ -1,4 +1,4 @@
-"""`array_limit` holds for every array that a query makes, in the results of writes as well."""
+"""`array_limit` applies to every array that a query creates, including those in write results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ARRAYS = [
 
 
 @pytest.mark.parametrize(("query", "size"), ARRAYS, ids=range(len(ARRAYS)))
-def test_an_array_over_the_limit_is_refused(run: Any, table: Any, query: Any, size: int) -> None:
+def test_array_over_the_limit_is_rejected(run: Any, table: Any, query: Any, size: int) -> None:
     table("t", [])
     table("u", [])
     run(query, array_limit=size)
@@ -48,7 +48,7 @@ WRITES = {
 
 
 @pytest.mark.parametrize("name", WRITES)
-def test_the_changes_of_a_write_are_cut_with_a_warning(run: Any, table: Any, name: str) -> None:
+def test_changes_are_truncated_with_a_warning(run: Any, table: Any, name: str) -> None:
     table("t", [{"id": at} for at in range(20)])
     answer = run(WRITES[name], array_limit=5)
     assert len(answer["changes"]) == 5
@@ -56,7 +56,7 @@ def test_the_changes_of_a_write_are_cut_with_a_warning(run: Any, table: Any, nam
     assert sum(answer[counter] for counter in ("replaced", "unchanged", "inserted", "deleted", "errors")) == 20
 
 
-def test_warnings_are_an_array_too(run: Any, table: Any) -> None:
+def test_limit_applies_to_warnings(run: Any, table: Any) -> None:
     table("t", [])
     insert = T.insert(r.range(3).map(lambda n: {"n": n}), return_changes=True)
     assert run(insert, array_limit=2)["warnings"] == [

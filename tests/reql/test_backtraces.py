@@ -1,10 +1,10 @@
-"""Whose fault an error is, and when it is found out: each case was answered so by a RethinkDB 2.4.4."""
+"""Error backtraces and evaluation order. Each expected result was recorded from RethinkDB 2.4.4."""
 
 import pytest
 from rethinkdb import r
 
 T = r.table("t")
-OF_TEXT = "Expected type STRING but found NUMBER."
+NOT_A_STRING = "Expected type STRING but found NUMBER."
 
 
 @pytest.fixture(autouse=True)
@@ -15,8 +15,8 @@ def rows(run, table):
     run(T.index_wait())
 
 
-class TestWhereAValueWasMade:
-    """A value of a wrong type is blamed on the term that made it, through all that only hand it on."""
+class TestTypeErrorBacktraces:
+    """A type error is blamed on the term that produced the value, not on terms that passed it through."""
 
     @pytest.mark.parametrize(
         ("value", "path"),
@@ -44,8 +44,8 @@ class TestWhereAValueWasMade:
             (r.branch(r.args([True, 1, 2])), [0]),
         ],
     )
-    def test_of_what_is_no_string(self, failure, value, path):
-        assert failure(value.upcase()) == ("ReqlQueryLogicError", OF_TEXT, path)
+    def test_type_error_blames_the_producer(self, failure, value, path):
+        assert failure(value.upcase()) == ("ReqlQueryLogicError", NOT_A_STRING, path)
 
     def test_inside_functions_and_writes(self, failure):
         by_row = T.map(lambda row: r.branch(row["k"].eq(1), row["k"], "x").upcase())
@@ -54,7 +54,7 @@ class TestWhereAValueWasMade:
         assert failure(r.branch(True, 1, 2).merge({}))[2] == [0, 1]
         assert failure(r.branch(True, 1, T).delete())[2] == [0, 1]
 
-    def test_of_groups_it_is_the_term_that_they_are_given_to(self, failure):
+    def test_grouped_value_blames_the_receiving_term(self, failure):
         groups = T.group("k")
         assert failure(groups.count().upcase())[2] == []
         assert failure(groups.match("a"))[2] == []
@@ -62,10 +62,10 @@ class TestWhereAValueWasMade:
         assert failure(groups.count().coerce_to("array"))[2] == []
 
 
-class TestRowsThatCannotBeRead:
-    """It is found out when the row is looked at, and who looks is blamed."""
+class TestReadErrors:
+    """The error is raised when the row is read, and is blamed on the reading term."""
 
-    def test_by_key(self, run, failure):
+    def test_invalid_key(self, run, failure):
         row = T.get(None)
         assert run(row.type_of()) == "SELECTION<OBJECT>"
         assert run(row.info())["type"] == "SELECTION<OBJECT>"
@@ -93,7 +93,7 @@ class TestRowsThatCannotBeRead:
                                        "pseudotype or array (got type NULL):")  # fmt: skip
             assert found == path, query
 
-    def test_by_index(self, run, failure):
+    def test_missing_index(self, run, failure):
         missing = "Index `nope` was not found on table `test.t`."
         assert run(T.order_by(index="nope").type_of()) == "TABLE_SLICE"
         assert run(T.group(index="nope").type_of()) == "GROUPED_STREAM"
@@ -111,20 +111,20 @@ class TestRowsThatCannotBeRead:
         ):
             assert failure(query) == ("ReqlOpFailedError", missing, []), query
 
-    def test_a_range_without_keys_is_not_read(self, run):
+    def test_empty_range_is_not_read(self, run):
         for index in ("nope", "p"):
             assert list(run(T.between(2, 1, index=index))) == []
             assert list(run(T.between(1, 1, index=index))) == []
             assert list(run(T.between(r.maxval, {"a": 1}, index=index).map(lambda row: row["x"]))) == []
 
-    def test_sums_of_stored_rows_are_the_shards(self, failure):
+    def test_sum_of_stored_rows_has_no_backtrace(self, failure):
         message = "Expected type NUMBER but found STRING."
         assert failure(T.sum("s") + 1) == ("ReqlQueryLogicError", message, [])
         assert failure(T.map(lambda row: row["s"]).avg() + 1) == ("ReqlQueryLogicError", message, [])
         assert failure(r.expr([{"s": "a"}]).sum("s") + 1) == ("ReqlQueryLogicError", message, [0])
         assert failure(T.limit(3).sum("s") + 1) == ("ReqlQueryLogicError", message, [0])
 
-    def test_limits_are_nobodys(self, failure):
+    def test_limit_errors_have_no_backtrace(self, failure):
         for query in (r.range(5).coerce_to("array"), T.coerce_to("array"), T.limit(3).coerce_to("array")):
             kind, message, path = failure(query.add([]), array_limit=2)
             assert (kind, path) == ("ReqlResourceLimitError", [])
@@ -132,26 +132,26 @@ class TestRowsThatCannotBeRead:
         _, message, path = failure(r.range(5).map(lambda n: {"n": n}).group("n").count(), array_limit=2)
         assert (message, path) == ("Too many groups (> 2).", [])
 
-    def test_but_for_arrays_that_are_made_of_arrays(self, failure):
+    def test_limit_error_of_an_array_term_has_a_backtrace(self, failure):
         for query in (r.expr([1, 2]).concat_map(lambda x: [x, x]), r.expr([1, 2]).union([3])):
             assert failure(query.count(), array_limit=2)[::2] == ("ReqlResourceLimitError", [0])
 
 
-class TestWhatIsLookedAtFirst:
-    def test_fields_of_an_object_in_their_order(self, failure):
+class TestEvaluationOrder:
+    def test_object_fields_in_name_order(self, failure):
         assert failure(r.expr({"b": r.error("b"), "a": r.error("a")}))[1] == "a"
 
-    def test_what_args_spread(self, failure):
+    def test_args_before_other_arguments(self, failure):
         assert failure(r.add(r.error("first"), r.args([r.error("spread")])))[1] == "spread"
         assert failure(r.expr([r.error("first"), r.args(r.error("spread"))]))[1] == "spread"
 
-    def test_bounds_before_their_ends(self, run, failure):
+    def test_bound_options_before_bounds(self, run, failure):
         wrong = 'Expected `open` or `closed` for optarg `left_bound` (got `"wrong"`).'
         assert failure(r.expr([1]).slice(1.5, left_bound="wrong"))[1:] == (wrong, [])
         assert failure(T.between(r.error("low"), 1, left_bound="wrong"))[1:] == (wrong, [])
         assert run(r.expr([1, 2]).slice(1, right_bound="wrong")) == [2]
 
-    def test_optargs_of_writes_before_what_is_written(self, failure):
+    def test_write_optargs_before_documents(self, failure):
         what = r.expr({"id": 9, "x": r.error("x")})
         unknown = 'Durability option `x` unrecognized (options are "hard" and "soft").'
         assert failure(T.insert(what, durability="x"))[1:] == (unknown, ["durability"])
@@ -159,20 +159,20 @@ class TestWhatIsLookedAtFirst:
         assert failure(T.insert(what, conflict="x"))[2] == ["conflict"]
         assert failure(T.get(1).update(lambda row: T.count(), durability="x"))[1:] == (unknown, ["durability"])
 
-    def test_the_target_of_a_write_before_all_else(self, failure):
+    def test_write_target_first(self, failure):
         assert failure(r.error("target").update(lambda row: T.count(), durability="x"))[1] == "target"
 
     def test_day_then_month_then_year(self, failure):
         assert failure(r.time(1399, 13, 32, "Z"))[1] == "Error in time logic: Day of month value is out of range 1..31."
         assert failure(r.time(1399, 13, 1, "Z"))[1] == "Error in time logic: Month number is out of range 1..12."
 
-    def test_options_of_a_call(self, failure):
+    def test_unknown_funcall_optarg(self, failure):
         assert failure([64, [[69, [[2, [1]], 1]], 2], {"bogus": 1}])[1:] == (
             "Unrecognized optional argument `bogus`.", ["bogus"],
         )  # fmt: skip
 
 
-class TestWhatIsMade:
+class TestResults:
     def test_arrays_of_groups(self, run):
         counts = run(r.expr([T.group("k").count(), 7]))
         assert counts["data"] == [[0, [2, 7]], [1, [2, 7]]]
@@ -180,103 +180,103 @@ class TestWhatIsMade:
     def test_args_within_args(self, run):
         assert run(r.expr([r.args(r.args([[1, 2]]))])) == [1, 2]
 
-    def test_the_order_of_nothing_stays_a_stream(self, run):
+    def test_order_by_on_an_empty_stream_returns_a_stream(self, run):
         nothing = T.order_by(index="id").limit(0)
         assert run(nothing.order_by("k").type_of()) == "SELECTION<STREAM>"
         assert run(nothing.pluck("k").order_by("k").type_of()) == "STREAM"
         assert run(T.limit(1).pluck("k").order_by("k").type_of()) == "ARRAY"
 
-    def test_what_a_function_sees_from_outside(self, run):
+    def test_captured_variables_in_info(self, run):
         seen = r.expr(5).do(lambda x: r.expr(7).do(lambda y: r.expr(lambda z: z + y).info()["source_code"]))
         assert "(multiple implicits), " in run(seen)
         assert ": 7]" in run(seen) and ": 5" not in run(seen)
         assert "[(no implicit)]" in run(r.expr(lambda z: z).info()["source_code"])
 
-    def test_a_literal_belongs_into_merge_and_update_only(self, failure):
+    def test_literal_outside_merge_and_update_is_rejected(self, failure):
         assert failure(T.get(1).replace({"id": 1, "o": r.literal()}))[1].startswith("Stray literal keyword found")
         assert failure(r.expr([r.args([r.literal(1)])]))[1].startswith("Stray literal keyword found")
 
 
 class TestHooksAndWrites:
-    def test_a_hook_that_asks_for_a_missing_field(self, run):
+    def test_hook_that_reads_a_missing_field(self, run):
         run(T.set_write_hook(lambda context, old, new: new.merge({"m": new["missing"]})))
         done = run(T.insert({"id": 9}))
         assert done["errors"] == 1
         assert done["first_error"].startswith("Error in write hook: No attribute `missing` in object:")
 
-    def test_a_hook_is_not_asked_about_what_is_no_object(self, run):
+    def test_hook_is_not_called_for_a_non_object(self, run):
         run(T.set_write_hook(lambda context, old, new: {"id": 1}))
         assert run(T.get(1).replace("text"))["first_error"] == "Expected type OBJECT but found STRING."
 
-    def test_the_time_in_a_hook_has_milliseconds_as_now_has(self, run):
+    def test_hook_timestamp_has_millisecond_precision(self, run):
         run(T.set_write_hook(lambda context, old, new: new.merge({"at": context["timestamp"].to_epoch_time()})))
         run(T.insert({"id": 9}))
         at = run(T.get(9)["at"])
         assert at == round(at, 3)
 
-    def test_a_time_is_merged_into_no_row(self, run):
+    def test_update_rejects_a_time(self, run):
         assert run(T.get(1).update(r.now()))["first_error"] == "Cannot merge objects of type `PTYPE<TIME>`."
 
-    def test_groups_are_no_rows(self, run, failure):
+    def test_insert_rejects_grouped_streams(self, run, failure):
         message = "Cannot treat the output of `group` as a stream (did you mean to `ungroup`?)."
         for groups in (T.group("k"), T.group("k").filter(lambda row: True)):
             assert failure(T.insert(groups))[1:] == (message, [1])
         assert run(T.count()) == 4
 
-    def test_bytes_are_no_row(self, failure):
+    def test_insert_rejects_a_binary(self, failure):
         assert failure(T.insert(r.binary(b"a")))[1:] == ("Cannot convert PTYPE<BINARY> to SEQUENCE", [])
 
 
-class TestWhatIsNotLookedAt:
-    def test_the_other_sequence_of_a_difference_of_nothing(self, run, failure):
+class TestUnevaluatedArguments:
+    def test_second_argument_of_difference_on_an_empty_sequence(self, run, failure):
         assert run(r.expr([]).difference(r.error("x"))) == []
-        assert run(r.expr([1]).difference(None)) == []  # it is a filter, which leaves out what finds nothing
+        assert run(r.expr([1]).difference(None)) == []  # a filter drops rows on a non-existence error
         assert run(r.expr([1, 2, 1]).difference([1])) == [2]
         assert failure(r.expr([1]).difference(1))[1:] == ("Cannot convert NUMBER to SEQUENCE", [])
         assert failure(r.expr([1]).difference(T.group("k")))[1] == "Expected type DATUM but found GROUPED_DATA:"
 
-    def test_a_bound_of_during_that_does_not_matter(self, run, failure):
+    def test_irrelevant_bound_of_during(self, run, failure):
         first, last = r.epoch_time(1), r.epoch_time(2)
         assert run(r.epoch_time(1.5).during(first, last, right_bound=r.error("x"))) is True
         assert run(r.epoch_time(0).during(first, last, left_bound=r.error("x"))) is False
         assert failure(last.during(first, last, right_bound="x"))[1].startswith("Expected `open` or `closed`")
 
-    def test_the_second_argument_where_the_first_will_not_do(self, failure):
+    def test_second_argument_after_an_invalid_first(self, failure):
         assert failure(r.expr(1).nth(1.5))[1:] == ("Cannot convert NUMBER to SEQUENCE", [])
         assert failure(r.expr(1).delete_at(1.5))[1:] == ("Expected type ARRAY but found NUMBER.", [])
         assert failure(r.expr(2**53).bit_or("a"))[1:] == ("Integer too large: 9007199254740992", [])
         assert failure(r.point(1, 1).includes(1))[1] == "Expected geometry of type `Polygon` but found `Point`."
 
-    def test_bytes_as_a_filter_are_true(self, run):
+    def test_binary_filter_is_true(self, run):
         assert run(r.expr([{"a": 1}]).filter(r.binary(b"a"))) == [{"a": 1}]
 
 
-def test_what_has_no_type_of_a_geometry_is_found_out_by_the_term(failure):
+def test_polygon_sub_backtraces(failure):
     triangle = r.polygon([0, 0], [1, 0], [1, 1])
     assert failure(r.epoch_time(0).polygon_sub(triangle))[1:] == ("No attribute `type` in object:", [])
     assert failure(r.point(0, 0).polygon_sub(triangle))[1:] == ("Expected a Polygon but found a Point.", [0])
 
 
-def test_a_field_that_is_none_of_a_geometrys_is_a_wrong_one_even_if_null(failure):
+def test_unknown_geometry_field_is_rejected_even_if_null(failure):
     shape = r.expr({"$reql_type$": "GEOMETRY", "type": "Point", "coordinates": [1, 2], "x": None})
     assert failure(shape)[:2] == ("ReqlQueryLogicError", "Unrecognized field `x` found in geometry object.")
 
 
-class TestTablesThatAreNone:
+class TestNonTableArguments:
     @pytest.mark.parametrize(
         "query",
         [[174, [1]], [175, [1]], [177, [1]], [176, [1], {"shards": 1, "replicas": 1}], [179, [1]], [188, [1, "u", {}]]],
     )  # config, status, wait, reconfigure, rebalance, grant
-    def test_are_blamed_as_arguments(self, failure, query):
+    def test_argument_is_blamed(self, failure, query):
         assert failure(query) == ("ReqlQueryLogicError", "Expected type TABLE but found DATUM:", [0])
 
-    def test_null_is_no_database_and_no_function(self, failure):
+    def test_null_is_not_a_database_or_function(self, failure):
         assert failure([62, [None]])[1:] == ("Expected type DATABASE but found DATUM:", [0])
         assert failure(T.index_create("new", None))[1:] == ("Expected type FUNCTION but found DATUM:", [2])
 
 
-class TestTheFirstOfTwoErrors:
-    """Most terms refuse an argument before they evaluate the next one."""
+class TestErrorPrecedence:
+    """Most terms validate an argument before they evaluate the next one."""
 
     @pytest.mark.parametrize(
         "term",
@@ -293,7 +293,7 @@ class TestTheFirstOfTwoErrors:
         ],
     )
     @pytest.mark.parametrize("wrong", [5, "text", {"a": 1}])
-    def test_what_has_no_rows(self, failure, term, wrong):
+    def test_non_sequence_is_rejected_first(self, failure, term, wrong):
         name = {int: "NUMBER", str: "STRING", dict: "OBJECT"}[type(wrong)]
         error = ("ReqlQueryLogicError", f"Cannot convert {name} to SEQUENCE", [])
         assert failure(term(wrong, r.error("later"))) == error
@@ -310,16 +310,16 @@ class TestTheFirstOfTwoErrors:
             (r.expr([1]).eq_join("k", T, index=5), "Expected type STRING but found NUMBER."),
         ],
     )
-    def test_other_values(self, failure, query, message):
+    def test_other_type_errors_come_first(self, failure, query, message):
         assert failure(query) == ("ReqlQueryLogicError", message, [])
 
-    def test_these_evaluate_all_before(self, failure):
+    def test_terms_that_evaluate_all_arguments_first(self, failure):
         later = r.error("later")
         assert failure(r.expr(5).in_timezone(later)) == ("ReqlUserError", "later", [1])
         assert failure(r.expr(5).distance(later)) == ("ReqlUserError", "later", [1])
         assert failure(r.iso8601(5, default_timezone=later)) == ("ReqlUserError", "later", ["default_timezone"])
 
-    def test_of_the_second_sequence(self, failure):
+    def test_second_sequence_of_union(self, failure):
         assert failure(r.union([1], 5, r.error("later"))) == (
             "ReqlQueryLogicError",
             "Cannot convert NUMBER to SEQUENCE",
@@ -327,8 +327,8 @@ class TestTheFirstOfTwoErrors:
         )
 
     @pytest.mark.parametrize("is_function", [False, True])
-    def test_of_fields_that_cannot_be_merged(self, run, failure, is_function):
-        """The first by name is told, in whichever order they were sent."""
+    def test_merge_errors_in_field_order(self, run, failure, is_function):
+        """The error is about the first field by name, whatever order the driver sent."""
         change = {"t": {"absent": 1}, "p": {"a": None}}
         given = (lambda row: change) if is_function else change
         message = "Unrecognized field `a` found in geometry object."

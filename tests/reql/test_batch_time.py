@@ -1,4 +1,4 @@
-"""A response ends when its time is over, also where a single row takes long."""
+"""A response batch ends at its time limit, even if single rows are slow."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
 ROWS = 1000
-LOOP = r.range(50).sum()  # in a function it makes every row one that may take long
+LOOP = r.range(50).sum()  # in a function, it marks the query as possibly slow per row
 
 
-class Ticking(SmallWorld):
-    """A world whose clock goes on only while rows are worked on."""
+class TimedWorld(SmallWorld):
+    """A world whose clock advances only while rows are processed."""
 
     def __init__(self) -> None:
         self.time_s = self.row_s = 0.0
@@ -32,13 +32,13 @@ class Ticking(SmallWorld):
         return self.time_s
 
     def new_uuid(self) -> str:
-        """What `r.uuid()` asks for: here it stands for work that takes long."""
+        """Makes `r.uuid()` stand in for slow work."""
         self.time_s += self.row_s
         self.worked += 1
         return super().new_uuid()
 
 
-def surprising(row: Any) -> Any:
+def unexpectedly_slow(row: Any) -> Any:
     return {"id": row["id"], "uuid": r.uuid()}
 
 
@@ -63,8 +63,8 @@ SLOW = {
 
 
 @pytest.mark.parametrize("name", SLOW)
-def test_a_response_ends_with_its_time(name: str) -> None:
-    world = Ticking()
+def test_batch_ends_at_its_time_limit(name: str) -> None:
+    world = TimedWorld()
     world.row_s = 0.03
     answer = world.start(SLOW[name], max_batch_seconds=0.4)
     assert answer.kind == PARTIAL and answer.items
@@ -77,9 +77,9 @@ def test_a_response_ends_with_its_time(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_nothing_is_lost_or_done_twice_between_responses() -> None:
+def test_no_row_is_lost_or_repeated_between_batches() -> None:
     for name, query in SLOW.items():
-        world = Ticking()
+        world = TimedWorld()
         expected = 2 * ROWS if "union" in name else ROWS
         world.row_s = 0.01
         rows = world.run(query, max_batch_seconds=0.3)
@@ -87,10 +87,10 @@ def test_nothing_is_lost_or_done_twice_between_responses() -> None:
         assert world.worked == ROWS, name
 
 
-def test_rows_that_did_not_look_slow_hold_up_the_first_response_alone() -> None:
-    world = Ticking()
+def test_unexpectedly_slow_rows_delay_only_the_first_batch() -> None:
+    world = TimedWorld()
     world.row_s = 0.05
-    answer = world.start(T.map(surprising))
+    answer = world.start(T.map(unexpectedly_slow))
     assert len(answer.items) == 16
     before_s = world.time_s
     assert answer.cursor is not None
@@ -112,5 +112,5 @@ def test_rows_that_did_not_look_slow_hold_up_the_first_response_alone() -> None:
         (T.filter(lambda row: T.get(T.sum("n")).eq(row)), True),
     ],
 )
-def test_what_may_take_long_for_a_row(query: Any, expected: bool) -> None:
+def test_slow_row_detection(query: Any, expected: bool) -> None:
     assert may_be_slow_per_row(json.loads(ReQLEncoder().encode(query))) is expected

@@ -1,7 +1,7 @@
-"""The database that a connection names is looked for where a query leaves its own out, and nowhere else.
+"""A connection's default database is resolved only by terms that do not name one.
 
-RethinkDB evaluates a query's `db` only when a term asks for it (db_term.cc), so that programs may connect with the name
-of a database that they are about to create.
+RethinkDB evaluates the `db` option lazily (db_term.cc), so a program can connect with the name of a database that it is
+about to create.
 """
 
 import pytest
@@ -30,7 +30,7 @@ ELSEWHERE = r.db("test").table("t")
         (r.db("rethinkdb").table("db_config")["name"], ["test"]),
     ],
 )
-def test_a_default_database_that_is_not_there_is_no_matter_to_who_names_another(run, table, query, value):
+def test_missing_default_database_is_ignored_if_another_is_named(run, table, query, value):
     table("t", ROWS)
     assert run(query, db=ABSENT) == value
 
@@ -46,12 +46,12 @@ def test_a_default_database_that_is_not_there_is_no_matter_to_who_names_another(
         r.table_drop("t"),
     ],
 )
-def test_who_leaves_the_database_out_hears_that_it_is_not_there(failure, query):
+def test_missing_default_database_fails_queries_that_use_it(failure, query):
     kind, message, _ = failure(query, db=ABSENT)
     assert (kind, message) == ("ReqlOpFailedError", "Database `absent` does not exist.")
 
 
-def test_the_default_database_is_found_once_it_is_there(run, table):
+def test_default_database_is_found_once_created(run, table):
     table("t", ROWS)
     assert run(r.db_create("absent"), db=ABSENT)["dbs_created"] == 1
     assert run(r.table_create("mine"), db=ABSENT)["tables_created"] == 1

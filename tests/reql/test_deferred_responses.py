@@ -1,4 +1,4 @@
-"""Writes whose waiting is left to whoever sends the answer: which ones, and that all others wait themselves."""
+"""Which writes return a deferred response, and which wait in their fiber."""
 
 import pytest
 from rethinkdb import r
@@ -7,24 +7,24 @@ from rewinddb.reql.responses import DeferredResponse
 
 
 @pytest.fixture
-def promised(world, table):
-    """promised(query, **optargs): whether its answer is a promise; the answer must be right in any case."""
+def is_deferred(world, table):
+    """is_deferred(query, **optargs) -> whether its response is deferred. Also checks that the write completes."""
     table("t", [{"id": 1, "n": 1}, {"id": 2, "n": 2}])
     table("u", [{"id": 1}])
     waited = []
     world.data.commit = lambda effects, *how: waited.append(world.data.promise(effects, *how))
 
-    def ask(query, **optargs):
+    def start(query, **optargs):
         waited.clear()
         answer = world.start(query, accepts_deferred=True, **optargs)
         if type(answer) is DeferredResponse:
             assert waited == []
-            told = []
-            answer.begin(lambda error, value=None: told.append(error))
-            assert told == [None]
+            outcomes = []
+            answer.begin(lambda error, value=None: outcomes.append(error))
+            assert outcomes == [None]
         return type(answer) is DeferredResponse
 
-    return ask
+    return start
 
 
 T, U = r.table("t"), r.table("u")
@@ -42,15 +42,15 @@ T, U = r.table("t"), r.table("u")
         T.insert(U.get(1).merge({"id": 9})),
     ],
 )
-def test_one_write_to_one_row_promises(promised, query):
-    assert promised(query)
+def test_single_row_write_is_deferred(is_deferred, query):
+    assert is_deferred(query)
 
 
 @pytest.mark.parametrize(
     "query",
     [
         T.get(1),
-        T.update({"n": 5}),  # how many batches that takes shows only at its end
+        T.update({"n": 5}),  # the last batch is not known in advance
         T.get(1).update({"n": 2})["replaced"],
         r.table(r.do(U.insert({"id": 7}), "t")).insert({"id": 5}),
         r.table(r.do(U.get(1).delete(), "t")).get(1).update({"n": 7}),
@@ -60,14 +60,14 @@ def test_one_write_to_one_row_promises(promised, query):
         r.do(T.insert({"id": 8}), lambda done: T.get(8)),
     ],
 )
-def test_everything_else_does_its_waiting_itself(promised, query):
-    assert not promised(query)
+def test_other_queries_wait_in_their_fiber(is_deferred, query):
+    assert not is_deferred(query)
 
 
-def test_a_profiled_write_waits_so_that_its_time_counts(promised):
-    assert not promised(T.get(1).update({"n": 2}), profile=True)
+def test_profiled_write_is_not_deferred(is_deferred):
+    assert not is_deferred(T.get(1).update({"n": 2}), profile=True)
 
 
-def test_nobody_is_promised_anything_who_did_not_ask(world, table):
+def test_response_is_deferred_only_if_the_context_accepts_it(world, table):
     table("t", [])
     assert type(world.start(T.insert({"id": 1}))) is not DeferredResponse

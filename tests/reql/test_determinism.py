@@ -1,4 +1,4 @@
-"""What is not deterministic is found wherever it stands: a write that has to wait for something is not atomic."""
+"""Nondeterministic terms are detected at any depth, since a write that has to wait cannot be atomic."""
 
 import pytest
 from rethinkdb import r
@@ -37,7 +37,7 @@ def rows(table):
         r.js("({price: 1})"),
     ],
 )
-def test_an_update_may_not_depend_on_what_may_change_meanwhile(run, failure, change):
+def test_nondeterministic_update_is_rejected(run, failure, change):
     before = run(T.get(1))
     for target in (T, T.get(1), T.filter({"n": 1})):
         assert failure(target.update(change))[:2] == REFUSED
@@ -45,22 +45,22 @@ def test_an_update_may_not_depend_on_what_may_change_meanwhile(run, failure, cha
 
 
 @pytest.mark.parametrize("given", [U.get(0), r.expr({"id": 1, "n": r.random()})])
-def test_nor_may_a_replacement(failure, given):
+def test_nondeterministic_replace_is_rejected(failure, given):
     assert failure(T.replace(r.args([given])))[:2] == REFUSED
 
 
-def test_who_wants_it_all_the_same_says_so(run):
+def test_non_atomic_allows_nondeterminism(run):
     assert run(T.update(r.args([{"price": PRICE}]), non_atomic=True))["replaced"] == 1
     assert run(T.get(1))["price"] == 7
 
 
-def test_what_is_the_same_throughout_a_query_is_no_obstacle(run):
+def test_per_query_constants_are_allowed(run):
     change = r.args([{"at": r.now(), "sum": r.expr([1, 2]).sum()}])
     assert run(T.update(change))["replaced"] == 1
     assert run(T.get(1))["sum"] == 3
 
 
-def test_nor_may_what_resolves_conflicts(failure):
+def test_nondeterministic_conflict_function_is_rejected(failure):
     kind, message, _ = failure(T.insert({"id": 1}, conflict=lambda key, old, new: new.merge({"n": r.random()})))
     assert (kind, message) == ("ReqlQueryLogicError", "The conflict function passed to `insert` must be deterministic.")
 
@@ -70,7 +70,7 @@ def function_of(arity, body):
     return [int(Term.FUNC), [[int(Term.MAKE_ARRAY), list(range(1, arity + 1))], body]]
 
 
-DICE = [int(Term.RANDOM)]
+RANDOM = [int(Term.RANDOM)]
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ DICE = [int(Term.RANDOM)]
         (lambda: T.set_write_hook(binary(encode_write_hook, 3)), "Write hook functions"),
     ],
 )
-def test_nor_may_functions_that_are_kept(failure, define, what):
+def test_nondeterministic_stored_function_is_rejected(failure, define, what):
     kind, message, _ = failure(define())
     assert (kind, message) == (
         "ReqlQueryLogicError",
@@ -91,10 +91,10 @@ def test_nor_may_functions_that_are_kept(failure, define, what):
     )
 
 
-def binary(encode, arity, body=DICE):
+def binary(encode, arity, body=RANDOM):
     return r.expr(make_binary(encode(from_func_term(function_of(arity, body)))))
 
 
-def test_a_kept_hook_takes_what_hooks_take(failure):
+def test_binary_hook_must_take_three_arguments(failure):
     kind, message, _ = failure(T.set_write_hook(binary(encode_write_hook, 2, [int(Term.VAR), [1]])))
     assert (kind, message) == ("ReqlQueryLogicError", "Write hook functions must expect 3 arguments.")

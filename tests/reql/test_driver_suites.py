@@ -1,4 +1,4 @@
-"""What drivers' own test suites found: the order in which mistakes are told, arguments from `r.args`, long chains."""
+"""Cases found by drivers' test suites: error order, arguments from `r.args`, and long chains."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from rewinddb.server.host.event_loop import RECURSION_LIMIT
 
 
 @pytest.fixture
-def frames_of_a_server():
+def server_recursion_limit():
     before = sys.getrecursionlimit()
     sys.setrecursionlimit(RECURSION_LIMIT)
     yield
     sys.setrecursionlimit(before)
 
 
-def test_a_chain_of_many_calls_runs(run, frames_of_a_server):
+def test_long_call_chain_runs(run, server_recursion_limit):
     assert run(reduce(lambda sum, _: sum + 1, range(687), r.expr(1))) == 688
 
 
-def test_deep_json_is_read_as_all_other_json_is(frames_of_a_server):
+def test_deep_json_is_validated_like_other_json(server_recursion_limit):
     deep = b"[" * 3000 + b'"%b"' + b"]" * 3000
     assert parse_query(b"[1," + deep % b"\\u00e4" + b"]") == [1, json.loads(deep % "ä".encode())]
     for wrong in (b"[1," + deep % b"\\ud800" + b"]", b"[1,[NaN," + deep % b"" + b"]]", b"[1," + deep):
@@ -50,14 +50,14 @@ def test_the_function_of_do_may_come_from_args(run):
         run(ast.FunCall(r.args([])))
 
 
-def test_a_join_looks_at_its_right_side_before_its_condition(run, table):
+def test_join_checks_its_right_side_before_its_condition(run, table):
     table("t", [])
     for join in (r.expr([1]).inner_join, r.expr([1]).outer_join):
         with pytest.raises(ReqlQueryLogicError, match="Expected type SEQUENCE but found FUNCTION"):
             run(join(lambda left, right: left == right, r.table("t")))
 
 
-def test_a_missing_index_is_told_to_who_reads(run, table):
+def test_missing_index_fails_when_the_stream_is_read(run, table):
     table("t", [])
     rows = r.table("t").get_all(1, index="missing")
     with pytest.raises(ReqlQueryLogicError, match="Expected type DATUM but found SELECTION"):
@@ -67,7 +67,7 @@ def test_a_missing_index_is_told_to_who_reads(run, table):
             run(query)
 
 
-def test_what_could_not_be_read_again_is_not_stored(run, table, frames_of_a_server):
+def test_too_deeply_nested_row_is_not_stored(run, table, server_recursion_limit):
     table("t", [])
 
     def deep(levels):
@@ -84,7 +84,7 @@ def test_what_could_not_be_read_again_is_not_stored(run, table, frames_of_a_serv
     assert run(r.table("t")["deep"].count()) == 1
 
 
-def test_what_fails_in_a_range_leaves_the_reader_the_full_batches_before_it(world):
+def test_range_returns_full_batches_before_an_error(world):
     numbers = r.range().map(lambda number: r.branch(number < 1200, number, r.error("no more")))
     answer = world.start(numbers)
     assert [orjson.loads(item) for item in answer.items] == list(range(500))
@@ -93,7 +93,7 @@ def test_what_fails_in_a_range_leaves_the_reader_the_full_batches_before_it(worl
         answer.cursor.next_batch()
 
 
-def test_a_range_that_ends_with_a_batch_ends_with_its_answer(world):
+def test_range_ending_on_a_batch_boundary_closes_the_cursor(world):
     assert world.start(r.range(500)).kind == SEQUENCE
     first = world.start(r.range(10, 1010))
     assert (first.kind, len(first.items)) == (PARTIAL, 500)

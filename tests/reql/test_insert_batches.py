@@ -1,4 +1,4 @@
-"""An insert of many documents does to each what an insert of it alone does."""
+"""A batch insert treats each document as an individual insert would."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ DOCUMENTS: list[Any] = [
 
 @pytest.mark.parametrize("conflict", ["error", "replace", "update", None])
 @pytest.mark.parametrize("return_changes", [False, True, "always"])
-def test_many_come_to_what_each_comes_to(world: Any, table: Any, conflict: Any, return_changes: Any) -> None:
+def test_batch_insert_matches_individual_inserts(world: Any, table: Any, conflict: Any, return_changes: Any) -> None:
     options = {} if conflict is None else {"conflict": conflict}
     for name in ("one", "many"):
         table(name, [{"id": 2, "old": True}, {"id": 9}])
@@ -47,7 +47,7 @@ def test_many_come_to_what_each_comes_to(world: Any, table: Any, conflict: Any, 
     assert len(many["generated_keys"]) == 1
 
 
-def test_more_than_one_commit_takes(run: Any, table: Any) -> None:
+def test_insert_spanning_several_commits(run: Any, table: Any) -> None:
     table("t", [{"id": 1300, "old": True}])
     documents = [{"id": at % 1500} for at in range(2000)]
     result = run(r.table("t").insert(r.range(2000).map(lambda at: {"id": at % 1500}), conflict="error"))
@@ -64,7 +64,7 @@ def test_a_write_hook_sees_every_document(run: Any, table: Any) -> None:
 
 
 class TestLargeArrays:
-    """Their documents are given up as they are written; nobody may notice."""
+    """The documents of a large array are freed as they are written, with no visible effect."""
 
     ROWS: Final = [{"id": at, "n": at % 7} for at in range(700)]
 
@@ -75,7 +75,7 @@ class TestLargeArrays:
             answer = answer.answer
         return loads(answer.items[0])
 
-    def test_are_given_up_once_they_are_written(self, world: Any, table: Any, monkeypatch: Any) -> None:
+    def test_are_freed_as_they_are_written(self, world: Any, table: Any, monkeypatch: Any) -> None:
         table("t", [])
         kept = []
         monkeypatch.setattr(writes, "DrainingArrayStream", lambda rows: kept.append(rows) or DrainingArrayStream(rows))
@@ -85,12 +85,12 @@ class TestLargeArrays:
         assert world.run(r.table("t").order_by("id").coerce_to("array")) == self.ROWS
 
     @pytest.mark.parametrize("size", [255, 256, 257, 512, 513])
-    def test_are_written_to_the_last_document(self, world: Any, table: Any, size: int) -> None:
+    def test_are_written_completely(self, world: Any, table: Any, size: int) -> None:
         table("t", [])
         assert self.inserted(world, r.table("t").insert(self.ROWS[:size]))["inserted"] == size
         assert world.run(r.table("t").order_by("id").coerce_to("array")) == self.ROWS[:size]
 
-    def test_can_be_inserted_again_and_again(self, world: Any, table: Any) -> None:
+    def test_can_be_inserted_repeatedly(self, world: Any, table: Any) -> None:
         table("t", [])
         query = r.table("t").insert(self.ROWS)
         assert self.inserted(world, query)["inserted"] == 700
@@ -99,7 +99,7 @@ class TestLargeArrays:
         assert self.ROWS[0] == {"id": 0, "n": 0}
         assert self.inserted(world, r.table("t").insert(self.ROWS, conflict="replace"))["unchanged"] == 700
 
-    def test_are_kept_where_the_insert_runs_more_than_once(self, world: Any, table: Any) -> None:
+    def test_are_kept_if_the_insert_runs_more_than_once(self, world: Any, table: Any) -> None:
         table("t", [])
         many = r.expr([1, 2, 3]).for_each(lambda _: r.table("t").insert(self.ROWS, conflict="update"))
         total = self.inserted(world, many)

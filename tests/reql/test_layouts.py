@@ -1,4 +1,4 @@
-"""How tables are spread over servers: what is refused, whichever servers there are."""
+"""Validation of shard and replica layouts against a list of servers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ BETA = TaggedServer("beta", frozenset({DEFAULT_TAG, "west"}))
         Layout(replicas={"east": 1, "nowhere": 0}, primary_tag="east"),
     ],
 )
-def test_what_two_servers_can_hold(layout: Layout) -> None:
+def test_valid_layouts(layout: Layout) -> None:
     layout.check([ALPHA, BETA])
 
 
@@ -42,7 +42,7 @@ def test_what_two_servers_can_hold(layout: Layout) -> None:
         ),
     ],
 )
-def test_what_two_servers_cannot_hold(layout: Layout, beginning: str) -> None:
+def test_impossible_layouts(layout: Layout, beginning: str) -> None:
     with pytest.raises(ReqlOpFailedError) as caught:
         layout.check([ALPHA, BETA])
     assert caught.value.message.startswith(beginning)
@@ -64,7 +64,7 @@ def test_what_two_servers_cannot_hold(layout: Layout, beginning: str) -> None:
         ({"primary_replica_tag": "a b"}, "Server tag name `a b` invalid", "primary_replica_tag"),
     ],
 )
-def test_optargs_that_make_no_sense(optargs: dict[str, Any], message: str, at: str) -> None:
+def test_invalid_optargs(optargs: dict[str, Any], message: str, at: str) -> None:
     with pytest.raises(ReqlError) as caught:
         parse_layout(None, optargs)
     assert caught.value.message.startswith(message)

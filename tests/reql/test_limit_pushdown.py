@@ -1,4 +1,4 @@
-"""A limit tells the source how much to read, and never changes what is read."""
+"""A limit is pushed down to the row source, and never changes the result."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def t(run: Any, table: Any) -> None:
 
 
 @pytest.mark.parametrize("source", SOURCES.values(), ids=SOURCES.keys())
-def test_the_first_rows_are_the_beginning_of_all_rows(run: Any, t: None, source: Any) -> None:
+def test_limit_returns_a_prefix(run: Any, t: None, source: Any) -> None:
     whole = run(source)
     for count in (0, 1, 2, 31, 32, 33, 100, 256, 257, 600, 5000):
         assert run(source.limit(count)) == whole[:count], count
@@ -54,14 +54,14 @@ def test_no_more_than_the_limit_is_read(world: Any, run: Any, t: None) -> None:
     assert read == [1, 5, 5]
 
 
-def test_the_rows_under_many_keys_come_in_one_batch_and_in_order(run: Any, t: None) -> None:
+def test_get_all_with_many_keys_is_ordered(run: Any, t: None) -> None:
     keys = [*range(-40, 3), *range(3, 200)]
     assert len(run(T.get_all(*keys, index="k"))) == len(ROWS)
     assert [row["k"] for row in run(T.get_all(*keys, index="k").limit(601))] == [0] * 300 + [1] * 300 + [2]
     assert run(T.get_all(*range(3, 200), index="k")) == []
 
 
-def test_a_stream_that_has_come_to_its_end_says_so_at_once(world: Any, t: None) -> None:
+def test_exhausted_stream_returns_no_cursor(world: Any, t: None) -> None:
     for term in (T.get_all(1, index="k"), T.between(1, 2, index="k"), T.get_all(1, 2, 3), T.limit(5), T.between(0, 9)):
         found = world.start(term)
         assert (found.kind, found.cursor) == ("sequence", None), str(term)
@@ -72,7 +72,7 @@ def test_a_stream_that_has_come_to_its_end_says_so_at_once(world: Any, t: None) 
 
 
 @pytest.mark.parametrize("primary_key", ["id", "schlüssel"])
-def test_a_scan_goes_on_behind_keys_of_any_kind(run: Any, table: Any, primary_key: str) -> None:
+def test_scan_continues_after_keys_of_any_type(run: Any, table: Any, primary_key: str) -> None:
     table("odd", [], primary_key)
     times = [{"$reql_type$": "TIME", "epoch_time": at + 0.5, "timezone": "+02:00"} for at in range(-40, 40)]
     binaries = [{"$reql_type$": "BINARY", "data": base64.b64encode(bytes([at, 0, 1])).decode()} for at in range(80)]

@@ -1,4 +1,4 @@
-"""Texts of any length can be indexed: answers are right, and the engine gets no long keys."""
+"""Strings of any length can be indexed with correct results, while the engine stores only short keys."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
 LONG = "x" * (2 * MAX_KEY_BYTES)
-DICE = random.Random(5)
+RNG = random.Random(5)
 TEXTS = ["a", "x", "xx", LONG, LONG + "a", LONG + "b", LONG + "é", LONG[:-1], LONG[:-1] + "y", "y" * 3000, "z", ""]
-ROWS = [{"id": at, "text": DICE.choice(TEXTS)} for at in range(3 * READ_ENTRIES)]
+ROWS = [{"id": at, "text": RNG.choice(TEXTS)} for at in range(3 * READ_ENTRIES)]
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def ids(rows: list[Any]) -> list[int]:
 
 
 @pytest.mark.parametrize("index", ["text", "later"])
-def test_rows_come_in_the_order_of_whole_texts(filled: SmallWorld, index: str) -> None:
+def test_rows_are_ordered_by_the_whole_string(filled: SmallWorld, index: str) -> None:
     expected = ids(sorted(ROWS, key=lambda row: (row["text"].encode(), f"{row['id']:09}")))
     assert ids(filled.run(T.order_by(index=index))) == expected
     assert ids(filled.run(T.order_by(index=r.desc(index)))) == expected[::-1]
@@ -52,7 +52,7 @@ def test_rows_come_in_the_order_of_whole_texts(filled: SmallWorld, index: str) -
 
 @pytest.mark.parametrize("index", ["text", "later"])
 @pytest.mark.parametrize("text", TEXTS)
-def test_a_text_is_found_by_all_of_it(filled: SmallWorld, index: str, text: str) -> None:
+def test_lookups_compare_the_whole_string(filled: SmallWorld, index: str, text: str) -> None:
     expected = [row["id"] for row in ROWS if row["text"] == text]
     assert ids(filled.run(T.get_all(text, index=index))) == expected
     assert filled.run(T.get_all(text, index=index).count()) == len(expected)
@@ -74,7 +74,7 @@ def test_other_terms_see_whole_keys(filled: SmallWorld) -> None:
     assert filled.run(T.get_all(LONG + "!", index="both").count()) == sum(row["text"] == LONG for row in ROWS)
 
 
-def test_the_engine_has_no_long_keys_and_knows_them_again(filled: SmallWorld) -> None:
+def test_engine_stores_short_keys_and_reloads_them(filled: SmallWorld) -> None:
     engine = filled.machine.engine
     keys = engine.scan_chunk(b"i", b"j", 100_000)[0]
     assert len(keys) == 6 * len(ROWS) and max(map(len, keys)) < MAX_KEY_BYTES + 100
@@ -85,7 +85,7 @@ def test_the_engine_has_no_long_keys_and_knows_them_again(filled: SmallWorld) ->
     assert list(again.store.scan_index(index_id, reverse=True)) == entries[::-1]
 
 
-def test_entries_follow_their_rows(run: Any, table: Any, world: SmallWorld) -> None:
+def test_entries_follow_row_changes(run: Any, table: Any, world: SmallWorld) -> None:
     table("t", [{"id": at, "text": "short"} for at in range(3)])
     run(T.index_create("text"))
     assert run(T.get_all("short", index="text").count()) == 3
@@ -101,7 +101,7 @@ def test_entries_follow_their_rows(run: Any, table: Any, world: SmallWorld) -> N
     assert run(T.order_by(index="text")["id"]) == [2, 0]
 
 
-def test_an_index_that_was_made_with_whole_keys_stays_as_it_is(run: Any, table: Any, world: SmallWorld) -> None:
+def test_legacy_index_keeps_whole_keys(run: Any, table: Any, world: SmallWorld) -> None:
     engine = with_whole_keys(run, table, world)
     for at in (1, 2, 0):
         run(T.get(at).update({"text": f"{LONG}{at}"}))
@@ -111,8 +111,8 @@ def test_an_index_that_was_made_with_whole_keys_stays_as_it_is(run: Any, table: 
     assert engine.scan_chunk(b"i", b"j", 10)[0] == []
 
 
-def test_one_that_is_built_again_has_keys_that_are_cut(run: Any, table: Any, world: SmallWorld) -> None:
-    """It is where rows were applied before there were functions of indexes."""
+def test_rebuilt_legacy_index_has_truncated_keys(run: Any, table: Any, world: SmallWorld) -> None:
+    """An index is rebuilt if rows were applied while index functions were unavailable."""
     engine = with_whole_keys(run, table, world)
     functions, world.machine.index_function = world.machine.index_function, None
     run(T.get(0).update({"text": f"{LONG}0"}))
@@ -124,7 +124,7 @@ def test_one_that_is_built_again_has_keys_that_are_cut(run: Any, table: Any, wor
 
 
 def with_whole_keys(run: Any, table: Any, world: SmallWorld) -> Any:
-    """Three rows with an index of the earlier form; gives the engine."""
+    """Creates three rows with an index in the legacy format, and returns the engine."""
     table("t", [{"id": at, "text": "short"} for at in range(3)])
     run(T.index_create("text"))
     assert run(T.get_all("short", index="text").count()) == 3

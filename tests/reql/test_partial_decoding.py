@@ -1,4 +1,4 @@
-"""Decoding no more of a row than what is read of it: nobody must be able to tell."""
+"""Decoding only the fields that a query reads never changes its result."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ QUERIES = {
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_gives_what_whole_rows_give(world, t, name):
+def test_results_match_fully_decoded_rows(world, t, name):
     ordered = t.order_by(index="id")
     assert world.run(QUERIES[name](ordered)) == world.run(QUERIES[name](r.expr(ROWS)))
 
@@ -120,7 +120,7 @@ data = st.recursive(
 
 
 @given(st.lists(st.dictionaries(names, data, max_size=5), max_size=5), st.frozensets(names, max_size=3))
-def test_decodes_these_fields_and_no_others(rows, fields):
+def test_decoder_returns_only_the_requested_fields(rows, fields):
     texts = [orjson.dumps(row) for row in rows]
     whole = list(map(orjson.loads, texts))
     expected = [{name: value for name, value in row.items() if name in fields} for row in whole]

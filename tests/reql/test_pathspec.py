@@ -1,4 +1,4 @@
-"""What picks fields out of many objects gives what `project` and `unproject` give for each."""
+"""`projector` and `unprojector` match `project` and `unproject`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def outcome(call: Any, *arguments: Any) -> Any:
 
 
 @given(DATA, PATHS)
-def test_fields_of_many_objects(datum: Any, raw: Any) -> None:
+def test_compiled_selectors_match_direct_ones(datum: Any, raw: Any) -> None:
     spec = parse_paths(raw)
     assert outcome(projector(spec), datum) == outcome(project, datum, spec)
     assert outcome(unprojector(spec), datum) == outcome(unproject, datum, spec)

@@ -1,4 +1,4 @@
-"""Who may do what: the rules by themselves, and which term asks for which permission."""
+"""The permission rules, and the permission that each term requires."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ from rewinddb.reql.responses import PARTIAL
 from tests.reql.conftest import SmallWorld
 
 SCOPES = st.dictionaries(st.sampled_from(["read", "write", "config"]), st.booleans())
-PLACES = st.sampled_from(["d1", "d2", SYSTEM_DB_UUID])
+DATABASES = st.sampled_from(["d1", "d2", SYSTEM_DB_UUID])
 GRANTS = st.fixed_dictionaries(
     {},
     optional={
         "global": SCOPES,
-        "databases": st.dictionaries(PLACES, SCOPES),
+        "databases": st.dictionaries(DATABASES, SCOPES),
         "tables": st.dictionaries(st.sampled_from(["t1", "t2"]), SCOPES),
     },
 )
@@ -43,51 +43,47 @@ T = r.db("test").table("t")
 SYSTEM = r.db("rethinkdb")
 
 
-@given(GRANTS, st.sampled_from(["read", "write", "config"]), PLACES, st.sampled_from(["t1", "t2"]))
-def test_the_closest_scope_that_says_something_counts(
-    granted: dict[str, Any], permission: str, database: str, table: str
-) -> None:
-    said = [
+@given(GRANTS, st.sampled_from(["read", "write", "config"]), DATABASES, st.sampled_from(["t1", "t2"]))
+def test_narrowest_scope_wins(granted: dict[str, Any], permission: str, database: str, table: str) -> None:
+    setting = [
         granted.get("tables", {}).get(table, {}).get(permission),
         granted.get("databases", {}).get(database, {}).get(permission),
         None if database == SYSTEM_DB_UUID else granted.get("global", {}).get(permission),
     ]
-    closest = next((word for word in said if word is not None), False)
-    assert UserGrants(granted).has(permission, database, table) is closest
+    narrowest = next((value for value in setting if value is not None), False)
+    assert UserGrants(granted).has(permission, database, table) is narrowest
 
 
 @pytest.mark.parametrize("of_table", [None, False, True])
 @pytest.mark.parametrize("of_database", [None, False, True])
-def test_only_a_table_or_its_database_denies(of_table: bool | None, of_database: bool | None) -> None:
-    on_table, on_database = ({} if said is None else {"read": said} for said in (of_table, of_database))
-    rights = UserGrants({"global": {"read": False}, "databases": {"d1": on_database}, "tables": {"t1": on_table}})
-    assert rights.denies("read", "d1", "t1") == (of_table is False or (of_table is None and of_database is False))
+def test_denies_ignores_the_global_scope(of_table: bool | None, of_database: bool | None) -> None:
+    on_table, on_database = ({} if setting is None else {"read": setting} for setting in (of_table, of_database))
+    grants = UserGrants({"global": {"read": False}, "databases": {"d1": on_database}, "tables": {"t1": on_table}})
+    assert grants.denies("read", "d1", "t1") == (of_table is False or (of_table is None and of_database is False))
 
 
-def test_what_a_restore_is_bringing_back_is_nobodys_whatever_is_granted() -> None:
+def test_restore_scratch_tables_ignore_grants() -> None:
     hidden, yes = SCRATCH_UUID + "1", {"read": True}
-    rights = UserGrants({"global": yes, "databases": {hidden: yes}, "tables": {"t1": yes}})
-    assert (rights.has("read", hidden), rights.has("read", hidden, "t1"), rights.has("read")) == (False, False, True)
+    grants = UserGrants({"global": yes, "databases": {hidden: yes}, "tables": {"t1": yes}})
+    assert (grants.has("read", hidden), grants.has("read", hidden, "t1"), grants.has("read")) == (False, False, True)
 
 
 @given(GRANTS, SCOPES, st.sampled_from([(), ("d1",), ("d1", "t1")]))
-def test_a_grant_changes_one_place_only(
-    granted: dict[str, Any], scope: dict[str, bool], place: tuple[str, ...]
+def test_grant_changes_only_its_target(
+    granted: dict[str, Any], scope: dict[str, bool], target: tuple[str, ...]
 ) -> None:
     before = orjson.dumps(granted)
-    changed = with_scope(granted, place, scope)
-    assert scope_at(changed, place) == scope
+    changed = with_scope(granted, target, scope)
+    assert scope_at(changed, target) == scope
     assert orjson.dumps(granted) == before
-    for other in {(), ("d1",), ("d2",), ("d1", "t1"), ("d1", "t2")} - {place}:
+    for other in {(), ("d1",), ("d2",), ("d1", "t1"), ("d1", "t2")} - {target}:
         assert scope_at(changed, other) == scope_at(granted, other)
 
 
 @given(SCOPES, st.dictionaries(st.sampled_from(["read", "write", "config", "connect"]), st.none() | st.booleans()))
-def test_null_leaves_open_and_what_is_not_mentioned_stays(
-    scope: dict[str, bool], change: dict[str, bool | None]
-) -> None:
+def test_null_unsets_and_omitted_permissions_are_kept(scope: dict[str, bool], change: dict[str, bool | None]) -> None:
     assert apply_grant(scope, change, True) == {
-        name: said for name, said in {**scope, **change}.items() if said is not None
+        name: setting for name, setting in {**scope, **change}.items() if setting is not None
     }
 
 
@@ -100,13 +96,13 @@ def test_null_leaves_open_and_what_is_not_mentioned_stays(
         ({"b": 1, "a": 2}, True, "Unexpected key(s) `a`, `b`."),
     ],
 )
-def test_a_wrong_grant_is_refused(change: Any, is_global: bool, message: str) -> None:
+def test_invalid_grant_is_rejected(change: Any, is_global: bool, message: str) -> None:
     with pytest.raises(ReqlOpFailedError) as caught:
         apply_grant({}, change, is_global)
     assert caught.value.message == message
 
 
-class Town(SmallWorld):
+class UserWorld(SmallWorld):
     """A world with a table and a user `ann`; `as_ann` runs a query as her."""
 
     def __init__(self) -> None:
@@ -133,17 +129,17 @@ class Town(SmallWorld):
 
 
 @pytest.fixture
-def town() -> Town:
-    return Town()
+def world() -> UserWorld:
+    return UserWorld()
 
 
 @pytest.fixture
-def refusal(town: Town) -> Callable[..., tuple[str, list[int | str]]]:
+def denial(world: UserWorld) -> Callable[..., tuple[str, list[int | str]]]:
     """refusal(query) -> (which permission is missing, backtrace)"""
 
     def find(query: Any) -> tuple[str, list[int | str]]:
         with pytest.raises(ReqlPermissionError) as caught:
-            town.as_ann(query)
+            world.as_ann(query)
         words = caught.value.message.split("`")
         assert words[::2] == ["User ", " does not have the required ", " permission."]
         assert words[1] == "ann"
@@ -185,7 +181,7 @@ def refusal(town: Town) -> Callable[..., tuple[str, list[int | str]]]:
         (r.db("test").table_drop("t"), "config", []),
         (r.db_create("x"), "config", []),
         (r.db_drop("test"), "config", []),
-        (r.http("http://localhost/"), "connect", []),  # this world has nothing that could ask it
+        (r.http("http://localhost/"), "connect", []),  # this world has no HTTP client
         (r.grant("ann", {"read": True}), "read", []),
         (SYSTEM.table("users"), "read", []),
         (SYSTEM.table("users").get("ann"), "read", []),
@@ -196,13 +192,13 @@ def refusal(town: Town) -> Callable[..., tuple[str, list[int | str]]]:
         (SYSTEM.table("jobs").changes(), "read", []),
     ],
 )
-def test_every_term_asks_for_its_permission(
-    town: Town, refusal: Callable[..., Any], query: Any, permission: str, path: list[int | str]
+def test_every_term_requires_its_permission(
+    world: UserWorld, denial: Callable[..., Any], query: Any, permission: str, path: list[int | str]
 ) -> None:
     from rewinddb.server.system_tables import SystemTable
 
-    town.system.add(SystemTable("jobs", lambda env, form: []))
-    assert refusal(query) == (permission, path)
+    world.system.add(SystemTable("jobs", lambda env, form: []))
+    assert denial(query) == (permission, path)
 
 
 @pytest.mark.parametrize(
@@ -219,194 +215,194 @@ def test_every_term_asks_for_its_permission(
         SYSTEM.table("users").info(),
     ],
 )
-def test_what_needs_no_permission(town: Town, query: Any) -> None:
-    town.as_ann(query)
+def test_terms_that_need_no_permission(world: UserWorld, query: Any) -> None:
+    world.as_ann(query)
 
 
-def test_a_grant_holds_at_once_though_the_query_is_compiled_already(town: Town) -> None:
-    assert town.run(T.get(1)) == {"id": 1}
+def test_grant_applies_to_cached_queries(world: UserWorld) -> None:
+    assert world.run(T.get(1)) == {"id": 1}
     with pytest.raises(ReqlPermissionError):
-        town.as_ann(T.get(1))
-    town.run(T.grant("ann", {"read": True}))
-    assert town.as_ann(T.get(1)) == {"id": 1}
-    town.run(r.db("test").grant("ann", {"read": False}))
-    assert town.as_ann(T.get(1)) == {"id": 1}
-    town.run(T.grant("ann", {"read": None}))
+        world.as_ann(T.get(1))
+    world.run(T.grant("ann", {"read": True}))
+    assert world.as_ann(T.get(1)) == {"id": 1}
+    world.run(r.db("test").grant("ann", {"read": False}))
+    assert world.as_ann(T.get(1)) == {"id": 1}
+    world.run(T.grant("ann", {"read": None}))
     with pytest.raises(ReqlPermissionError):
-        town.as_ann(T.get(1))
+        world.as_ann(T.get(1))
 
 
-def test_who_may_not_read_may_not_write(town: Town, refusal: Callable[..., Any]) -> None:
-    town.run(r.grant("ann", {"write": True}))
-    assert refusal(T.insert({"id": 1000})) == ("write", [])
-    town.run(r.grant("ann", {"read": True}))
-    assert town.as_ann(T.insert({"id": 1000}))["inserted"] == 1
+def test_write_requires_read(world: UserWorld, denial: Callable[..., Any]) -> None:
+    world.run(r.grant("ann", {"write": True}))
+    assert denial(T.insert({"id": 1000})) == ("write", [])
+    world.run(r.grant("ann", {"read": True}))
+    assert world.as_ann(T.insert({"id": 1000}))["inserted"] == 1
 
 
-def test_a_database_is_dropped_only_with_all_its_tables(town: Town, refusal: Callable[..., Any]) -> None:
-    town.run(T.grant("ann", {"config": True}))
+def test_db_drop_requires_config_on_all_tables(world: UserWorld, denial: Callable[..., Any]) -> None:
+    world.run(T.grant("ann", {"config": True}))
     for query in (r.db_drop("test"), r.db("test").reconfigure(shards=2, replicas=1), r.db("test").rebalance()):
-        assert refusal(query) == ("config", []), "all tables without their database"
-    town.run(r.grant("ann", {"config": True}))
-    town.run(T.grant("ann", {"config": False}))
-    assert refusal(r.db_drop("test")) == ("config", [])
-    assert refusal(r.db("test").reconfigure(shards=2, replicas=1)) == ("config", [])
-    town.run(T.grant("ann", {"config": True}))
-    assert town.as_ann(r.db_drop("test"))["tables_dropped"] == 1
+        assert denial(query) == ("config", []), "the tables alone are not enough"
+    world.run(r.grant("ann", {"config": True}))
+    world.run(T.grant("ann", {"config": False}))
+    assert denial(r.db_drop("test")) == ("config", [])
+    assert denial(r.db("test").reconfigure(shards=2, replicas=1)) == ("config", [])
+    world.run(T.grant("ann", {"config": True}))
+    assert world.as_ann(r.db_drop("test"))["tables_dropped"] == 1
 
 
-def test_a_permission_that_is_taken_away_ends_streams(town: Town) -> None:
-    town.run(r.grant("ann", {"read": True}))
-    answer = town.open_as_ann(T.map(lambda row: row))
-    answer = answer if answer.cursor is not None else town.open_as_ann(T)
-    town.run(r.grant("ann", {"read": False}))
+def test_revocation_ends_streams(world: UserWorld) -> None:
+    world.run(r.grant("ann", {"read": True}))
+    answer = world.open_as_ann(T.map(lambda row: row))
+    answer = answer if answer.cursor is not None else world.open_as_ann(T)
+    world.run(r.grant("ann", {"read": False}))
     if answer.kind == PARTIAL:
         with pytest.raises(ReqlPermissionError):
             while answer.kind == PARTIAL:
                 answer = answer.cursor.next_batch()
 
 
-def test_a_permission_that_is_taken_away_ends_feeds(town: Town) -> None:
-    town.run(r.grant("ann", {"read": True}))
-    cursor = town.open_as_ann(T.changes()).cursor
-    town.run(T.insert({"id": "new"}))
-    town.run(r.grant("ann", {"read": False}))
+def test_revocation_ends_feeds(world: UserWorld) -> None:
+    world.run(r.grant("ann", {"read": True}))
+    cursor = world.open_as_ann(T.changes()).cursor
+    world.run(T.insert({"id": "new"}))
+    world.run(r.grant("ann", {"read": False}))
     with pytest.raises(ReqlPermissionError):
         cursor.first_batch()
 
 
-def test_nobody_is_granted_anything_who_is_not_there(town: Town) -> None:
+def test_grant_to_unknown_user_or_admin_is_rejected(world: UserWorld) -> None:
     with pytest.raises(ReqlOpFailedError, match="User `bob` not found"):
-        town.run(r.grant("bob", {"read": True}))
+        world.run(r.grant("bob", {"read": True}))
     with pytest.raises(ReqlOpFailedError, match="permissions of the user `admin` can't be modified"):
-        town.run(r.grant("admin", {"read": False}))
+        world.run(r.grant("admin", {"read": False}))
 
 
-def test_a_user_who_is_gone_may_nothing(town: Town) -> None:
-    town.run(r.grant("ann", {"read": True}))
-    town.run(SYSTEM.table("users").get("ann").delete())
+def test_deleted_user_loses_all_permissions(world: UserWorld) -> None:
+    world.run(r.grant("ann", {"read": True}))
+    world.run(SYSTEM.table("users").get("ann").delete())
     with pytest.raises(ReqlPermissionError):
-        town.as_ann(T.get(1))
-    town.run(SYSTEM.table("users").insert({"id": "ann", "password": False}))
+        world.as_ann(T.get(1))
+    world.run(SYSTEM.table("users").insert({"id": "ann", "password": False}))
     with pytest.raises(ReqlPermissionError):
-        town.as_ann(T.get(1))  # the grants went with her
+        world.as_ann(T.get(1))  # the grants were deleted with the user
 
 
-def test_system_tables_inherit_nothing_and_some_are_for_admin_alone(town: Town, refusal: Callable[..., Any]) -> None:
-    town.run(r.grant("ann", {"read": True, "write": True, "config": True}))
-    assert refusal(SYSTEM.table("users").count()) == ("read", [])
-    town.run(SYSTEM.grant("ann", {"read": True}))
-    assert town.as_ann(SYSTEM.table("users").count()) == 1
-    assert refusal(SYSTEM.table("users").get("ann").delete()) == ("write", [])
-    assert refusal(SYSTEM.table("user_credentials").count()) == ("admin", [])
-    assert refusal(SYSTEM.table("_debug_scratch").count()) == ("admin", [])
-    town.run(SYSTEM.table("permissions").grant("ann", {"write": True}))
-    assert town.as_ann(r.grant("ann", {"connect": True}))["granted"] == 1
+def test_system_tables_do_not_inherit_global_grants(world: UserWorld, denial: Callable[..., Any]) -> None:
+    world.run(r.grant("ann", {"read": True, "write": True, "config": True}))
+    assert denial(SYSTEM.table("users").count()) == ("read", [])
+    world.run(SYSTEM.grant("ann", {"read": True}))
+    assert world.as_ann(SYSTEM.table("users").count()) == 1
+    assert denial(SYSTEM.table("users").get("ann").delete()) == ("write", [])
+    assert denial(SYSTEM.table("user_credentials").count()) == ("admin", [])
+    assert denial(SYSTEM.table("_debug_scratch").count()) == ("admin", [])
+    world.run(SYSTEM.table("permissions").grant("ann", {"write": True}))
+    assert world.as_ann(r.grant("ann", {"connect": True}))["granted"] == 1
 
 
-# ---- rights are remembered until the catalog's revision changes --------------------------------------------------
+# ---- permissions are cached until the catalog revision changes --------------------------------------------------
 
 PERMISSIONS = SYSTEM.table("permissions")
 OTHER = "0de00000-0000-4000-8000-000000000000"
 
 
-def permissions_row(town: Town, table: str | None = None) -> Any:
+def permissions_row(world: UserWorld, table: str | None = None) -> Any:
     """Ann's row on database `test`, or on one of its tables."""
-    database = town.data.catalog.databases["test"]
+    database = world.data.catalog.databases["test"]
     return PERMISSIONS.get(["ann", database.uuid, *([] if table is None else [database.tables[table].uuid])])
 
 
-def move_away(town: Town) -> None:
-    """A table goes to another database, as a restore or a followed server's change moves it."""
-    table = town.data.catalog.databases["test"].tables["t"]
-    town.apply((Kind.CREATE_DATABASE, OTHER, "other"), (Kind.ALTER_TABLE, table.table_id, {"database": OTHER}))
+def move_away(world: UserWorld) -> None:
+    """Moves the table to another database, as a restore or replication can."""
+    table = world.data.catalog.databases["test"].tables["t"]
+    world.apply((Kind.CREATE_DATABASE, OTHER, "other"), (Kind.ALTER_TABLE, table.table_id, {"database": OTHER}))
 
 
-def replace(town: Town) -> None:
-    """What a restore does at its end: one entry drops a table and gives its name to another one."""
-    town.make_table("restored", [{"id": 1}])
-    tables = town.data.catalog.databases["test"].tables
-    town.apply((Kind.DROP_TABLE, tables["t"].table_id), (Kind.ALTER_TABLE, tables["restored"].table_id, {"name": "t"}))
+def replace(world: UserWorld) -> None:
+    """The last step of a restore: one entry drops a table and gives its name to another."""
+    world.make_table("restored", [{"id": 1}])
+    tables = world.data.catalog.databases["test"].tables
+    world.apply((Kind.DROP_TABLE, tables["t"].table_id), (Kind.ALTER_TABLE, tables["restored"].table_id, {"name": "t"}))
 
 
-WAYS: dict[str, tuple[Any, Callable[[Town], object]]] = {
-    "grant for everything": (r, lambda town: town.run(r.grant("ann", {"read": False}))),
-    "grant for a database": (r.db("test"), lambda town: town.run(r.db("test").grant("ann", {"read": None}))),
-    "grant for a table": (r, lambda town: town.run(T.grant("ann", {"read": False}))),
+REVOCATIONS: dict[str, tuple[Any, Callable[[UserWorld], object]]] = {
+    "global grant": (r, lambda world: world.run(r.grant("ann", {"read": False}))),
+    "grant for a database": (r.db("test"), lambda world: world.run(r.db("test").grant("ann", {"read": None}))),
+    "grant for a table": (r, lambda world: world.run(T.grant("ann", {"read": False}))),
     "row of permissions changed": (
         r.db("test"),
-        lambda town: town.run(permissions_row(town).update({"permissions": {"read": False}})),
+        lambda world: world.run(permissions_row(world).update({"permissions": {"read": False}})),
     ),
-    "row of permissions deleted": (T, lambda town: town.run(permissions_row(town, "t").delete())),
+    "row of permissions deleted": (T, lambda world: world.run(permissions_row(world, "t").delete())),
     "row of permissions inserted": (
         r,
-        lambda town: town.run(
+        lambda world: world.run(
             PERMISSIONS.insert(
                 {
-                    "id": ["ann", town.data.catalog.databases["test"].uuid],
+                    "id": ["ann", world.data.catalog.databases["test"].uuid],
                     "permissions": {"read": False},
                 }
             )
         ),
     ),
-    "user deleted": (r, lambda town: town.run(SYSTEM.table("users").get("ann").delete())),
-    "user made anew": (
+    "user deleted": (r, lambda world: world.run(SYSTEM.table("users").get("ann").delete())),
+    "user recreated": (
         r,
-        lambda town: (
-            town.run(SYSTEM.table("users").get("ann").delete()),
-            town.run(SYSTEM.table("users").insert({"id": "ann", "password": False})),
+        lambda world: (
+            world.run(SYSTEM.table("users").get("ann").delete()),
+            world.run(SYSTEM.table("users").insert({"id": "ann", "password": False})),
         ),
     ),
-    "table made anew": (T, lambda town: (town.run(r.db("test").table_drop("t")), town.make_table("t", [{"id": 1}]))),
+    "table recreated": (T, lambda world: (world.run(r.db("test").table_drop("t")), world.make_table("t", [{"id": 1}]))),
     "table renamed": (
         T,
-        lambda town: (town.run(T.config().update({"name": "u"})), town.make_table("t", [{"id": 1}])),
+        lambda world: (world.run(T.config().update({"name": "u"})), world.make_table("t", [{"id": 1}])),
     ),
     "table restored": (T, replace),
-    "table moved": (r.db("test"), lambda town: (move_away(town), town.make_table("t", [{"id": 1}]), town.run(
+    "table moved": (r.db("test"), lambda world: (move_away(world), world.make_table("t", [{"id": 1}]), world.run(
         r.db("test").grant("ann", {"read": None})))),
-    "database made anew": (
+    "database recreated": (
         r.db("test"),
-        lambda town: (
-            town.run(r.db_drop("test")),
-            town.run(r.db_create("test")),
-            town.run(r.db("test").table_create("t")),
+        lambda world: (
+            world.run(r.db_drop("test")),
+            world.run(r.db_create("test")),
+            world.run(r.db("test").table_create("t")),
         ),
     ),
     "database renamed": (
         r.db("test"),
-        lambda town: (
-            town.run(r.db("test").config().update({"name": "old"})),
-            town.run(r.db_create("test")),
-            town.run(r.db("test").table_create("t")),
+        lambda world: (
+            world.run(r.db("test").config().update({"name": "old"})),
+            world.run(r.db_create("test")),
+            world.run(r.db("test").table_create("t")),
         ),
     ),
 }  # fmt: skip
 
 
-def inline(town: Town, query: Any) -> Any:
-    return town.evaluator.try_inline(ReQLEncoder().encode([1, query, {}]).encode(), town.context("ann"))
+def inline(world: UserWorld, query: Any) -> Any:
+    return world.evaluator.try_inline(ReQLEncoder().encode([1, query, {}]).encode(), world.context("ann"))
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_a_right_that_is_taken_away_counts_from_the_next_query_on(town: Town, way: str) -> None:
-    place, take_away = WAYS[way]
-    town.run(place.grant("ann", {"read": True, "write": True}))
+@pytest.mark.parametrize("name", REVOCATIONS)
+def test_revocation_applies_to_the_next_query(world: UserWorld, name: str) -> None:
+    target, revoke = REVOCATIONS[name]
+    world.run(target.grant("ann", {"read": True, "write": True}))
     reads, writes = [T.get(1), T.get(1)["id"], T.get_all(1).count()], [T.get(1).update({"n": r.row["id"]})]
     for query in [*reads, *writes, *reads]:
-        town.as_ann(query)
-        town.run(T.get(1).replace({"id": 1}))
-        assert inline(town, query) is not None
-    revision = town.data.catalog.revision
-    take_away(town)
-    assert town.data.catalog.revision > revision
+        world.as_ann(query)
+        world.run(T.get(1).replace({"id": 1}))
+        assert inline(world, query) is not None
+    revision = world.data.catalog.revision
+    revoke(world)
+    assert world.data.catalog.revision > revision
     for query in [*reads, *writes]:
-        assert inline(town, query) is None
+        assert inline(world, query) is None
         with pytest.raises(ReqlPermissionError):
-            town.as_ann(query)
+            world.as_ann(query)
 
 
-def test_whatever_changes_rights_on_a_table_has_its_changefeeds_ask_again() -> None:
+def test_every_effect_that_changes_permissions_triggers_a_recheck() -> None:
     catalog = Catalog()
     one, two = "0de00000-0000-4000-8000-000000000001", "0de00000-0000-4000-8000-000000000002"
     granted = {"permissions": {"databases": {one: {"read": True}}}}
@@ -422,34 +418,36 @@ def test_whatever_changes_rights_on_a_table_has_its_changefeeds_ask_again() -> N
         (Kind.DELETE_SYSTEM, "users", "ann"),
     ]
 
-    def may() -> bool:
+    def is_allowed() -> bool:
         table = catalog.tables.get(1)
-        rights = UserGrants(catalog.documents("users").get("ann", {}).get("permissions", {}))
-        return table is not None and rights.has("read", table.database, table.uuid)
+        grants = UserGrants(catalog.documents("users").get("ann", {}).get("permissions", {}))
+        return table is not None and grants.has("read", table.database, table.uuid)
 
     seen = []
     for effect in changes:
-        before = may()
+        before = is_allowed()
         catalog.apply(effect)
-        if may() != before:
-            seen.append(may())
+        if is_allowed() != before:
+            seen.append(is_allowed())
             assert affects_permissions(effect)
     assert seen == [True, False, True, False]
     others: list[Any] = [(Kind.PUT_SYSTEM, "backups", "b", {}), (Kind.CREATE_DATABASE, "users", "users")]
-    assert not any(map(affects_permissions, others)), "else all feeds would ask again for each step of a job"
+    assert not any(map(affects_permissions, others)), "otherwise every job update would recheck all feeds"
 
 
-def test_a_table_that_goes_to_another_database_is_followed_no_more_by_who_may_not(town: Town) -> None:
-    town.machine.on_catalog = lambda effect: affects_permissions(effect) and town.feeds.recheck()
-    town.run(r.db("test").grant("ann", {"read": True}))
-    cursor = town.open_as_ann(T.changes()).cursor
-    move_away(town)
-    town.run(r.db("other").table("t").insert({"id": "new"}))
+def test_moving_a_table_ends_feeds_without_permission(world: UserWorld) -> None:
+    world.machine.on_catalog = lambda effect: affects_permissions(effect) and world.feeds.recheck()
+    world.run(r.db("test").grant("ann", {"read": True}))
+    cursor = world.open_as_ann(T.changes()).cursor
+    move_away(world)
+    world.run(r.db("other").table("t").insert({"id": "new"}))
     with pytest.raises(ReqlPermissionError):
         cursor.first_batch()
 
 
-def test_rights_are_remembered_of_so_many_users(town: Town) -> None:
-    for number in range(MAX_CACHED_USERS + 5):
-        assert town.permissions.of(f"user {number}").user == f"user {number}"
-    assert len(town.permissions._known) <= MAX_CACHED_USERS
+def test_permissions_cache_is_bounded(world: UserWorld) -> None:
+    first = world.permissions.of("ann")
+    assert world.permissions.of("ann") is first
+    for number in range(MAX_CACHED_USERS):
+        assert world.permissions.of(f"user {number}").user == f"user {number}"
+    assert world.permissions.of("ann") is not first

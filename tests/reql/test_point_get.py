@@ -1,4 +1,4 @@
-"""The short way of point gets gives what the general way gives, or nothing, and never raises or waits."""
+"""The point get fast path matches the general path or falls back; it never raises or waits."""
 
 from __future__ import annotations
 
@@ -58,9 +58,9 @@ EVENTS: Any = st.sampled_from(
         r.db_drop("test"),
         r.db_create("test"),
         *(
-            grant("ann", {"read": may})
+            grant("ann", {"read": is_allowed})
             for grant in (r.grant, r.db("test").grant, r.table("t").grant)
-            for may in (True, False, None)
+            for is_allowed in (True, False, None)
         ),
         r.db("rethinkdb").table("users").get("ann").delete(),
         r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}),
@@ -73,7 +73,7 @@ def body_of(query: Any, options: dict[str, Any]) -> bytes:
     return str(ReQLEncoder().encode([1, query, options])).encode()
 
 
-def made_world() -> SmallWorld:
+def new_world() -> SmallWorld:
     world = SmallWorld()
     world.make_table("t", [{"id": "a", "n": 1}, {"id": 1}, {"id": 2.5, "deep": {"x": [1]}}, {"id": 0}])
     world.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
@@ -90,24 +90,24 @@ def outcome(world: SmallWorld, query: Any, options: dict[str, Any]) -> Any:
 
 
 @given(st.lists(st.one_of(st.tuples(GETS, OPTIONS, USERS), EVENTS), max_size=12))
-def test_the_short_way_gives_what_the_general_way_gives(steps: list[Any]) -> None:
-    world = made_world()
+def test_fast_path_matches_general_path(steps: list[Any]) -> None:
+    world = new_world()
     for step in steps:
         if not isinstance(step, tuple):
             world.user = "admin"
             outcome(world, step, {})
             continue
         query, options, world.user = step
-        glances = [world.evaluator.try_inline(body_of(query, options), world.context(world.user))]
+        inline_results = [world.evaluator.try_inline(body_of(query, options), world.context(world.user))]
         expected = outcome(world, query, options)
-        glances.append(world.evaluator.try_inline(body_of(query, options), world.context(world.user)))
-        for text in glances:
+        inline_results.append(world.evaluator.try_inline(body_of(query, options), world.context(world.user)))
+        for text in inline_results:
             assert text is None or expected == ("atom", [text])
 
 
 @pytest.mark.parametrize("options", [{}, {"db": r.db("test")}])
-def test_it_is_taken_by_what_drivers_send(options: dict[str, Any]) -> None:
-    world = made_world()
+def test_driver_queries_take_the_fast_path(options: dict[str, Any]) -> None:
+    world = new_world()
     world.start(r.table("t").get("zzz"), **options)
     table = world.data.catalog.databases["test"].tables["t"]
     traffic = world.traffic(table.table_id)
@@ -130,26 +130,26 @@ def test_it_is_taken_by_what_drivers_send(options: dict[str, Any]) -> None:
 
 
 def ready() -> tuple[SmallWorld, bytes]:
-    """A world, and a query that it answers at a glance."""
-    world, query = made_world(), r.table("t").get("a")
+    """Returns a world, and a query that it answers inline."""
+    world, query = new_world(), r.table("t").get("a")
     world.start(query)
     assert world.evaluator.try_inline(body_of(query, {}), world.context("admin")) is not None
     return world, body_of(query, {})
 
 
-@pytest.mark.parametrize("place", [r, r.db("test"), r.table("t")])
-def test_whoever_may_read_is_served_and_not_a_query_longer(place: Any) -> None:
+@pytest.mark.parametrize("target", [r, r.db("test"), r.table("t")])
+def test_fast_path_follows_permission_changes(target: Any) -> None:
     world, body = ready()
     assert world.evaluator.try_inline(body, world.context("jane")) is None
     for _ in range(2):
-        world.run(place.grant("ann", {"read": True}))
+        world.run(target.grant("ann", {"read": True}))
         assert world.evaluator.try_inline(body, world.context("ann")) == b'{"id":"a","n":1}'
-        world.run(place.grant("ann", {"read": False}))
+        world.run(target.grant("ann", {"read": False}))
         assert world.evaluator.try_inline(body, world.context("admin")) == b'{"id":"a","n":1}'
         assert world.evaluator.try_inline(body, world.context("ann")) is None
 
 
-def test_a_table_of_the_same_name_is_another_one() -> None:
+def test_recreated_table_does_not_inherit_grants() -> None:
     world, body = ready()
     world.run(r.grant("ann", {"read": None}))
     world.run(r.table("t").grant("ann", {"read": True}))
@@ -160,27 +160,27 @@ def test_a_table_of_the_same_name_is_another_one() -> None:
     assert world.evaluator.try_inline(body, world.context("admin")) == b'{"id":"a","n":2}'
 
 
-def test_who_does_not_lead_gives_nothing() -> None:
+def test_follower_falls_back() -> None:
     world, body = ready()
-    world.data._log.can_serve = False
+    world.log.can_serve = False
     assert world.evaluator.try_inline(body, world.context("admin")) is None
 
 
-def test_without_a_lease_the_others_have_to_be_asked() -> None:
+def test_leader_without_a_lease_falls_back() -> None:
     world, body = ready()
-    world.data._log.has_lease = False
+    world.log.has_lease = False
     assert world.evaluator.try_inline(body, world.context("admin")) is None
-    world.data._log.has_lease = True
+    world.log.has_lease = True
     assert world.evaluator.try_inline(body, world.context("admin")) is not None
 
 
-def test_soft_writes_that_are_not_applied_are_waited_for() -> None:
+def test_unapplied_soft_write_falls_back() -> None:
     world, body = ready()
-    world.data.newest_soft = (world.data._log.applied_index + 1, 1)
+    world.data.newest_soft = (world.log.applied_index + 1, 1)
     assert world.evaluator.try_inline(body, world.context("admin")) is None
 
 
-def test_a_row_that_cannot_be_read_is_the_general_ways(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_read_error_falls_back(monkeypatch: pytest.MonkeyPatch) -> None:
     world, body = ready()
 
     def get(table_id: int, key: bytes) -> bytes:

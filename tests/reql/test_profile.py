@@ -1,4 +1,4 @@
-"""`profile` shows what a query did, and changes nothing of what it answers."""
+"""`profile` reports a query's tasks without changing its result."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ def world() -> SmallWorld:
 
 @pytest.fixture
 def profile(world: SmallWorld) -> Callable[..., list[Any]]:
-    """profile(query) -> its tasks, each as [description, what it says of rows, the tasks in it]"""
+    """profile(query) -> its tasks, each as [description, row details, subtasks]."""
 
     def simple(task: dict[str, Any]) -> list[Any]:
         assert task["duration(ms)"] >= 0
-        said = {name: task[name] for name in ("table", "index", "rows") if name in task}
-        return [task["description"], said, [simple(inner) for inner in task["sub_tasks"]]]
+        details = {name: task[name] for name in ("table", "index", "rows") if name in task}
+        return [task["description"], details, [simple(inner) for inner in task["sub_tasks"]]]
 
     def find(query: Any) -> list[Any]:
         answer = world.start(query, profile=True)
@@ -40,20 +40,20 @@ def profile(world: SmallWorld) -> Callable[..., list[Any]]:
     return find
 
 
-def test_terms_stand_in_the_terms_that_they_are_given_to(profile: Callable[..., list[Any]]) -> None:
+def test_tasks_nest_like_terms(profile: Callable[..., list[Any]]) -> None:
     read = ["Perform read.", {"table": "test.t", "rows": 1}, []]
     get = ["Evaluating get.", {}, [["Evaluating table.", {}, []], read]]
     assert profile(T.get(1)["a"]) == [["Evaluating bracket.", {}, [get]]]
 
 
-def test_it_shows_whether_an_index_is_used(profile: Callable[..., list[Any]]) -> None:
+def test_shows_whether_an_index_is_used(profile: Callable[..., list[Any]]) -> None:
     *_, stream = profile(T.get_all(3, index="a"))
     assert stream[2] == [["Do range scan on secondary index.", {"table": "test.t", "index": "a", "rows": 200}, []]]
     ((_, _, tasks),) = profile(T.filter({"a": 3}).count())
     assert tasks[-1] == ["Do range scan on primary index.", {"table": "test.t", "rows": 2000}, []]
 
 
-def test_what_is_done_for_each_row_is_one_task(profile: Callable[..., list[Any]]) -> None:
+def test_per_row_accesses_share_one_task(profile: Callable[..., list[Any]]) -> None:
     ((_, _, tasks),) = profile(r.range(50).for_each(lambda at: T.get(at).update({"b": 1})))
     assert tasks == [
         ["Evaluating range.", {}, []],
@@ -75,7 +75,7 @@ def test_what_is_done_for_each_row_is_one_task(profile: Callable[..., list[Any]]
         T.between(5, 9).delete(),
     ],
 )
-def test_the_answer_is_the_same(query: Any) -> None:
+def test_result_is_unchanged(query: Any) -> None:
     answers = []
     for optargs in ({}, {"profile": True}):
         world = SmallWorld()
@@ -86,5 +86,5 @@ def test_the_answer_is_the_same(query: Any) -> None:
 
 
 @pytest.mark.parametrize("value", [1, None, False, r.expr(True) & True])
-def test_only_a_literal_true_asks_for_it(world: SmallWorld, value: Any) -> None:
+def test_only_a_literal_true_enables_it(world: SmallWorld, value: Any) -> None:
     assert world.start(T.get(1), profile=value).profile is None

@@ -1,12 +1,14 @@
-"""Queries that come again byte for byte: known by sight, run anew each time; and writes that leave a row unread."""
+"""The cache of repeated queries, and single-row writes that read their row only once."""
 
 import pytest
 from rethinkdb import r
 
+from rewinddb.reql import evaluator
 from rewinddb.reql.evaluator import MAX_CACHED_QUERIES, MAX_CACHED_QUERY_BYTES
+from rewinddb.reql.query_parser import parse_query
 
 
-def test_a_query_that_is_known_is_run_anew(run, table):
+def test_cached_query_is_executed_each_time(run, table):
     table("t", [{"id": 1, "n": 1}])
     query = r.table("t").get(1)
     assert [run(query)["n"] for _ in range(2)] == [1, 1]
@@ -26,13 +28,13 @@ def test_a_query_that_is_known_is_run_anew(run, table):
         r.table("t").insert({"id": 1, "deep": {"list": [1, 2]}}, conflict="replace", return_changes="always"),
     ],
 )
-def test_literals_of_a_known_query_stay_as_they_came(run, table, query):
+def test_literals_of_a_cached_query_are_not_modified(run, table, query):
     table("t", [{"id": 1, "deep": {"list": [1, 2]}}])
     first = run(query)
     assert [run(query) for _ in range(3)] == [first] * 3
 
 
-def test_a_known_insert_makes_a_new_key_each_time(run, table):
+def test_cached_insert_generates_a_new_key_each_time(run, table):
     table("t", [])
     query = r.table("t").insert({"a": 1})
     keys = {run(query)["generated_keys"][0] for _ in range(3)}
@@ -40,28 +42,28 @@ def test_a_known_insert_makes_a_new_key_each_time(run, table):
     assert run(r.table("t").count()) == 3
 
 
-def test_what_is_known_is_bounded(run, world):
-    known = world.evaluator
-    for number in range(3 * MAX_CACHED_QUERIES):
-        assert world.evaluator.start(b"[1,%d]" % number, world_context(world)).items == [b"%d" % number]
-    assert run(r.expr("x" * MAX_CACHED_QUERY_BYTES)) == "x" * MAX_CACHED_QUERY_BYTES
-    assert len(known._cache) + len(known._old_cache) <= 2 * MAX_CACHED_QUERIES
-    assert max(map(len, [*known._cache, *known._old_cache])) <= MAX_CACHED_QUERY_BYTES
+def test_cache_is_bounded(world, monkeypatch):
+    parsed = []
+    monkeypatch.setattr(evaluator, "parse_query", lambda body, *_: parsed.append(body) or parse_query(body))
+
+    def is_cached(value):
+        parsed.clear()
+        assert world.evaluator.start(b"[1,%b]" % value, world.context("admin")).items == [value]
+        return not parsed
+
+    long_string = b'"%b"' % (b"x" * MAX_CACHED_QUERY_BYTES)
+    assert [is_cached(value) for value in (b"0", b"0", long_string, long_string)] == [False, True, False, False]
+    assert not any(is_cached(b"%d" % number) for number in range(1, 2 * MAX_CACHED_QUERIES + 1))
+    assert not is_cached(b"0")
 
 
-def world_context(world):
-    from rewinddb.reql.responses import QueryContext
-
-    return QueryContext("admin", ("127.0.0.1", 0), 1, world.fibers)
-
-
-def test_a_write_to_one_row_looks_at_it_once(run, world, table):
+def test_single_row_write_reads_only_the_pending_state(run, world, table):
     table("t", [{"id": 1, "n": 1}, {"id": 2}, {"id": 3}])
 
-    def refuse(table_id, key):
-        raise AssertionError("the applied state is not what a write goes by")
+    def fail(table_id, key):
+        raise AssertionError("a write must read the pending state")
 
-    world.data.get = refuse
+    world.data.get = fail
     row = r.table("t").get
     assert run(row(1).update({"n": r.row["n"] + 1}, return_changes=True))["changes"][0]["new_val"]["n"] == 2
     assert run(row(2).replace({"id": 2, "n": 5}))["replaced"] == 1
@@ -69,7 +71,7 @@ def test_a_write_to_one_row_looks_at_it_once(run, world, table):
     assert run(row(4).update({"n": 1}))["skipped"] == 1
 
 
-def test_a_write_whose_value_is_chance_goes_by_the_row_as_read(run, table):
+def test_nondeterministic_write_uses_the_row_as_read(run, table):
     table("t", [{"id": 1, "n": 1}])
     query = r.table("t").get(1).update({"n": r.row["n"] + r.random(1, 2)}, non_atomic=True)
     assert run(query)["replaced"] == 1
@@ -78,23 +80,23 @@ def test_a_write_whose_value_is_chance_goes_by_the_row_as_read(run, table):
     assert result["first_error"] == "Expected type OBJECT but found NULL."
 
 
-def test_a_write_whose_value_is_chance_does_not_delete(run, table):
+def test_nondeterministic_replace_does_not_delete(run, table):
     table("t", [{"id": 1}])
-    chance = r.random(1, 2)
+    random = r.random(1, 2)
     for replacement, message in (
-        (lambda row: r.branch(chance.gt(0), None, row), "Expected type OBJECT but found NULL."),
-        (lambda row: {"id": 2, "n": chance}, 'Primary key `id` cannot be changed (`{\n\t"id":\t1\n}` -> `{'),
-        (lambda row: {"n": chance}, 'Inserted object must have primary key `id`:\n{\n\t"n":\t1\n}'),
+        (lambda row: r.branch(random.gt(0), None, row), "Expected type OBJECT but found NULL."),
+        (lambda row: {"id": 2, "n": random}, 'Primary key `id` cannot be changed (`{\n\t"id":\t1\n}` -> `{'),
+        (lambda row: {"n": random}, 'Inserted object must have primary key `id`:\n{\n\t"n":\t1\n}'),
     ):
         result = run(r.table("t").get(1).replace(replacement, non_atomic=True, return_changes="always"))
         assert (result["errors"], result["changes"]) == (1, [])
         assert result["first_error"].startswith(message)
-    assert run(r.table("t").get(2).replace(lambda row: {"id": 2, "n": chance}, non_atomic=True))["inserted"] == 1
-    constant = r.branch(chance.gt(0), None, {})  # is evaluated once, and then as any other
+    assert run(r.table("t").get(2).replace(lambda row: {"id": 2, "n": random}, non_atomic=True))["inserted"] == 1
+    constant = r.branch(random.gt(0), None, {})  # evaluated once, then used as a constant
     assert run(r.table("t").get(2).replace(constant, non_atomic=True))["deleted"] == 1
 
 
-def test_a_key_that_cannot_be_one_is_blamed_on_who_looks_at_the_row(failure, table):
+def test_invalid_key_is_blamed_on_the_write(failure, table):
     table("t", [])
     for write in (r.table("t").get({}).delete(), r.table("t").get(r.expr(None)).update({"n": 1})):
         _, message, path = failure(write)
@@ -118,5 +120,5 @@ NO_TERM = "Expected a TermType as a NUMBER but found "
         ([24, [[1, [54, 1]], 1], {"nope": 1}], "Unrecognized optional argument `nope`.", ["nope"]),
     ],
 )
-def test_what_is_in_a_wrong_place_is_complained_of_first(failure, query, message, path):
+def test_misplaced_terms_are_reported_first(failure, query, message, path):
     assert failure(query) == ("ReqlCompileError", message, path)

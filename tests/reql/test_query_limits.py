@@ -1,4 +1,4 @@
-"""What small queries may cost: compiling grows with their terms, and values are not written without end."""
+"""Resource limits: compile time is linear in the number of terms, and value sizes are bounded."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_SHOWN_BYTES, MAX_TEXT_BYTES
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry)
-from rewinddb.reql.compiler import MAX_TERMS, Compiler
+from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import compile_function, index_values
 from rewinddb.reql.responses import QueryContext
@@ -45,7 +45,7 @@ def flat_sum(count: int) -> Any:
 
 
 def steps_of(raw: Any) -> int:
-    """How many lines of Python are run to compile it."""
+    """Counts the Python lines executed to compile it."""
     count = 0
 
     def note(frame: Any, event: str, argument: Any) -> Any:
@@ -58,51 +58,51 @@ def steps_of(raw: Any) -> int:
 
 
 @pytest.mark.parametrize("make", [nested_calls, nested_objects, flat_sum])
-def test_compiling_takes_twice_as_long_for_twice_as_much(make: Any) -> None:
+def test_compile_time_is_linear(make: Any) -> None:
     assert steps_of(make(60)) < 2.3 * steps_of(make(30))
 
 
-def test_others_have_turns_while_a_query_is_compiled() -> None:
-    turns: list[None] = []
-    Compiler(lambda: turns.append(None)).compile_query(flat_sum(1000))
-    assert len(turns) > 30
+def test_compiler_yields() -> None:
+    yields: list[None] = []
+    Compiler(lambda: yields.append(None)).compile_query(flat_sum(1000))
+    assert len(yields) > 30
 
 
-def test_a_query_has_a_limited_number_of_terms() -> None:
-    compiler = Compiler()
-    compiler._term_count = MAX_TERMS
-    with pytest.raises(ReqlResourceLimitError, match="more than 1000000 terms"):
-        compiler.compile_query(flat_sum(100))
+def test_number_of_terms_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rewinddb.reql.compiler.MAX_TERMS", 200)
+    Compiler().compile_query(flat_sum(50))
+    with pytest.raises(ReqlResourceLimitError, match="200"):
+        Compiler().compile_query(flat_sum(100))
 
 
 SHARED = [
-    r.range(40).fold(1, lambda held, _: [held, held]),
-    r.range(40).fold({}, lambda held, _: {"a": held, "b": held}),
-    r.range(30000).coerce_to("array").do(lambda held: r.range(30000).map(lambda _: held).coerce_to("array")),
-    r.range(40).fold(1, lambda held, _: [held, held]).to_json_string(),
-    r.range(40).fold(1, lambda held, _: [held, held]).coerce_to("string"),
-    r.range(40).fold("0123456789", lambda held, _: held + held),
+    r.range(40).fold(1, lambda value, _: [value, value]),
+    r.range(40).fold({}, lambda value, _: {"a": value, "b": value}),
+    r.range(30000).coerce_to("array").do(lambda value: r.range(30000).map(lambda _: value).coerce_to("array")),
+    r.range(40).fold(1, lambda value, _: [value, value]).to_json_string(),
+    r.range(40).fold(1, lambda value, _: [value, value]).coerce_to("string"),
+    r.range(40).fold("0123456789", lambda value, _: value + value),
     [FOLD, [[RANGE, [40]], "0123456789", [FUNC, [[MAKE_ARRAY, [1, 2]], [FORMAT, ["{a}{a}", {"a": [VAR, [1]]}]]]]]],
 ]
 
 
 @pytest.mark.parametrize("query", SHARED, ids=range(len(SHARED)))
-def test_a_value_that_shares_its_parts_is_not_written_without_end(run: Any, query: Any) -> None:
+def test_value_with_shared_parts_hits_the_size_limit(run: Any, query: Any) -> None:
     with pytest.raises(ReqlResourceLimitError, match=f"A value over size limit `{MAX_TEXT_BYTES}` bytes"):
         run(query)
 
 
-def test_an_error_about_such_a_value_is_short(run: Any) -> None:
-    query = r.range(40).fold({}, lambda held, _: {"a": held, "b": held})["zz"]
+def test_error_about_a_huge_value_is_short(run: Any) -> None:
+    query = r.range(40).fold({}, lambda value, _: {"a": value, "b": value})["zz"]
     with pytest.raises(ReqlError) as caught:
         run(query)
     assert caught.value.message.startswith("No attribute `zz` in object:\nA value over size limit")
 
 
 @pytest.mark.slow
-def test_a_message_shows_no_value_of_many_megabytes(run: Any) -> None:
-    """It is written while nobody else has a turn; what is asked for is written all the same."""
-    doubled = r.range(18).fold({}, lambda held, _: {"a": held, "b": held})
+def test_message_omits_a_large_value(run: Any) -> None:
+    """Formatting a message cannot yield. A value that the query requests is still formatted."""
+    doubled = r.range(18).fold({}, lambda value, _: {"a": value, "b": value})
     with pytest.raises(ReqlError) as caught:
         run(doubled["zz"])
     assert caught.value.message == f"No attribute `zz` in object:\nA value over size limit `{MAX_SHOWN_BYTES}` bytes."
@@ -111,13 +111,13 @@ def test_a_message_shows_no_value_of_many_megabytes(run: Any) -> None:
     assert len(run(doubled.info()["value"])) > MAX_SHOWN_BYTES
 
 
-def test_a_json_text_of_too_many_values_is_refused(run: Any) -> None:
-    text = r.range(20).fold("{},{},{},", lambda held, _: held + held)
+def test_json_with_too_many_values_is_rejected(run: Any) -> None:
+    text = r.range(20).fold("{},{},{},", lambda value, _: value + value)
     with pytest.raises(ReqlResourceLimitError, match="The JSON text has more than 4000000 values"):
         run(r.json(r.expr("[") + text + "{}]"))
 
 
-def test_words_beyond_the_array_limit_are_not_looked_for(run: Any) -> None:
+def test_split_stops_at_the_array_limit(run: Any) -> None:
     assert run(r.expr("a b c ").split(), array_limit=3) == ["a", "b", "c"]
     for text in ("a b c d", "a b c" + " d" * 1000):
         with pytest.raises(ReqlResourceLimitError, match="Array over size limit `3`"):
@@ -134,17 +134,17 @@ def test_queries_without_functions_are_not_measured(run: Any) -> None:
 @pytest.mark.parametrize(
     ("pattern", "text"),
     [
-        ("(a|b)?" * 50_000, "aaa"),  # its length
-        ("(a|b)?" * 10_000, "aaa"),  # the notes on its groups
-        ("(a?){1000}" * 20 + "b", "a" * 100_000),  # the time
+        ("(a|b)?" * 50_000, "aaa"),  # the pattern length
+        ("(a|b)?" * 10_000, "aaa"),  # the memory for its groups
+        ("(a?){1000}" * 20 + "b", "a" * 100_000),  # the search time
     ],
 )
-def test_a_regular_expression_that_costs_too_much_is_refused(run: Any, pattern: str, text: str) -> None:
+def test_expensive_regex_is_rejected(run: Any, pattern: str, text: str) -> None:
     with pytest.raises(ReqlResourceLimitError, match="The regular expression"):
         run(r.expr(text).match(pattern))
 
 
-def test_a_long_search_runs_beside_other_queries(run: Any, world: Any) -> None:
+def test_long_search_runs_in_a_thread(run: Any, world: Any) -> None:
     ran = []
 
     class Threads:
@@ -158,14 +158,14 @@ def test_a_long_search_runs_beside_other_queries(run: Any, world: Any) -> None:
     assert len(ran) == 1
 
 
-def test_an_index_function_that_goes_on_for_long_fails_for_its_row() -> None:
+def test_index_function_over_the_step_limit_skips_its_row() -> None:
     function = compile_function(orjson.loads(ReQLEncoder().encode(r.expr(lambda row: r.range(row["n"]).count()))))
     assert index_values(function, False, {"n": 1000}) == [1000]
     assert index_values(function, False, {"n": 10**12}) == []
     assert index_values(function, False, {"n": 1000}) == [1000]
 
 
-CALLS = 700 if sys.version_info[:2] == (3, 12) else 2000  # 3.12 reads fewer levels
+CALLS = 700 if sys.version_info[:2] == (3, 12) else 2000  # 3.12 parses fewer levels
 CHAINS = {
     "add": ("1", "[24,[", ",1]]"),
     "merge": ("{}", "[35,[", ',{"a":1}]]'),
@@ -200,7 +200,7 @@ def test_a_chain_may_have_2000_calls(world: Any, name: str) -> None:
         '[140,[[15,[[1.5,["d"]],"t"]],{}]]', "[132,[[1.5,[1]]]]", "[[1],[2]]", "[null,[1]]", "[1.5]",
     ],
 )  # fmt: skip
-def test_a_malformed_term_is_an_error_of_the_query(world: Any, term: str) -> None:
+def test_malformed_term_is_a_query_error(world: Any, term: str) -> None:
     context = QueryContext("admin", ("127.0.0.1", 0), 1, world.fibers)
     with pytest.raises((ReqlCompileError, ReqlQueryLogicError)):
         world.evaluator.start(f"[1,{term}]".encode(), context)

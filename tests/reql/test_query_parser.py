@@ -1,4 +1,4 @@
-"""Large queries: parsed in pieces, they are what they are parsed as in one."""
+"""Parsing a large query in chunks gives the same result as parsing it whole."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ BAD_ITEMS = st.sampled_from(
 
 
 def outcome(loads, text):
-    """What it is, with its numbers' kinds; None if it is no JSON."""
+    """The repr of the parsed value, which shows number types; None for invalid JSON."""
     try:
         return repr(loads(text))
     except orjson.JSONDecodeError:
@@ -51,21 +51,21 @@ def outcome(loads, text):
 
 
 @pytest.fixture(scope="module", autouse=True)
-def small_pieces():
+def small_chunks():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(query_parser, "CHUNK_BYTES", 24)
         yield
 
 
 @given(st.one_of(QUERIES, QUERIES, JSON), st.booleans())
-def test_a_query_in_pieces_is_the_query(query, is_spaced):
+def test_chunked_parse_matches_orjson(query, is_spaced):
     text = json.dumps(query, indent=1 if is_spaced else None, ensure_ascii=False).encode()
     assert outcome(loads_large, text) == outcome(orjson.loads, text)
 
 
 @given(st.lists(JSON, max_size=6), BAD_ITEMS, st.lists(JSON, max_size=6), st.booleans())
 @example([1], b"1e999", [], False)
-def test_what_is_no_json_is_none_in_pieces(before, bad, after, is_key):
+def test_invalid_json_fails_as_in_orjson(before, bad, after, is_key):
     items = b",".join([*map(safe, before), bad, *map(safe, after)])
     for text in (
         b'[1,[56,[[15,["t"]],[2,[%b]]],{}],{}]' % items,
@@ -88,7 +88,7 @@ class TestParseQuery:
         items = b",".join([*(self.ROW % at for at in range(count)), *rows])
         return b'[1,[56,[[15,["t"]],[2,[%b]]],{"durability":"soft"}],{"db":1}]' % items
 
-    def test_takes_large_ones_in_pieces(self, monkeypatch):
+    def test_parses_large_queries_in_chunks(self, monkeypatch):
         body = self.insert(b'{"id":-1}')
         whole = orjson.loads(body)
         monkeypatch.setattr(query_parser, "CHUNK_BYTES", 1 << 16)
@@ -99,11 +99,11 @@ class TestParseQuery:
         assert max(largest) < 1 << 17
 
     @pytest.mark.parametrize("bad", [b"1e999", b'"\\ud800"', b"{", b"01"])
-    def test_says_of_a_bad_one_what_it_says_of_any(self, bad):
+    def test_invalid_large_query_has_the_usual_error(self, bad):
         with pytest.raises(ReqlClientError, match="failed to deserialize query"):
             parse_query(self.insert(bad))
 
-    def test_of_one_with_a_deep_row_is_what_the_standard_library_makes_of_it(self):
+    def test_deeply_nested_row_uses_the_standard_library(self):
         deep = b"[" * 1500 + b"]" * 1500
         try:
             assert parse_query(self.insert(deep))[1][1][1][1][-1]
@@ -111,15 +111,15 @@ class TestParseQuery:
             assert error.message == "Query is nested too deeply."
 
 
-def test_others_have_turns_while_a_large_query_is_parsed() -> None:
-    turns: list[None] = []
+def test_parsing_a_large_query_yields() -> None:
+    yields: list[None] = []
     text = orjson.dumps([1, [56, [[15, ["t"]], [2, ["x" * 1000] * 5000]]], {}])
-    assert loads_large(text, lambda: turns.append(None)) == orjson.loads(text)
-    assert len(turns) >= 10
+    assert loads_large(text, lambda: yields.append(None)) == orjson.loads(text)
+    assert len(yields) >= 10
 
 
 @pytest.mark.parametrize("shape", [b"[1,[17,[[%b],1]],{}]", b'[1,[56,[[15,["t"]],[2,[%b]]]],{}]'])
-def test_a_query_of_too_many_objects_is_refused(shape, monkeypatch):
+def test_query_with_too_many_objects_is_rejected(shape, monkeypatch):
     monkeypatch.setattr(query_parser, "MAX_CONTAINERS", 1000)
     with pytest.raises(ReqlResourceLimitError, match="more than 1000 arrays and objects"):
         loads_large(shape % b",".join([b"{}"] * 1000))

@@ -1,4 +1,4 @@
-"""Queries as text: names are told, and no data, whatever a query looks like."""
+"""Query texts show names but never data."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ TEXTS = {
     "row": (T.insert({"id": "a"}), f"{ITEMS}.insert({{...}})"),
     "names inside": (T.update({"seen": {"ann": 1}}), f"{ITEMS}.update({{seen: {{...}}}})"),
     "names behind a field": (T.filter(r.row["seen"]["ann"]).delete(), f'{ITEMS}.filter(x => x("seen")(...)).delete()'),
-    "what looks like data": (T.update({"ann@a.de": 1, "sk_77aa9": 2}), f"{ITEMS}.update({{...: ..., ...: ...}})"),
+    "data-like keys": (T.update({"ann@a.de": 1, "sk_77aa9": 2}), f"{ITEMS}.update({{...: ..., ...: ...}})"),
     "many fields": (T.update(dict.fromkeys("abcdefgh", 1)), f"{ITEMS}.update({{{SIX}, ...}})"),
     "do": (T.count().do(lambda n: T.insert({"n": n})), f"{ITEMS}.count().do(x => {ITEMS}.insert({{...}}))"),
     "names of the catalog": (r.db("shop").table_drop("items"), 'r.db("shop").table_drop("items")'),
-    "rights": (T.grant("bob", {"read": True}), f'{ITEMS}.grant("bob", {{"read": true}})'),
+    "permissions": (T.grant("bob", {"read": True}), f'{ITEMS}.grant("bob", {{"read": true}})'),
     "time": (T.update({"at": r.now()}), f"{ITEMS}.update({{at: r.now()}})"),
 }  # fmt: skip
 
@@ -44,7 +44,7 @@ def parsed(query: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize("name", TEXTS)
-def test_names_are_told_and_data_are_not(name: str) -> None:
+def test_names_are_shown_and_data_is_redacted(name: str) -> None:
     query, text = TEXTS[name]
     whole = parsed(query)
     assert query_text(whole[1]) == text
@@ -52,7 +52,7 @@ def test_names_are_told_and_data_are_not(name: str) -> None:
     assert key is None or ShapeTexts(whole[1]).of(parameters) == text
 
 
-def test_queries_of_one_shape_are_told_apart_by_their_fields() -> None:
+def test_texts_of_one_shape_differ_by_field() -> None:
     first, second = parsed(T.get(1).update({"price": 1})), parsed(T.get(2).update({"seen": "x"}))
     (key, ones), (same_key, others) = lift(first), lift(second)
     assert key == same_key
@@ -128,25 +128,25 @@ def queries(draw: Any) -> tuple[Any, Any]:
 
 
 @given(st.lists(queries(), max_size=5))
-def test_no_secret_gets_into_what_the_log_says_of_queries(asked: list[tuple[Any, Any]]) -> None:
+def test_no_secret_reaches_the_log(cases: list[tuple[Any, Any]]) -> None:
     log = RecordingLog()
     world = SmallWorld(log.machine, log)
     world.make_table("items", [{"id": at, "a": "b"} for at in range(9)])
     made = len(log.entries)
-    for query, _ in asked:
+    for query, _ in cases:
         try:
             world.run(query)
         except ReqlError:
-            continue  # what fails has written nothing, or a part
+            continue  # a failed query may still have written some rows
     reader = OriginReader()
     for log_index, effects in log.entries[made:]:
         for part in reader.read(log_index, effects):
             assert part.origin[:2] == ("admin", "127.0.0.1")
             assert part.origin.text
-            assert not [secret for _, secret in asked if str(secret) in part.origin.text]
+            assert not [secret for _, secret in cases if str(secret) in part.origin.text]
 
 
-def test_one_row_and_several_are_told_apart_though_the_query_has_one_shape() -> None:
+def test_single_row_and_array_have_different_texts() -> None:
     texts = [T.insert(rows) for rows in ({"id": 1}, [{"id": 2}, {"id": 3}], {"id": 4})]
     queries = [orjson.loads(ReQLEncoder().encode([1, text.build(), {}])) for text in texts]
     of_shape = ShapeTexts(queries[0][1])

@@ -1,4 +1,4 @@
-"""Random expressions: never an internal error, and the same value as by the plain reference evaluator."""
+"""Random expressions never raise an internal error, and match the reference evaluator."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlInternalError, ReqlNonExistenceError
 from tests.example_counts import examples
 from tests.reql.conftest import SmallWorld
-from tests.reql.reference import Absent, Reference, Wrong
+from tests.reql.reference import LogicError, NonExistenceError, Reference
 
 FIELDS = ("a", "b", "id")
 SCALARS = st.one_of(st.none(), st.booleans(), st.integers(-5, 5), st.sampled_from(["", "x", "yy", "é"]))
@@ -108,20 +108,20 @@ def normal(value: Any) -> Any:
 
 @settings(max_examples=examples(250))
 @given(rows=ROWS, query=EXPRESSIONS)
-def test_the_compiled_query_and_the_reference_agree(rows: list[dict[str, Any]], query: RqlQuery) -> None:
+def test_compiled_query_matches_the_reference(rows: list[dict[str, Any]], query: RqlQuery) -> None:
     world = SmallWorld()
     world.make_table("t", rows)
     raw = orjson.loads(ReQLEncoder().encode(query))
     try:
         expected: Any = Reference({"t": rows}).run(raw)
-    except (Absent, Wrong) as error:
+    except (NonExistenceError, LogicError) as error:
         expected = type(error)
     try:
         found: Any = world.run(query)
     except ReqlInternalError:
         raise
     except ReqlError as error:
-        found = Absent if isinstance(error, ReqlNonExistenceError) else Wrong
+        found = NonExistenceError if isinstance(error, ReqlNonExistenceError) else LogicError
     if isinstance(expected, type) or isinstance(found, type):
         assert found == expected, str(query)
     else:
@@ -133,7 +133,7 @@ BOUNDS = st.one_of(st.integers(-5, 5), st.sampled_from(["", "x", "yy"]))
 
 @settings(max_examples=examples(100))
 @given(rows=ROWS, low=BOUNDS, high=BOUNDS)
-def test_an_index_gives_what_a_filter_gives(rows: list[dict[str, Any]], low: Any, high: Any) -> None:
+def test_index_lookup_matches_a_filter(rows: list[dict[str, Any]], low: Any, high: Any) -> None:
     world = SmallWorld()
     world.make_table("t", rows)
     table = r.table("t")

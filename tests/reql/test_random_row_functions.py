@@ -1,4 +1,4 @@
-"""Random functions of a row: their generated code gives what the closures give, errors and their places included."""
+"""Generated code for random row functions matches the closures, including errors and backtraces."""
 
 from __future__ import annotations
 
@@ -76,13 +76,13 @@ class Functions:
 
     def _pair(self, scope: list[Any], depth: int) -> Any:
         left, right = self.expression(scope, depth), self.expression(scope, depth)
-        does: Callable[[Any, Any], Any] = self._draw(st.sampled_from(OF_TWO))
-        return does(left, right)
+        build: Callable[[Any, Any], Any] = self._draw(st.sampled_from(OF_TWO))
+        return build(left, right)
 
     def _single(self, scope: list[Any], depth: int) -> Any:
         value, field = self.expression(scope, depth), self._draw(FIELDS)
-        does: Callable[[Any, str], Any] = self._draw(st.sampled_from(OF_ONE))
-        return does(value, field)
+        build: Callable[[Any, str], Any] = self._draw(st.sampled_from(OF_ONE))
+        return build(value, field)
 
     def _loop(self, scope: list[Any], depth: int) -> Any:
         items = self.expression(scope, depth)
@@ -122,7 +122,7 @@ def compiled(make: Any) -> Any:
 
 @settings(max_examples=examples(200))
 @given(st.data(), ROWS)
-def test_code_gives_what_the_closures_give(data: st.DataObject, rows: list[Any]) -> None:
+def test_generated_code_matches_closures(data: st.DataObject, rows: list[Any]) -> None:
     functions = Functions(data.draw)
     function = compiled(lambda row: functions.expression([row], 4))
     assert function.body is not None
@@ -133,13 +133,13 @@ def test_code_gives_what_the_closures_give(data: st.DataObject, rows: list[Any])
         begin_row(function)
         expected = outcome(function.datum, row)
         assert outcome(lambda row: code.each([row], function.env, function.datum, USE_FALLBACK)[0][0], row) == expected
-        kept, given_up = code.keep([row], function.env, lambda row: False, USE_FALLBACK)
-        assert given_up or bool(kept) == (expected not in ("None", "False"))
+        kept, fallback_count = code.keep([row], function.env, lambda row: False, USE_FALLBACK)
+        assert fallback_count or bool(kept) == (expected not in ("None", "False"))
 
 
 @settings(max_examples=examples(100))
 @given(st.data(), ROWS)
-def test_a_value_is_led_through_rows_as_by_the_closures(data: st.DataObject, rows: list[Any]) -> None:
+def test_generated_reduce_matches_closures(data: st.DataObject, rows: list[Any]) -> None:
     functions = Functions(data.draw)
     function = compiled(lambda total, row: functions.expression([total, row], 3))
     code = reduce_code(function.compiled_body, *function.slots)

@@ -1,4 +1,4 @@
-"""Generated code for functions of a row gives what the closures give, for every kind of row, error or not."""
+"""Generated row code matches the closures for every kind of row, including errors."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def nested(value: Any, levels: int) -> Any:
     return value if levels == 0 else r.expr([nested(value, levels - 1)])
 
 
-CODED = {
+GENERATED = {
     "a field": lambda row: row["a"],
     "get_field": lambda row: row.get_field("b"),
     "a field of a field": lambda row: row["a"]["b"],
@@ -67,7 +67,7 @@ CODED = {
     "an array": lambda row: [row["a"], row["b"], 1],
     "an object": lambda row: {"x": row["a"], "y": row["b"] == 1},
     "the row": lambda row: row,
-    "a piece of the text": lambda row: row["a"].slice(0, 1),
+    "a substring": lambda row: row["a"].slice(0, 1),
     "three in a sum": lambda row: r.add(row["a"], row["b"], 1),
     "three in order": lambda row: r.lt(row["a"], row["b"], 40),
     "a deep one": lambda row: nested(row["a"], 20),
@@ -111,7 +111,7 @@ CODED = {
     "without": lambda row: row.without("a", {"b": "b"}),
     "has fields inside": lambda row: row["a"].has_fields({"b": "c"}),
     "merge": lambda row: row.merge({"c": row["a"]}, {"a": {"b": 5}}),
-    "merge what a function makes": lambda row: row.merge(lambda held: {"a": held["b"], "x": held["a"]["b"]}),
+    "merge what a function makes": lambda row: row.merge(lambda value: {"a": value["b"], "x": value["a"]["b"]}),
     "merge a literal": lambda row: row.merge({"a": r.literal({"x": row["b"]})}),
     "merge any value": lambda row: row["a"].merge(row["b"]),
     "mapped": lambda row: row["a"].map(lambda item: item + 1),
@@ -167,9 +167,9 @@ CODED = {
     "a bad pattern for some": lambda row: r.branch(row["a"] == "a", row["a"].match("(") & True, row["b"]),
     "loops in loops": lambda row: row["a"].map(lambda one: row["b"].map(lambda other: [one, other])),
 }
-NOT_CODED = {
+NOT_GENERATED = {
     "endless numbers": lambda row: r.range().limit(2).map(lambda n: row["a"]).coerce_to("array"),
-    "a stream where a value is wanted": lambda row: r.branch(
+    "a stream instead of a datum": lambda row: r.branch(
         row["a"] == 1, r.map([1], r.range(2), lambda one, n: n), row["b"]
     ),
     "filtered with an error": lambda row: row["a"].filter(lambda item: item["b"] > 1, default=r.error()),
@@ -189,31 +189,31 @@ def outcome(call: Any, *arguments: Any) -> Any:
         return type(error).__name__, error.message, error.path
 
 
-@pytest.mark.parametrize("make", CODED.values(), ids=CODED.keys())
-def test_code_gives_what_the_closures_give(make: Any) -> None:
+@pytest.mark.parametrize("make", GENERATED.values(), ids=GENERATED.keys())
+def test_generated_code_matches_closures(make: Any) -> None:
     func = function(make)
     assert func.body is not None
     code = row_code(func.body, func.slots[0])
     assert code is not None
-    by_itself = 0
+    without_fallback = 0
     for row in ROWS:
         begin_row(func)
         expected = outcome(func.datum, row)
         assert outcome(lambda row: code.each([row], func.env, func.datum, USE_FALLBACK)[0][0], row) == expected, row
         kept = code.keep([row], func.env, lambda row: None, USE_FALLBACK)
-        by_itself += not kept[1]
+        without_fallback += not kept[1]
         if not kept[1]:
             assert bool(kept[0]) == (expected not in ("None", "False")), row
         is_absent = expected[0] in ("ReqlNonExistenceError", "MissingFieldError")
         found = outcome(lambda row: code.each([row], func.env, func.datum, "absent")[0][0], row)
         assert found == expected or (is_absent and found == "'absent'"), row
-    assert by_itself > 3
+    assert without_fallback > 3
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("make", [*CODED.values(), *NOT_CODED.values()], ids=[*CODED, *NOT_CODED])
+@pytest.mark.parametrize("make", [*GENERATED.values(), *NOT_GENERATED.values()], ids=[*GENERATED, *NOT_GENERATED])
 @pytest.mark.parametrize("is_multi", [False, True])
-def test_an_index_has_rows_under_what_the_closures_give(make: Any, is_multi: bool) -> None:
+def test_index_keys_match_closures(make: Any, is_multi: bool) -> None:
     func = function(make)
     rows = [row for row in ROWS if row.__class__ is dict and "$reql_type$" not in row]
     expected = []
@@ -224,23 +224,23 @@ def test_an_index_has_rows_under_what_the_closures_give(make: Any, is_multi: boo
             expected.append([])
     definition = {"function": func.raw, "multi": is_multi}
     keys_of, fields, decoder = index_function(None, Index(1, "i", definition))  # type: ignore[arg-type]
-    for decode in {decoder(fields), decoder(None)}:  # what else is decoded, for other indexes, makes no difference
+    for decode in {decoder(fields), decoder(None)}:  # decoding extra fields changes nothing
         assert keys_of(decode(list(map(dumps, rows)))) == expected
         assert [keys_of(decode([dumps(row)]))[0] for row in rows] == expected
-    if fields is not None:  # rows that are alike in those have the same keys
+    if fields is not None:  # rows that agree in these fields have the same keys
         by_fields: dict[bytes, list[bytes]] = {}
         for row, found in zip(rows, expected, strict=True):
             alike = dumps({name: row[name] for name in sorted(fields) if name in row})
             assert by_fields.setdefault(alike, found) == found
 
 
-@pytest.mark.parametrize("make", NOT_CODED.values(), ids=NOT_CODED.keys())
-def test_what_has_no_code_is_left_to_the_closures(make: Any) -> None:
+@pytest.mark.parametrize("make", NOT_GENERATED.values(), ids=NOT_GENERATED.keys())
+def test_unsupported_function_has_no_code(make: Any) -> None:
     func = function(make)
     assert func.body is not None and row_code(func.body, func.slots[0]) is None
 
 
-def test_what_a_query_says_stays_data() -> None:
+def test_query_strings_are_not_executed() -> None:
     name = "a'] + __import__('os').getcwd() + row['\\\n\""
     func = function(lambda row: row[name] == name)
     assert func.body is not None
@@ -248,16 +248,16 @@ def test_what_a_query_says_stays_data() -> None:
     assert code is not None and code.each([{name: name}], func.env, func.datum, USE_FALLBACK) == ([True], 0)
 
 
-def test_the_array_limit_holds() -> None:
+def test_array_limit_causes_a_fallback() -> None:
     func = function(lambda row: row["a"].split(","))
     assert func.body is not None
     code = row_code(func.body, func.slots[0])
     assert code is not None
     func.env.array_limit = 3
-    assert code.each([{"a": "1,2,3,4"}], func.env, lambda row: "asked", USE_FALLBACK) == (["asked"], 1)
+    assert code.each([{"a": "1,2,3,4"}], func.env, lambda row: "fallback", USE_FALLBACK) == (["fallback"], 1)
 
 
-def test_a_function_that_its_code_does_not_fit_goes_back_to_closures() -> None:
+def test_code_is_disabled_if_most_rows_fall_back() -> None:
     func = function(lambda row: row["a"]["b"])
     func.env.slots = [None] * 4
     rows = [{"a": [{"b": 1}, None]}] * MIN_ROWS
@@ -266,7 +266,7 @@ def test_a_function_that_its_code_does_not_fit_goes_back_to_closures() -> None:
 
 
 @pytest.mark.parametrize("limit", [30, 30.5, "Oslo", None, True])
-def test_literals_that_were_lifted_out_are_looked_at_in_each_run(run: Any, table: Any, limit: Any) -> None:
+def test_lifted_literals_are_read_on_each_run(run: Any, table: Any, limit: Any) -> None:
     rows = [{"id": at, "a": VALUES[at % len(VALUES)]} for at in range(3 * MIN_ROWS)]
     table("t", rows)
     one_by_one = [row["id"] for row in rows if run(r.expr(row)["a"] > limit)]

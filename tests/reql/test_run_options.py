@@ -1,4 +1,4 @@
-"""Options of `run`, valid or not, whether or not the query needs them."""
+"""Validation of `run` options, whether or not the query uses them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ROWS = [{"id": n, "g": n % 2} for n in range(4)]
 @pytest.mark.parametrize(
     ("name", "what"), [("changefeed_queue_size", "changefeed queue size"), ("array_limit", "array size limit")]
 )
-def test_limits_are_looked_at_although_the_query_has_no_use_for_them(run: Any, name: str, what: str) -> None:
+def test_limits_are_validated_even_if_unused(run: Any, name: str, what: str) -> None:
     assert run(r.expr(1), **{name: 1}) == 1
     with pytest.raises(ReqlQueryLogicError, match=rf"^Illegal {what} `0`\.  \(Must be >= 1\.\)$"):
         run(r.expr(1), **{name: 0})
@@ -31,7 +31,7 @@ BATCH_OPTIONS = [
 
 
 @pytest.mark.parametrize("name", BATCH_OPTIONS)
-def test_options_for_batches_are_looked_at_wherever_rows_are_read(run: Any, table: Any, name: str) -> None:
+def test_batch_options_are_validated_when_rows_are_read(run: Any, table: Any, name: str) -> None:
     table("t", ROWS)
     assert run(r.expr(1), **{name: "many"}) == 1
     rows = r.table("t")
@@ -49,7 +49,7 @@ def test_options_for_batches_are_looked_at_wherever_rows_are_read(run: Any, tabl
             run(query, **{name: -1})
 
 
-def test_a_wrong_option_for_batches_is_an_error_of_who_reads_the_rows(failure: Any, table: Any) -> None:
+def test_invalid_batch_option_blames_the_reading_term(failure: Any, table: Any) -> None:
     table("t", ROWS)
     rows = r.table("t").filter({"g": 1})
     for reader in (rows.count(), rows.sum("id"), rows.group("g").count(), rows.map(lambda row: row["g"]).max()):
@@ -59,12 +59,12 @@ def test_a_wrong_option_for_batches_is_an_error_of_who_reads_the_rows(failure: A
         )
 
 
-def test_what_is_no_database_is_nobodys_error(failure: Any) -> None:
+def test_invalid_db_option_has_no_backtrace(failure: Any) -> None:
     for query in (r.table("t").count(), r.table("t").insert({}), r.expr([r.table("t").get(1)])):
         assert failure(query, db="x") == ("ReqlQueryLogicError", "Expected type DATABASE but found DATUM:", [])
 
 
-def test_one_array_is_less_than_any_group_takes(run: Any, table: Any) -> None:
+def test_array_limit_of_one_rejects_any_group(run: Any, table: Any) -> None:
     table("t", [row for row in ROWS if row["g"]])
     groups = r.table("t").group("g").count()
     assert run(groups, array_limit=2)["data"] == [[1, 2]]
@@ -73,7 +73,7 @@ def test_one_array_is_less_than_any_group_takes(run: Any, table: Any) -> None:
 
 
 @pytest.mark.parametrize("name", [*BATCH_OPTIONS, "durability", "read_mode", "binary_format", "time_format"])
-def test_an_option_that_nobody_uses_is_not_evaluated(run: Any, table: Any, name: str) -> None:
+def test_unused_option_is_not_evaluated(run: Any, table: Any, name: str) -> None:
     table("t", ROWS)
     assert run(r.expr(1), **{name: r.error("used")}) == 1
     if name in ("read_mode", *BATCH_OPTIONS):

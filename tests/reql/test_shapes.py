@@ -1,11 +1,28 @@
-"""Queries of one shape are compiled once, and mean what they say whatever their literals."""
+"""Queries that differ only in literals are compiled once, and each gets its own result."""
 
 from __future__ import annotations
 
 import pytest
 from rethinkdb import r
 
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.evaluator import ReqlEvaluator
+
 T = r.table("t")
+
+
+@pytest.fixture
+def compiled(world):
+    """Has one compiler for each query that was compiled."""
+    compilers = []
+
+    def new_compiler(maybe_yield):
+        compilers.append(Compiler(maybe_yield))
+        return compilers[-1]
+
+    world.evaluator = ReqlEvaluator(world, new_compiler)
+    return compilers
+
 
 WRITES = {
     "update": lambda n: T.get(1).update({"a": r.row["a"] + 1, "s": f"text {n}", "n": n, "deep": {"x": n / 2}}),
@@ -20,11 +37,11 @@ WRITES = {
 
 
 @pytest.mark.parametrize("name", WRITES)
-def test_objects_that_are_written_differ_in_literals_only(world, table, name):
+def test_writes_share_a_shape(world, compiled, table, name):
     table("t", [{"id": 1, "a": 0}])
     make = WRITES[name]
     world.run(make(2))
-    known = len(world.evaluator._shapes)
+    before = len(compiled)
     for n in (3, 4, 2**53, -1.5):
         world.run(make(n), durability="soft")
         reference = {"id": n} if name == "insert" else {"id": 1}
@@ -36,10 +53,10 @@ def test_objects_that_are_written_differ_in_literals_only(world, table, name):
         if name == "times":
             assert row["t"]["epoch_time"] == n
     if name != "times":  # what a pseudo-type holds is checked when it is compiled
-        assert len(world.evaluator._shapes) <= known + 2
+        assert len(compiled) <= before + 2
 
 
-def test_an_error_is_blamed_on_the_same_place(failure, table):
+def test_cached_shape_reports_the_same_backtrace(failure, table):
     table("t", [{"id": 1, "a": "x"}])
     first = failure(T.get(1).update({"n": 5, "b": r.row["a"].add(1)})["first_error"].coerce_to("number"))
     again = failure(T.get(1).update({"n": 6, "b": r.row["a"].add(1)})["first_error"].coerce_to("number"))
@@ -86,22 +103,22 @@ READS = {
 
 
 @pytest.mark.parametrize("name", READS)
-def test_reads_differ_in_literals_only(world, table, name):
-    """Each of these was compiled anew for every literal, which took ten times as long as to run it."""
+def test_reads_share_a_shape(world, compiled, table, name):
+    """Compiling one of these takes ten times as long as running it."""
     table("t", ROWS)
     make, expected = READS[name]
     assert world.run(make(0)) == expected[0]
-    known = len(world.evaluator._shapes)
+    before = len(compiled)
     assert [world.run(make(n)) for n in (1, 2, 3)] == expected[1:]
-    assert len(world.evaluator._shapes) == known
+    assert len(compiled) == before
 
 
-def test_names_of_fields_are_known_when_a_query_is_compiled(world, table):
+def test_field_names_are_not_lifted(world, compiled, table):
     table("t", ROWS)
     for names in (["id", "n"], [{"l": True}], [["id"], "l"]):
-        known = len(world.evaluator._shapes)
+        before = len(compiled)
         world.run(T.pluck(*names))
-        assert len(world.evaluator._shapes) == known + 1
+        assert len(compiled) == before + 1
 
 
 @pytest.mark.parametrize(
@@ -116,7 +133,7 @@ def test_names_of_fields_are_known_when_a_query_is_compiled(world, table):
         T.insert({"id": 9, "l": [1, 2, 3]}),
     ],
 )
-def test_an_array_over_the_limit_of_the_query_is_refused_wherever_it_stands(world, failure, table, query):
+def test_array_limit_applies_to_lifted_literals(world, failure, table, query):
     table("t", ROWS)
     for limit in (3, 2, 2):
         if limit == 3:
@@ -128,8 +145,8 @@ def test_an_array_over_the_limit_of_the_query_is_refused_wherever_it_stands(worl
 
 
 @pytest.mark.parametrize("data", [[[24, [1, 2]]], {"a": [17, [3, 4]]}, [[69, [[2, [7]], [10, [7]]]]], [[15, ["t"]]]])
-def test_data_that_looks_like_terms_is_data(world, data):
-    """Some drivers send arrays as they are, in a term that says so."""
-    as_it_is = [1, data]
-    assert world.run(as_it_is) == data
-    assert world.run([2, [as_it_is, 1]]) == [data, 1]
+def test_datum_that_resembles_a_term_stays_data(world, data):
+    """Some drivers send arrays unescaped, inside a DATUM term."""
+    datum = [1, data]
+    assert world.run(datum) == data
+    assert world.run([2, [datum, 1]]) == [data, 1]

@@ -1,4 +1,4 @@
-"""Short queries are answered without a fiber as they are with one, or not at all."""
+"""Short reads without a fiber match the general path, or fall back to it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ OTHERS = {
     "a range of numbers": lambda n: r.range(100_000).map(lambda x: x + n).sum(),
     "a stream": lambda n: T.filter({"n": n}),
     "a system table": lambda n: r.db("rethinkdb").table("table_config").get(f"{n}").default(n),
-    "chance": lambda n: r.random(n + 1),
+    "random": lambda n: r.random(n + 1),
     "a write": lambda n: r.expr([T.get(n).update({"seen": True})["replaced"]]),
 }
 
@@ -65,7 +65,7 @@ def body_of(query: Any) -> bytes:
 
 
 @pytest.mark.parametrize("name", SHORT)
-def test_gives_what_the_general_way_gives(world: Any, table: Any, name: str) -> None:
+def test_fast_path_matches_general_path(world: Any, table: Any, name: str) -> None:
     table("t", ROWS)
     world.run(T.index_create("n"))
     world.start(SHORT[name](0))
@@ -75,25 +75,25 @@ def test_gives_what_the_general_way_gives(world: Any, table: Any, name: str) -> 
 
 
 @pytest.mark.parametrize("name", OTHERS)
-def test_leaves_all_else_to_the_general_way(world: Any, table: Any, name: str) -> None:
+def test_other_queries_fall_back(world: Any, table: Any, name: str) -> None:
     table("t", ROWS)
     world.run(T.index_create("n"))
     outcome(world, OTHERS[name](0))
     assert world.evaluator.try_inline(body_of(OTHERS[name](1)), world.context("admin")) is None
 
 
-def test_waits_for_nothing(world: Any, table: Any) -> None:
+def test_falls_back_without_permission_or_lease(world: Any, table: Any) -> None:
     table("t", ROWS)
     query = SHORT["a field"]
     world.start(query(0))
     assert world.evaluator.try_inline(body_of(query(1)), world.context("jane")) is None
-    world.data._log.has_lease = False
+    world.log.has_lease = False
     assert world.evaluator.try_inline(body_of(query(1)), world.context("admin")) is None
 
 
 @pytest.mark.parametrize("name", [*SHORT, *OTHERS])
 def test_rows_are_counted_once(world: Any, table: Any, name: str) -> None:
-    """Also where the query begins again in the general way."""
+    """Also when the query restarts on the general path."""
     table("t", ROWS)
     world.run(T.index_create("n"))
     query = {**SHORT, **OTHERS}[name]

@@ -1,4 +1,4 @@
-"""The short way of writes to one row gives what the general way gives, which an optarg without effect leads to."""
+"""The single-row write fast path matches the general path, which a no-op optarg selects."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ CHANGES: Any = st.one_of(
             lambda: None,
             lambda: {"low": r.minval},
             lambda: {"at": r.now()},
-            lambda: {"dice": r.random(2)},
+            lambda: {"random": r.random(2)},
             lambda: r.branch(r.row["n"] > 0, r.error("refused"), {"n": 7}),
             lambda: r.table("t").get("b"),
         ]
@@ -62,7 +62,7 @@ TABLES = st.sampled_from(["t", "t", "t", "soft", "hooked", "missing"])
 USERS = st.sampled_from(["admin", "writer", "writer", "reader", "nobody"])
 
 
-def world() -> SmallWorld:
+def new_world() -> SmallWorld:
     made = SmallWorld()
     for name in ("t", "soft", "hooked"):
         made.make_table(name, [{"id": "a", "n": 1}, {"id": 1, "n": 0, "deep": {"a": [1]}}, {"id": 2.5}])
@@ -76,73 +76,73 @@ def world() -> SmallWorld:
     return made
 
 
-def rows(asked: SmallWorld) -> Any:
-    store = asked.machine.store
+def rows(world: SmallWorld) -> Any:
+    store = world.machine.store
     return [(store.count(table_id), list(store.scan(table_id))) for table_id in store.catalog.tables]
 
 
-def outcome(asked: SmallWorld, query: Any) -> Any:
+def outcome(world: SmallWorld, query: Any) -> Any:
     try:
-        return asked.run(query)
+        return world.run(query)
     except ReqlError as error:
         return type(error), error.message, error.path
 
 
 @given(st.lists(st.tuples(WRITES, TABLES, USERS, st.sampled_from([None, "hard", "soft"])), min_size=1, max_size=8))
-def test_both_ways_give_the_same(history: list[Any]) -> None:
-    short, general = world(), world()
+def test_fast_path_matches_general_path(history: list[Any]) -> None:
+    fast, general = new_world(), new_world()
     for (_, term_of, given_), table, user, durability in history:
         optargs = {} if durability is None else {"durability": durability}
-        short.user = general.user = user
+        fast.user = general.user = user
         arguments = [make() for make in given_]
-        one = outcome(short, term_of(r.table(table))(*arguments, **optargs))
+        one = outcome(fast, term_of(r.table(table))(*arguments, **optargs))
         other = outcome(general, term_of(r.table(table))(*arguments, return_changes=False, **optargs))
         assert one == other
-        assert rows(short) == rows(general)
+        assert rows(fast) == rows(general)
     traffic = [
         [(one.traffic(table).read, one.traffic(table).written) for table in one.machine.catalog.tables]
-        for one in (short, general)
+        for one in (fast, general)
     ]
     assert traffic[0] == traffic[1]
 
 
-def try_inline(asked: SmallWorld, query: Any, user: str = "admin", **optargs: Any) -> Any:
-    """What the query gives when it is tried inline, as data; None if it cannot run so."""
+def try_inline(world: SmallWorld, query: Any, user: str = "admin", **optargs: Any) -> Any:
+    """Returns the query's decoded result if it can run inline, else None."""
     body = ReQLEncoder().encode([1, query, optargs]).encode()
-    seen = asked.evaluator.try_inline(body, asked.context(user))
-    if not isinstance(seen, DeferredResponse):
-        return None if seen is None else orjson.loads(seen)
-    told: list[Any] = []
-    seen.begin(lambda error, value=None: told.append(error))
-    assert told == [None]
-    return orjson.loads(seen.answer.items[0])
+    response = world.evaluator.try_inline(body, world.context(user))
+    if not isinstance(response, DeferredResponse):
+        return None if response is None else orjson.loads(response)
+    outcomes: list[Any] = []
+    response.begin(lambda error, value=None: outcomes.append(error))
+    assert outcomes == [None]
+    return orjson.loads(response.answer.items[0])
 
 
 @given(st.lists(st.tuples(WRITES, TABLES, USERS, st.sampled_from([None, "hard", "soft"])), min_size=1, max_size=8))
-def test_a_glance_does_the_same_or_nothing(history: list[Any]) -> None:
-    glancing, general = world(), world()
+def test_inline_write_matches_general_path_or_has_no_effect(history: list[Any]) -> None:
+    inline, general = new_world(), new_world()
     for (_, term_of, given_), table, user, durability in history:
-        glancing.user = general.user = user
+        inline.user = general.user = user
         optargs = {} if durability is None else {"durability": durability}
         term = term_of(r.table(table))
         query = term(*[make() for make in given_], **optargs)
-        before = rows(glancing)
-        done = try_inline(glancing, query, user)
+        before = rows(inline)
+        done = try_inline(inline, query, user)
         expected = outcome(general, query)
         if done is None:
-            assert rows(glancing) == before
-            done = outcome(glancing, query)
+            assert rows(inline) == before
+            done = outcome(inline, query)
         assert done == expected
-        assert rows(glancing) == rows(general)
+        assert rows(inline) == rows(general)
 
 
-FILL = "x" * 2 * MAX_CACHED_QUERY_BYTES  # makes a query long, so that it is not known by sight
+FILL = "x" * 2 * MAX_CACHED_QUERY_BYTES  # makes a query long, so that it is not cached by its bytes
 
 
 @pytest.mark.parametrize("fill", ["", FILL])
 @pytest.mark.parametrize("options", [{}, {"db": r.db("test")}])
-def test_a_glance_is_enough_for_what_drivers_write(fill: str, options: dict[str, Any]) -> None:
-    asked = world()
+def test_common_writes_run_inline(fill: str, options: dict[str, Any]) -> None:
+    world = new_world()
     t, soft = r.table("t"), r.table("soft")
 
     def writes_to(id: Any) -> list[Any]:
@@ -157,34 +157,34 @@ def test_a_glance_is_enough_for_what_drivers_write(fill: str, options: dict[str,
         ]
 
     for query in writes_to(10):
-        asked.run(query, **options)
+        world.run(query, **options)
     for query in writes_to(20):
-        assert try_inline(asked, query, **options) == {
+        assert try_inline(world, query, **options) == {
             **dict.fromkeys(("deleted", "errors", "inserted", "replaced", "skipped", "unchanged"), 0),
             {56: "inserted", 53: "replaced", 55: "replaced", 54: "deleted"}[query.term_type]: 1,
         }
-    made = try_inline(asked, t.insert({"fill": fill}), **options)
-    assert asked.run(t.get(made["generated_keys"][0]))["fill"] == fill
+    made = try_inline(world, t.insert({"fill": fill}), **options)
+    assert world.run(t.get(made["generated_keys"][0]))["fill"] == fill
 
 
-def test_a_glance_in_vain_is_all_the_parsing_that_a_query_takes(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = world()
-    asked.run(r.table("t").insert({"id": 8, "fill": FILL}))
+def test_failed_inline_attempt_is_not_parsed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = new_world()
+    world.run(r.table("t").insert({"id": 8, "fill": FILL}))
     parsed = []
     monkeypatch.setattr(evaluator, "parse_query", lambda body, *_: parsed.append(body) or parse_query(body))
     body = ReQLEncoder().encode([1, r.table("t").insert({"id": 8, "fill": FILL}), {}]).encode()
-    assert asked.evaluator.try_inline(body, asked.context("admin")) is None  # there is such a row
-    context = QueryContext("admin", ("", 0), 1, asked.fibers)  # type: ignore[arg-type]
-    assert b"Duplicate" in asked.evaluator.start(body, context).items[0]  # type: ignore[union-attr]
+    assert world.evaluator.try_inline(body, world.context("admin")) is None  # there is such a row
+    context = QueryContext("admin", ("", 0), 1, world.fibers)  # type: ignore[arg-type]
+    assert b"Duplicate" in world.evaluator.start(body, context).items[0]  # type: ignore[union-attr]
     assert parsed == [body]
     same = bytes(bytearray(body))
-    asked.evaluator.start(same, context)
+    world.evaluator.start(same, context)
     assert parsed == [body, same]
 
 
 @pytest.mark.parametrize("error", [NotLeader("it moved"), Overloaded("too much")])
-def test_what_the_log_refuses_is_not_done_and_not_promised_any_more(error: Exception) -> None:
-    asked = world()
+def test_rejected_proposal_fails_the_deferred_response(error: Exception) -> None:
+    world = new_world()
 
     def insert(key: Any) -> Any:
         return r.table("t").insert({"id": key, "fill": FILL})
@@ -193,75 +193,75 @@ def test_what_the_log_refuses_is_not_done_and_not_promised_any_more(error: Excep
         return r.table("t").get(key).update({"fill": FILL + "!"})
 
     for query in (insert(8), insert(7), change(7)):  # only queries of known shapes run inline
-        asked.run(query)
+        world.run(query)
 
     def propose(payload: bytes) -> Any:
         raise error
 
-    before = rows(asked)
-    asked.data._log.propose = propose  # type: ignore[method-assign]
+    before = rows(world)
+    world.log.propose = propose  # type: ignore[method-assign]
     for query in (insert(9), change(8)):
         body = ReQLEncoder().encode([1, query, {}]).encode()
-        promised = asked.evaluator.try_inline(body, asked.context("admin"))
-        assert isinstance(promised, DeferredResponse)
-        told: list[Any] = []
-        promised.begin(told.append)
-        assert told == [error]
-        assert rows(asked) == before
+        deferred = world.evaluator.try_inline(body, world.context("admin"))
+        assert isinstance(deferred, DeferredResponse)
+        outcomes: list[Any] = []
+        deferred.begin(outcomes.append)
+        assert outcomes == [error]
+        assert rows(world) == before
     with pytest.raises(type(error)):
-        asked.run(insert(9))
+        world.run(insert(9))
 
 
-def test_what_may_not_be_written_is_left_to_the_general_way() -> None:
-    asked = world()
+def test_read_only_server_falls_back_to_the_general_path() -> None:
+    world = new_world()
     query = r.table("t").insert({"id": 8, "fill": FILL})
-    asked.run(query)
-    asked.data.refusal = "This server is read-only."
-    assert try_inline(asked, r.table("t").insert({"id": 9, "fill": FILL})) is None
+    world.run(query)
+    world.data.refusal = "This server is read-only."
+    assert try_inline(world, r.table("t").insert({"id": 9, "fill": FILL})) is None
     with pytest.raises(ReqlOpFailedError, match="read-only"):
-        asked.run(r.table("t").insert({"id": 9, "fill": FILL}))
+        world.run(r.table("t").insert({"id": 9, "fill": FILL}))
 
 
-@pytest.mark.parametrize("place", [r, r.db("test"), r.table("t")])
-def test_whoever_may_write_gets_a_glance_and_not_a_query_longer(place: Any) -> None:
-    asked = world()
+@pytest.mark.parametrize("target", [r, r.db("test"), r.table("t")])
+def test_inline_write_follows_permission_changes(target: Any) -> None:
+    world = new_world()
     t = r.table("t")
     for query in (t.insert({"n": 1}), t.get("a").update({"n": r.row["n"] + 1})):
-        asked.run(query)
+        world.run(query)
         for denied in ("read", "write"):
-            asked.run(place.grant("writer", {"read": True, "write": True}))
-            assert try_inline(asked, query, "writer") is not None
-            asked.run(place.grant("writer", {denied: False}))
-            before = rows(asked)
-            assert try_inline(asked, query, "writer") is None
-            assert rows(asked) == before
+            world.run(target.grant("writer", {"read": True, "write": True}))
+            assert try_inline(world, query, "writer") is not None
+            world.run(target.grant("writer", {denied: False}))
+            before = rows(world)
+            assert try_inline(world, query, "writer") is None
+            assert rows(world) == before
 
 
-def test_who_may_not_write_gets_no_glance() -> None:
-    asked = world()
+def test_write_that_would_be_rejected_does_not_run_inline() -> None:
+    world = new_world()
     query = r.table("t").insert({"fill": FILL})
-    asked.run(query)
-    assert try_inline(asked, query, "jane") is None
-    asked.data.refusal = "read only"
-    assert try_inline(asked, query) is None
-    asked.data.refusal = ""
-    asked.data._log.can_serve = False
-    assert try_inline(asked, query) is None
+    world.run(query)
+    assert try_inline(world, query, "jane") is None
+    world.data.refusal = "read only"
+    assert try_inline(world, query) is None
+    world.data.refusal = ""
+    world.log.can_serve = False
+    assert try_inline(world, query) is None
 
 
-def test_usual_writes_need_nothing_of_the_general_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = world()
+def test_common_writes_bypass_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = new_world()
 
-    def refuse(*_: Any) -> Any:
-        raise AssertionError("the general way")
+    def fail(*_: Any) -> Any:
+        raise AssertionError("general path")
 
-    monkeypatch.setattr(writes, "writer_for", refuse)
+    monkeypatch.setattr(writes, "writer_for", fail)
     t = r.table("t")
-    assert asked.run(t.insert({"id": 7, "tags": ["a"]}))["inserted"] == 1
-    assert asked.run(t.insert({"n": 7}, durability="hard"))["generated_keys"]
-    assert asked.run(t.get("a").update({"n": r.row["n"] + 1}))["replaced"] == 1
-    assert asked.run(t.get("a").update({"s": "x"}, durability="soft"))["replaced"] == 1
-    assert asked.run(t.get("a").replace({"id": "a", "n": 9}))["replaced"] == 1
-    assert asked.run(t.get("a").delete())["deleted"] == 1
-    with pytest.raises(AssertionError, match="the general way"):
-        asked.run(t.insert({"id": 7}))
+    assert world.run(t.insert({"id": 7, "tags": ["a"]}))["inserted"] == 1
+    assert world.run(t.insert({"n": 7}, durability="hard"))["generated_keys"]
+    assert world.run(t.get("a").update({"n": r.row["n"] + 1}))["replaced"] == 1
+    assert world.run(t.get("a").update({"s": "x"}, durability="soft"))["replaced"] == 1
+    assert world.run(t.get("a").replace({"id": "a", "n": 9}))["replaced"] == 1
+    assert world.run(t.get("a").delete())["deleted"] == 1
+    with pytest.raises(AssertionError, match="general path"):
+        world.run(t.insert({"id": 7}))

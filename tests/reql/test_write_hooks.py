@@ -1,4 +1,4 @@
-"""What is kept of write hooks."""
+"""The cache of compiled write hooks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rethinkdb import r
 from tests.reql.conftest import SmallWorld
 
 
-def test_the_code_of_a_hook_goes_with_its_table(
+def test_compiled_hook_is_dropped_with_its_table(
     world: SmallWorld, run: Callable[..., Any], table: Callable[..., None]
 ) -> None:
     for number in range(20):

@@ -1,4 +1,4 @@
-"""A write reads the state before it, also of the table that it writes to."""
+"""A write query does not read its own writes."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import pytest
 from rethinkdb import r
 
 T = r.table("t")
-COUNTS = [5, 16, 17, 300, 1100]  # less than a chunk of a scan, just one, and several
+ROW_COUNTS = [5, 16, 17, 300, 1100]  # less than a chunk of a scan, just one, and several
 
 
 def copies(row: Any) -> Any:
     return row.without("id").merge({"copied": True})
 
 
-@pytest.mark.parametrize("count", COUNTS)
+@pytest.mark.parametrize("count", ROW_COUNTS)
 @pytest.mark.parametrize(
     "copy",
     [
@@ -32,7 +32,7 @@ def copies(row: Any) -> Any:
         T.for_each(lambda row: [T.insert(copies(row)), T.get(row["id"]).update({"seen": True})]),
     ],
 )
-def test_a_table_is_copied_into_itself_once(world: Any, table: Any, copy: Any, count: int) -> None:
+def test_table_is_copied_into_itself_once(world: Any, table: Any, copy: Any, count: int) -> None:
     table("t", [{"id": at, "n": at, "group": at % 3, "old": True} for at in range(count)])
     for name in ("n", "group"):
         world.run(T.index_create(name))
@@ -40,7 +40,7 @@ def test_a_table_is_copied_into_itself_once(world: Any, table: Any, copy: Any, c
     assert world.run(T.count()) == 2 * count
 
 
-@pytest.mark.parametrize("count", COUNTS)
+@pytest.mark.parametrize("count", ROW_COUNTS)
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
@@ -51,7 +51,7 @@ def test_a_table_is_copied_into_itself_once(world: Any, table: Any, copy: Any, c
         (T.get_all(0, 1, 2, index="group").update({"group": r.row["group"] + 1, "n": r.row["n"] + 1}), {"replaced": 1}),
     ],
 )
-def test_a_row_is_changed_once_though_it_moves_in_the_index(
+def test_row_that_moves_in_the_index_is_changed_once(
     world: Any, table: Any, change: Any, expected: dict[str, int], count: int
 ) -> None:
     table("t", [{"id": at, "n": at, "group": at % 3} for at in range(count)])
@@ -63,8 +63,8 @@ def test_a_row_is_changed_once_though_it_moves_in_the_index(
     assert {abs(row["n"] - before[row["id"]]) for row in world.run(T)} == {1}
 
 
-@pytest.mark.parametrize("count", COUNTS)
-def test_functions_of_a_write_see_the_rows_before_it(run: Any, table: Any, count: int) -> None:
+@pytest.mark.parametrize("count", ROW_COUNTS)
+def test_write_functions_see_the_state_before_the_write(run: Any, table: Any, count: int) -> None:
     table("t", [{"id": at, "n": 1} for at in range(count)])
     run(T.update({"n": T.sum("n")}, non_atomic=True))
     assert run(T["n"].distinct()) == [count]
@@ -73,10 +73,17 @@ def test_functions_of_a_write_see_the_rows_before_it(run: Any, table: Any, count
     assert run(T.filter(lambda row: T.count() == count).delete())["deleted"] == count
 
 
-def test_each_write_of_for_each_reads_what_those_before_it_have_written(run: Any, table: Any) -> None:
+def test_for_each_subqueries_see_earlier_writes(run: Any, table: Any) -> None:
     table("t", [{"id": at} for at in range(40)])
     run(T.for_each(lambda row: T.insert({"id": [row["id"]], "rows": T.count()})))
     assert sorted(run(T.has_fields("rows")["rows"])) == list(range(40, 80))
+
+
+def test_soft_writes_are_visible_to_the_rest_of_the_query(run: Any, table: Any) -> None:
+    table("t", [{"id": 1, "n": 0}])
+    increments = r.range(5).for_each(lambda _: T.get(1).update(lambda row: {"n": row["n"] + 1}, durability="soft"))
+    insert = T.insert({"id": 2}, durability="soft")
+    assert run(r.expr([increments["replaced"], T.get(1)["n"], insert["inserted"], T.count()])) == [5, 5, 1, 2]
 
 
 def fails_at(number: int) -> Any:
@@ -94,7 +101,7 @@ def fails_at(number: int) -> Any:
         T.filter(fails_at(1000)).for_each(lambda row: r.table("u").insert(row)),
     ],
 )
-def test_nothing_is_written_if_a_row_that_is_read_fails(run: Any, table: Any, failure: Any, write: Any) -> None:
+def test_read_error_prevents_all_writes_of_the_batch(run: Any, table: Any, failure: Any, write: Any) -> None:
     table("t", [{"id": at} for at in range(1100)])
     table("u", [])
     assert failure(write)[1] == "bad"
@@ -107,7 +114,7 @@ def test_large_rows_are_written_before_all_are_read(run: Any, table: Any, failur
     assert 200 < run(T.count()) < 1000
 
 
-def test_a_query_goes_on_with_the_newest_rows(run: Any, table: Any) -> None:
+def test_later_terms_see_the_writes(run: Any, table: Any) -> None:
     table("t", [{"id": at, "n": at} for at in range(40)])
     assert run(r.expr([T.insert(T.without("id"))["inserted"], T.count()])) == [40, 80]
     failing = T.for_each(lambda row: r.branch(row["id"] == 20, row["no"], T.insert({"id": [row["id"]]})))

@@ -1,4 +1,4 @@
-"""All ways to write say whose query it is: one row at a glance, batches, loops over several tables, soft writes."""
+"""Every write path records its user and query in the log: inline, batched, `for_each` and soft writes."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
+from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.model.origin import OriginReader, QueryId
 from rewinddb.reql.responses import DeferredResponse
 from rewinddb.reql.row_writer import MAX_BATCH_ROWS
@@ -19,8 +20,8 @@ T, U = r.table("t"), r.table("u")
 MANY = 2 * MAX_BATCH_ROWS + 3
 MANY_ROWS = [{"id": 100 + at} for at in range(MANY)]
 BOTH = [{"id": 1, "a": 5}, {"id": 6}]
-AT_A_GLANCE = {"insert", "update", "delete", "soft"}
-WAYS = {
+INLINE = {"insert", "update", "delete", "soft"}
+WRITES = {
     # name: (query, text, [(table, changed or deleted rows, of which new), ...])
     "insert": (T.insert({"id": 5}), 'r.table("t").insert({...})', [("t", 1, 1)]),
     "insert over a row": (T.insert({"id": 1, "a": 5}, conflict="replace"), 'r.table("t").insert({...})', [("t", 1, 0)]),
@@ -38,10 +39,10 @@ WAYS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("is_glance", [False, True], ids=["general", "at a glance"])
-@pytest.mark.parametrize("name", WAYS)
-def test_the_log_says_who_wrote_and_with_which_query(name: str, is_glance: bool) -> None:
-    query, text, expected = WAYS[name]
+@pytest.mark.parametrize("is_inline", [False, True], ids=["general", "inline"])
+@pytest.mark.parametrize("name", WRITES)
+def test_log_records_user_and_query(name: str, is_inline: bool) -> None:
+    query, text, expected = WRITES[name]
     log = RecordingLog()
     world = SmallWorld(log.machine, log)
     for table in "tu":
@@ -49,15 +50,16 @@ def test_the_log_says_who_wrote_and_with_which_query(name: str, is_glance: bool)
     world.run(T.get(99).delete())
     numbers = {table.table_id: table.name for table in world.machine.catalog.tables.values()}
     first = log.applied_index + 1
-    if is_glance:
+    if is_inline:
         body = ReQLEncoder().encode([1, query, {}]).encode()
-        world.evaluator._parse_and_compile(body, lambda: None)  # as if it had come before
-        promised: Any = world.evaluator.try_inline(body, world.context("admin"))
-        assert (promised is None) == (name not in AT_A_GLANCE)
-        if promised is None:
+        with pytest.raises(ReqlPermissionError):  # compiles and caches the query without writing
+            world.evaluator.start(body, world.context("nobody"))
+        response: Any = world.evaluator.try_inline(body, world.context("admin"))
+        assert (response is None) == (name not in INLINE)
+        if response is None:
             return
-        if isinstance(promised, DeferredResponse):
-            promised.begin(lambda error: None)
+        if isinstance(response, DeferredResponse):
+            response.begin(lambda error: None)
     else:
         world.run(query)
     reader = OriginReader()

@@ -1,4 +1,4 @@
-"""Others have a turn while a query is at work, however long each of its rows takes."""
+"""A running query yields to others, however slow its rows are."""
 
 import pytest
 from rethinkdb import r
@@ -15,8 +15,8 @@ from tests.reql.conftest import SmallWorld
 ROWS = 300
 
 
-class Breaths:
-    """Fibers that count breaths, and for whom each row of a write takes `row_s` seconds."""
+class CountingFibers:
+    """Counts yields, and reports that each row of a write takes `row_s` seconds."""
 
     is_late = False
 
@@ -50,44 +50,44 @@ FUNCTIONS = pytest.mark.parametrize(
 
 
 @FUNCTIONS
-def test_functions_of_any_cost_leave_turns_within_a_chunk(query):
+def test_functions_yield_within_a_chunk(query):
     world = SmallWorld()
-    world.fibers = breaths = Breaths(world.fibers)
+    world.fibers = fibers = CountingFibers(world.fibers)
     world.run(query)
-    assert breaths.count >= ROWS / 32
+    assert fibers.count >= ROWS / 32
 
 
 @FUNCTIONS
-def test_rows_that_take_long_come_one_by_one(query, monkeypatch):
+def test_slow_rows_yield_after_each_row(query, monkeypatch):
     world = SmallWorld()
-    world.fibers = breaths = Breaths(world.fibers)
-    monkeypatch.setattr(Breaths, "is_late", True)
+    world.fibers = fibers = CountingFibers(world.fibers)
+    monkeypatch.setattr(CountingFibers, "is_late", True)
     world.run(query)
-    assert breaths.count >= ROWS - 2 * FIRST_ROWS
+    assert fibers.count >= ROWS - 2 * FIRST_ROWS
 
 
-def test_a_large_query_leaves_turns_before_and_after_its_literals_are_checked(monkeypatch):
-    """Each takes a while, and a step of one second is the end of a query."""
+def test_large_query_yields_around_lifting(monkeypatch):
+    """Parsing and lifting are both slow, and a query that runs a second without yielding is aborted."""
     world, steps = SmallWorld(), []
-    monkeypatch.setattr(Breaths, "maybe_yield", lambda breaths: steps.append("turn"))
+    monkeypatch.setattr(CountingFibers, "maybe_yield", lambda fibers: steps.append("yield"))
     monkeypatch.setattr(evaluator, "lift", lambda query: steps.append("literals") or lift(query))
-    world.fibers = Breaths(world.fibers)
+    world.fibers = CountingFibers(world.fibers)
     world.run(r.expr({"text": "x" * LARGE_QUERY_BYTES}).keys())
-    assert steps[:3] == ["turn", "literals", "turn"]
+    assert steps[:3] == ["yield", "literals", "yield"]
 
 
-def test_a_write_whose_rows_take_long_is_committed_in_smaller_batches():
+def test_slow_write_is_committed_in_smaller_batches():
     world = SmallWorld()
     world.run(r.db_create("d"))
     world.run(r.db("d").table_create("t"))
     world.run(r.db("d").table("t").insert([{"id": n} for n in range(ROWS)]))
     began = world.data.applied_index
-    world.fibers = Breaths(world.fibers, row_writer.MAX_BATCH_S / 10)
+    world.fibers = CountingFibers(world.fibers, row_writer.MAX_BATCH_S / 10)
     assert world.run(r.db("d").table("t").update({"a": 1}, durability="soft"))["replaced"] == ROWS
     assert world.data.applied_index - began >= ROWS / 10
 
 
-def test_a_string_of_too_many_parts_is_refused():
+def test_split_over_the_array_limit_is_rejected():
     world = SmallWorld()
     for text in ("a" * 100_001, "é" * 100_001):
         with pytest.raises(ReqlResourceLimitError):
@@ -95,36 +95,36 @@ def test_a_string_of_too_many_parts_is_refused():
     assert world.run(r.expr("é" * 100_000).split("").count()) == 100_000
 
 
-def test_many_different_rows_come_in_order():
+def test_distinct_sorts_large_inputs():
     world = SmallWorld()
     rows = r.range(9000).map(lambda n: {"at": (n * 7919) % 9001}).coerce_to("array")
     assert world.run(rows.distinct()["at"] == rows["at"].order_by(lambda at: at)) is True
 
 
-def test_others_have_a_turn_between_the_parsing_of_a_large_query_and_its_work(monkeypatch):
+def test_large_query_yields_between_parsing_and_execution(monkeypatch):
     world = SmallWorld()
     world.make_table("t", [])
-    world.fibers = breaths = Breaths(world.fibers)
+    world.fibers = fibers = CountingFibers(world.fibers)
     written = []
     commit = world.data.commit
     monkeypatch.setattr(
-        world.data, "commit", lambda effects, *more: written.append(breaths.count) or commit(effects, *more)
+        world.data, "commit", lambda effects, *more: written.append(fibers.count) or commit(effects, *more)
     )
     world.run(r.table("t").insert([{"id": at, "text": "x" * 1000} for at in range(MAX_INLINE_QUERY_BYTES // 1000)]))
     assert written[0] == 1
     written.clear()
-    before = breaths.count
+    before = fibers.count
     world.run(r.table("t").insert([{"id": -at} for at in range(1, 100)]))
-    assert written == [before]  # a small one is parsed and begun in one turn
+    assert written == [before]  # a small query does not yield before it runs
 
 
-def test_a_large_document_is_not_parsed_at_a_glance():
+def test_large_document_is_not_parsed_inline():
     world = SmallWorld()
     world.make_table("t", [])
-    for size, is_seen in ((1000, True), (MAX_INLINE_QUERY_BYTES, False)):
+    for size, is_inline in ((1000, True), (MAX_INLINE_QUERY_BYTES, False)):
         insert = r.table("t").insert({"id": size, "text": "x" * size})
         assert world.run(insert)["inserted"] == 1  # the shape is known from here on
         query = r.table("t").get(size).update({"text": "y" * size})
         assert world.run(query)["replaced"] == 1
         body = ReQLEncoder().encode([1, r.table("t").get(size).update({"text": "z" * size}), {}]).encode()
-        assert (world.evaluator.try_inline(body, world.context("admin")) is not None) == is_seen
+        assert (world.evaluator.try_inline(body, world.context("admin")) is not None) == is_inline

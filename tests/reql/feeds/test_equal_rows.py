@@ -1,4 +1,4 @@
-"""A row that is written again with equal data of another form is unchanged, and no feed tells of it."""
+"""Rewriting a row with an equal value in another representation is not a change, and no feed reports it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from tests.reql.feeds.test_resume import Fed
+from tests.reql.feeds.test_resume import FeedWorld
 
 T = r.table("t")
 UTC, SOUTH = r.iso8601("2024-05-01T10:00:00+00:00"), r.iso8601("2024-05-01T12:00:00+02:00")
@@ -37,35 +37,35 @@ WRITES: dict[str, Any] = {
 
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("write", WRITES)
-def test_equal_data_in_another_form_are_no_change(form: str, write: str) -> None:
+def test_equal_value_in_another_representation_is_unchanged(form: str, write: str) -> None:
     value, same = FORMS[form]
-    fed = Fed()
-    fed.run(T.index_create("at"))
-    fed.run(T.insert({"id": 1, "at": value, "n": 1}))
+    world = FeedWorld()
+    world.run(T.index_create("at"))
+    world.run(T.insert({"id": 1, "at": value, "n": 1}))
     queries = [
         T.changes(), T.get(1).changes(), T.filter({"n": 1}).changes(), T.changes(squash=True),
         T.order_by(index="at").limit(1).changes(),
     ]  # fmt: skip
-    feeds = [fed.open(query)[0] for query in queries]
-    [before] = fed.run(T, time_format="raw")
-    answer = fed.run(WRITES[write](same))
+    feeds = [world.open(query)[0] for query in queries]
+    [before] = world.run(T, time_format="raw")
+    answer = world.run(WRITES[write](same))
     assert (answer["unchanged"], answer["replaced"], answer["errors"]) == (1, 0, 0)
-    assert fed.run(T, time_format="raw") == [before]
-    assert [fed.news(feed) for feed in feeds] == [[]] * len(feeds)
-    fed.run(T.get(1).update({"at": same, "n": 2}))
-    assert [len(fed.news(feed)) for feed in feeds] == [1] * len(feeds)
+    assert world.run(T, time_format="raw") == [before]
+    assert [world.read_changes(feed) for feed in feeds] == [[]] * len(feeds)
+    world.run(T.get(1).update({"at": same, "n": 2}))
+    assert [len(world.read_changes(feed)) for feed in feeds] == [1] * len(feeds)
 
 
-def test_what_only_python_calls_equal_is_a_change() -> None:
-    fed = Fed()
-    fed.run(T.insert({"id": 1, "n": 1}))
-    assert fed.run(T.get(1).update({"n": True}, return_changes=True))["changes"][0]["new_val"]["n"] is True
+def test_true_and_one_are_different_values() -> None:
+    world = FeedWorld()
+    world.run(T.insert({"id": 1, "n": 1}))
+    assert world.run(T.get(1).update({"n": True}, return_changes=True))["changes"][0]["new_val"]["n"] is True
 
 
-def test_changes_that_lead_back_to_equal_data_are_none_when_squashed() -> None:
-    fed = Fed()
-    fed.run(T.insert({"id": 1, "at": UTC}))
-    feed, _ = fed.open(T.changes(squash=True))
+def test_squash_omits_changes_that_return_to_an_equal_value() -> None:
+    world = FeedWorld()
+    world.run(T.insert({"id": 1, "at": UTC}))
+    feed, _ = world.open(T.changes(squash=True))
     for value in (None, SOUTH):
-        fed.run(T.get(1).update({"at": value}))
-    assert fed.news(feed) == []
+        world.run(T.get(1).update({"at": value}))
+    assert world.read_changes(feed) == []

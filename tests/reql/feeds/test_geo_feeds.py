@@ -1,4 +1,4 @@
-"""A changefeed on get_intersecting tells what comes into a geometry, moves in it and leaves it."""
+"""A changefeed on get_intersecting reports rows that enter and leave the geometry."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = r.table("t")
 AREA = r.polygon([0, 0], [4, 0], [4, 4], [0, 4])
 
 
-def test_rows_come_and_go():
+def test_feed_reports_rows_entering_and_leaving():
     world = SmallWorld()
     hub = FeedHub(world.machine.watched.add, world.machine.watched.discard, lambda wake: wake())
     world.feeds, world.machine.on_changes = hub, hub.on_changes
@@ -22,16 +22,16 @@ def test_rows_come_and_go():
     feed = T.get_intersecting(AREA, index="g").pluck("id").changes(include_initial=True)
     answer = world.start(feed)
 
-    def news():
+    def read_changes():
         return [orjson.loads(item) for item in answer.cursor.first_batch().items]
 
-    seen = [orjson.loads(item) for item in answer.items] + news()
+    seen = [orjson.loads(item) for item in answer.items] + read_changes()
     assert seen == [{"new_val": {"id": 1}}]
     world.run(T.get(2).update({"g": r.point(2, 2)}))
     world.run(T.get(1).update({"g": r.point(8, 8)}))
     world.run(T.insert({"id": 3, "g": "elsewhere"}))
     world.run(T.get(2).delete())
-    assert news() == [
+    assert read_changes() == [
         {"old_val": None, "new_val": {"id": 2}},
         {"old_val": {"id": 1}, "new_val": None},
         {"old_val": {"id": 2}, "new_val": None},

@@ -1,4 +1,4 @@
-"""Changes on their way to feeds: nothing is lost, missed or told twice, and what waits is bounded."""
+"""The feed hub delivers each change once and in order, with bounded queues."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from rewinddb.reql.feeds.resume import PastChange
 TABLE = 7
 
 
-class Tables:
-    """A hub, what it watches, and a log that goes on."""
+class HubHarness:
+    """A hub, the tables that it watches, and a growing log."""
 
     def __init__(self, *later: Any, **options: Any) -> None:
         self.watched: set[int] = set()
@@ -26,12 +26,12 @@ class Tables:
         self.log_index = 0
 
     def change(self, *keys: bytes, table_id: int = TABLE, new: bytes = b"1") -> None:
-        """One entry that changes these rows."""
+        """Applies one entry that changes these rows."""
         self.log_index += 1
         self.hub.on_changes(self.log_index, 0, [PastChange(table_id, key, None, new) for key in keys])
 
-    def turn(self) -> None:
-        """What was to be done soon is done."""
+    def run_iteration(self) -> None:
+        """Runs the scheduled callbacks."""
         due, self.soon[:] = list(self.soon), []
         for call in due:
             call()
@@ -41,45 +41,49 @@ def taken(feed: Subscription) -> list[tuple[int, bytes, int]]:
     return [(change.log_index, change.key, change.ordinal) for change in feed.take_changes()]
 
 
-def test_every_feed_is_told_all_in_order_from_when_it_began():
-    tables = Tables()
-    first = tables.hub.subscribe(TABLE, 100)
-    tables.change(b"a", b"b")
-    second = tables.hub.subscribe(TABLE, 100)
-    tables.change(b"c")
-    tables.change(b"x", table_id=TABLE + 1)
+def test_feed_receives_later_changes_in_order():
+    harness = HubHarness()
+    first = harness.hub.subscribe(TABLE, 100)
+    harness.change(b"a", b"b")
+    second = harness.hub.subscribe(TABLE, 100)
+    harness.change(b"c")
+    harness.change(b"x", table_id=TABLE + 1)
     assert taken(second) == [(2, b"c", 0)]
     assert taken(first) == [(1, b"a", 0), (1, b"b", 1), (2, b"c", 0)]
     assert taken(first) == []
 
 
 def test_a_table_is_watched_while_it_has_feeds():
-    tables = Tables()
-    feeds = [tables.hub.subscribe(TABLE, 1), tables.hub.subscribe(TABLE, 1, b"a"), tables.hub.subscribe(TABLE, 1, b"a")]
-    assert (tables.watched, tables.hub.open_count) == ({TABLE}, 3)
+    harness = HubHarness()
+    feeds = [
+        harness.hub.subscribe(TABLE, 1),
+        harness.hub.subscribe(TABLE, 1, b"a"),
+        harness.hub.subscribe(TABLE, 1, b"a"),
+    ]
+    assert (harness.watched, harness.hub.open_count) == ({TABLE}, 3)
     for feed in feeds:
-        assert tables.watched == {TABLE}
+        assert harness.watched == {TABLE}
         feed.close()
         feed.close()
-    assert (tables.watched, tables.hub.open_count) == (set(), 0)
+    assert (harness.watched, harness.hub.open_count) == (set(), 0)
 
 
-def test_a_feed_on_a_row_hears_of_no_other():
-    tables = Tables()
-    feed = tables.hub.subscribe(TABLE, 100, b"b")
+def test_point_feed_ignores_other_rows():
+    harness = HubHarness()
+    feed = harness.hub.subscribe(TABLE, 100, b"b")
     woken: list[int] = []
     feed.listen(lambda: woken.append(1))
-    tables.change(b"a", b"c")
-    tables.turn()
+    harness.change(b"a", b"c")
+    harness.run_iteration()
     assert (feed.has_changes, woken) == (False, [])
-    tables.change(b"a", b"b")
-    tables.turn()
+    harness.change(b"a", b"b")
+    harness.run_iteration()
     assert woken == [1]
     assert taken(feed) == [(2, b"b", 1)]
 
 
 class EagerQueue:
-    """RethinkDB's rule, in the plainest way: the queue of one reader."""
+    """A model of RethinkDB's overflow rule, with one queue per reader."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -105,92 +109,92 @@ class EagerQueue:
     st.lists(st.integers(1, 6), min_size=1, max_size=4),
     st.lists(st.one_of(st.just("change"), st.integers(0, 3)), max_size=60),
 )
-def test_what_is_too_much_is_given_up_as_if_each_had_a_queue(limits, steps):
-    tables = Tables()
-    feeds = [tables.hub.subscribe(TABLE, limit) for limit in limits]
+def test_overflow_matches_a_queue_per_feed(limits, steps):
+    harness = HubHarness()
+    feeds = [harness.hub.subscribe(TABLE, limit) for limit in limits]
     queues = [EagerQueue(limit) for limit in limits]
     for step in [*steps, *range(len(limits))]:
         if step == "change":
-            tables.change(b"a")
+            harness.change(b"a")
             for queue in queues:
-                queue.push(tables.log_index)
+                queue.push(harness.log_index)
         elif step < len(limits):
             skipped, expected = queues[step].read()
             assert feeds[step].take_skipped() == skipped
             assert [change.log_index for change in feeds[step].take_changes()] == expected
 
 
-def test_what_a_reader_that_never_reads_may_not_keep_is_let_go():
-    tables = Tables()
-    sleeper, reader = tables.hub.subscribe(TABLE, 10), tables.hub.subscribe(TABLE, 1000)
+def test_backlog_of_idle_reader_is_dropped():
+    harness = HubHarness()
+    idle_feed, reader = harness.hub.subscribe(TABLE, 10), harness.hub.subscribe(TABLE, 1000)
     for _ in range(30):
-        tables.change(b"a")
-        assert sleeper.queued_count <= 15
+        harness.change(b"a")
+        assert idle_feed.queued_count <= 15
     assert len(taken(reader)) == 30
-    assert sleeper.take_skipped() == 30
+    assert idle_feed.take_skipped() == 30
 
 
-def test_what_waits_is_bounded_in_bytes_as_well():
-    tables = Tables()
-    sleeper = tables.hub.subscribe(TABLE, 100_000)
+def test_backlog_is_bounded_in_bytes():
+    harness = HubHarness()
+    idle_feed = harness.hub.subscribe(TABLE, 100_000)
     for _ in range(20):
-        tables.change(b"a", new=bytes(MAX_QUEUED_BYTES // 8))
-        assert sleeper.tail.size - sleeper.at.size <= MAX_QUEUED_BYTES * 1.5
-    assert sleeper.take_skipped() == 20
+        harness.change(b"a", new=bytes(MAX_QUEUED_BYTES // 8))
+        assert idle_feed.tail.size - idle_feed.at.size <= MAX_QUEUED_BYTES * 1.5
+    assert idle_feed.take_skipped() == 20
 
 
 @pytest.mark.slow
-def test_a_long_chain_is_let_go_without_recursion():
-    tables = Tables()
-    feed = tables.hub.subscribe(TABLE, 1_000_000)
+def test_long_backlog_is_freed_without_recursion():
+    harness = HubHarness()
+    feed = harness.hub.subscribe(TABLE, 1_000_000)
     for _ in range(200_000):
-        tables.change(b"a")
+        harness.change(b"a")
     assert feed.queued_count == 200_000
     feed.at = feed.tail
     feed.close()
 
 
-def test_a_response_takes_no_more_than_its_bytes():
-    tables = Tables()
-    feed = tables.hub.subscribe(TABLE, 100)
+def test_take_links_respects_the_byte_limit():
+    harness = HubHarness()
+    feed = harness.hub.subscribe(TABLE, 100)
     for _ in range(5):
-        tables.change(b"a", new=bytes(10))
+        harness.change(b"a", new=bytes(10))
     assert [len(feed.take_links(25)) for _ in range(3)] == [3, 2, 0]
 
 
-def test_a_dropped_table_ends_its_feeds_after_what_they_were_told():
-    tables = Tables()
-    feed = tables.hub.subscribe(TABLE, 100)
+def test_dropped_table_fails_feeds_after_queued_changes():
+    harness = HubHarness()
+    feed = harness.hub.subscribe(TABLE, 100)
     woken: list[int] = []
-    tables.change(b"a")
+    harness.change(b"a")
     feed.listen(lambda: woken.append(1))
-    tables.hub.on_table_dropped(TABLE)
-    tables.turn()
+    harness.hub.on_table_dropped(TABLE)
+    harness.run_iteration()
     assert woken == [1]
     assert len(feed.take_changes()) == 1
     with pytest.raises(ReqlOpFailedError, match="aborted"):
         feed.take_changes()
 
 
-def test_who_may_not_read_any_more_is_told_nothing_more():
-    tables = Tables()
-    feed = tables.hub.subscribe(TABLE, 100)
+def test_revoked_permission_discards_queued_changes():
+    harness = HubHarness()
+    feed = harness.hub.subscribe(TABLE, 100)
 
     def guard() -> None:
         raise ReqlPermissionError("no")
 
     feed.guard = guard
-    tables.change(b"a")
-    tables.hub.recheck()
-    tables.change(b"b")
+    harness.change(b"a")
+    harness.hub.recheck()
+    harness.change(b"b")
     assert feed.take_skipped() == 0
     with pytest.raises(ReqlPermissionError):
         feed.take_changes()
 
 
-def test_who_went_away_is_not_woken_nor_kept():
-    tables = Tables()
-    feed, other = tables.hub.subscribe(TABLE, 100), tables.hub.subscribe(TABLE, 100)
+def test_cancelled_listener_is_not_woken():
+    harness = HubHarness()
+    feed, other = harness.hub.subscribe(TABLE, 100), harness.hub.subscribe(TABLE, 100)
     other.listen(lambda: None)
     for _ in range(3):
         feed.listen(lambda: pytest.fail("woken"))
@@ -198,12 +202,12 @@ def test_who_went_away_is_not_woken_nor_kept():
     assert list(feed.channel.waiting) == [other]
     feed.listen(lambda: pytest.fail("woken"))
     feed.close()
-    tables.change(b"a")
-    tables.turn()
+    harness.change(b"a")
+    harness.run_iteration()
 
 
-class Clocked(Tables):
-    """With a clock that only the test moves."""
+class ClockedHarness(HubHarness):
+    """Adds a clock that only the test advances."""
 
     def __init__(self) -> None:
         self.now_s = 100.0
@@ -211,221 +215,221 @@ class Clocked(Tables):
         super().__init__(lambda seconds, call: self.later.append((seconds, call)), seconds=lambda: self.now_s)
 
 
-def test_the_first_change_is_told_at_once_and_the_next_ones_together():
-    tables = Clocked()
-    feeds = [tables.hub.subscribe(TABLE, 100) for _ in range(10)]
-    told: list[int] = []
+def test_first_change_is_immediate_and_later_ones_are_batched():
+    harness = ClockedHarness()
+    feeds = [harness.hub.subscribe(TABLE, 100) for _ in range(10)]
+    events: list[int] = []
 
     def listen() -> None:
         for feed in feeds:
-            feed.listen(lambda feed=feed: told.append(len(feed.take_changes())))
+            feed.listen(lambda feed=feed: events.append(len(feed.take_changes())))
 
     listen()
-    tables.change(b"a")
-    assert (len(tables.soon), tables.later) == (1, [])
-    tables.turn()
-    assert told == [1] * 10
+    harness.change(b"a")
+    assert (len(harness.soon), harness.later) == (1, [])
+    harness.run_iteration()
+    assert events == [1] * 10
     listen()
-    tables.change(b"a")
-    tables.change(b"b")
-    tables.turn()  # nobody waits for an answer
-    assert told == [1] * 10
-    [(seconds, call)] = tables.later
+    harness.change(b"a")
+    harness.change(b"b")
+    harness.run_iteration()  # no write is waiting
+    assert events == [1] * 10
+    [(seconds, call)] = harness.later
     assert seconds == pytest.approx(10 * PAUSE_PER_READER_S)
     call()
-    assert told == [1] * 10 + [2] * 10
-    tables.later.clear()
+    assert events == [1] * 10 + [2] * 10
+    harness.later.clear()
     listen()
-    tables.now_s += 1.0
-    tables.change(b"c")
-    assert (len(tables.soon), tables.later) == (1, [])
+    harness.now_s += 1.0
+    harness.change(b"c")
+    assert (len(harness.soon), harness.later) == (1, [])
 
 
-def test_who_comes_back_in_a_pause_is_told_with_all_others_after_it():
-    tables = Clocked()
-    feeds = [tables.hub.subscribe(TABLE, 100) for _ in range(10)]
-    told: list[int] = []
+def test_reader_that_returns_during_a_pause_joins_the_next_round():
+    harness = ClockedHarness()
+    feeds = [harness.hub.subscribe(TABLE, 100) for _ in range(10)]
+    events: list[int] = []
 
     def reader(feed: Subscription) -> Any:
-        return lambda: told.append(len(feed.take_changes()))
+        return lambda: events.append(len(feed.take_changes()))
 
     for feed in feeds:
         assert not feed.waits_for_round(reader(feed))
         feed.listen(reader(feed))
-    tables.change(b"a")
-    tables.turn()
-    tables.change(b"b")
+    harness.change(b"a")
+    harness.run_iteration()
+    harness.change(b"b")
     for feed in feeds:
         assert feed.waits_for_round(reader(feed))
-    tables.change(b"c")
-    tables.turn()
-    assert told == [1] * 10
-    [(seconds, call)] = tables.later
+    harness.change(b"c")
+    harness.run_iteration()
+    assert events == [1] * 10
+    [(seconds, call)] = harness.later
     assert seconds == pytest.approx(10 * PAUSE_PER_READER_S)
-    tables.now_s += seconds
+    harness.now_s += seconds
     call()
-    assert told == [1] * 10 + [2] * 10
-    tables.now_s += MAX_PAUSE_S
-    tables.change(b"d")
-    tables.turn()
-    tables.now_s += MAX_PAUSE_S
+    assert events == [1] * 10 + [2] * 10
+    harness.now_s += MAX_PAUSE_S
+    harness.change(b"d")
+    harness.run_iteration()
+    harness.now_s += MAX_PAUSE_S
     assert not feeds[0].waits_for_round(reader(feeds[0]))
 
 
-def test_a_round_tells_nobody_twice_however_long_it_is():
-    tables = Clocked()
-    feeds = [tables.hub.subscribe(TABLE, 100) for _ in range(100)]
-    told: list[Subscription] = []
+def test_round_wakes_each_reader_once():
+    harness = ClockedHarness()
+    feeds = [harness.hub.subscribe(TABLE, 100) for _ in range(100)]
+    events: list[Subscription] = []
 
     def wake(feed: Subscription) -> None:
-        told.append(feed)
+        events.append(feed)
         feed.take_changes()
-        tables.now_s += ROUND_S / 20
-        tables.change(b"b")
+        harness.now_s += ROUND_S / 20
+        harness.change(b"b")
         assert feed.waits_for_round(lambda: wake(feed))
 
     for feed in feeds:
         feed.listen(lambda feed=feed: wake(feed))
-    tables.change(b"a")
-    while tables.soon:
-        tables.turn()
-    assert told == feeds
-    [(seconds, _)] = tables.later
+    harness.change(b"a")
+    while harness.soon:
+        harness.run_iteration()
+    assert events == feeds
+    [(seconds, _)] = harness.later
     assert seconds == pytest.approx(MAX_PAUSE_S)
 
 
-def test_a_pause_is_short_however_many_readers_there_are():
-    tables = Clocked()
-    feed = tables.hub.subscribe(TABLE, 100)
-    for other in [tables.hub.subscribe(TABLE, 100) for _ in range(1000)]:
+def test_pause_is_capped():
+    harness = ClockedHarness()
+    feed = harness.hub.subscribe(TABLE, 100)
+    for other in [harness.hub.subscribe(TABLE, 100) for _ in range(1000)]:
         other.listen(lambda: None)
-    tables.change(b"a")
-    tables.turn()
+    harness.change(b"a")
+    harness.run_iteration()
     feed.listen(lambda: None)
-    tables.change(b"a")
-    assert [seconds for seconds, _ in tables.later] == [pytest.approx(MAX_PAUSE_S)]
+    harness.change(b"a")
+    assert [seconds for seconds, _ in harness.later] == [pytest.approx(MAX_PAUSE_S)]
 
 
-def test_others_get_a_turn_while_many_readers_are_woken():
-    tables = Clocked()
-    told: list[int] = []
+def test_round_yields_between_time_slices():
+    harness = ClockedHarness()
+    events: list[int] = []
 
     def wake() -> None:
-        told.append(1)
-        tables.now_s += ROUND_S / 20
+        events.append(1)
+        harness.now_s += ROUND_S / 20
 
-    for feed in [tables.hub.subscribe(TABLE, 100) for _ in range(100)]:
+    for feed in [harness.hub.subscribe(TABLE, 100) for _ in range(100)]:
         feed.listen(wake)
-    tables.change(b"a")
-    tables.turn()
-    assert 16 <= len(told) <= 48
-    while tables.soon:
-        tables.turn()
-    assert len(told) == 100
-    assert tables.later == []
+    harness.change(b"a")
+    harness.run_iteration()
+    assert 16 <= len(events) <= 48
+    while harness.soon:
+        harness.run_iteration()
+    assert len(events) == 100
+    assert harness.later == []
 
 
-def writer(tables: Tables, told: list[Any], name: str) -> None:
-    """Changes a row and is answered, as the log does it."""
-    tables.change(b"a")
-    later = tables.hub.when_delivered(tables.log_index)
+def writer(harness: HubHarness, events: list[Any], name: str) -> None:
+    """Changes a row, and acknowledges the write as the log does."""
+    harness.change(b"a")
+    later = harness.hub.when_delivered(harness.log_index)
     if later is None:
-        told.append(name)
+        events.append(name)
     else:
-        later.append(lambda: told.append(name))
+        later.append(lambda: events.append(name))
 
 
-def test_who_has_written_is_answered_once_all_who_wait_were_told():
-    tables = Clocked()
-    told: list[Any] = []
+def test_write_is_acknowledged_after_waiting_readers_are_woken():
+    harness = ClockedHarness()
+    events: list[Any] = []
 
     def listen(number: int) -> None:
-        feed = tables.hub.subscribe(TABLE, 100)
+        feed = harness.hub.subscribe(TABLE, 100)
 
         def wake() -> None:
-            told.append(number)
-            tables.now_s += ROUND_S / 20
+            events.append(number)
+            harness.now_s += ROUND_S / 20
 
         feed.listen(wake)
 
     for number in range(50):
         listen(number)
-    writer(tables, told, "first")
-    tables.turn()
-    assert 0 < len(told) < 50
-    writer(tables, told, "second")  # the others of this round are told of it, too
-    while tables.soon:
-        tables.turn()
-    assert told == [*range(50), "first", "second"]
+    writer(harness, events, "first")
+    harness.run_iteration()
+    assert 0 < len(events) < 50
+    writer(harness, events, "second")  # the remaining readers of this round receive it too
+    while harness.soon:
+        harness.run_iteration()
+    assert events == [*range(50), "first", "second"]
 
 
-def test_who_has_written_waits_for_the_next_round_where_readers_came_back_for_it():
-    tables = Clocked()
-    told: list[Any] = []
-    early, late = tables.hub.subscribe(TABLE, 100), tables.hub.subscribe(TABLE, 100)
+def test_write_during_a_round_waits_for_the_next_round():
+    harness = ClockedHarness()
+    events: list[Any] = []
+    early, late = harness.hub.subscribe(TABLE, 100), harness.hub.subscribe(TABLE, 100)
 
     def wake() -> None:
-        told.append("early")
-        late.listen(lambda: told.append("late"))
-        writer(tables, told, "second")
+        events.append("early")
+        late.listen(lambda: events.append("late"))
+        writer(harness, events, "second")
 
     early.listen(wake)
-    writer(tables, told, "first")
-    tables.turn()
-    assert told == ["early", "first"]
-    [(_, call)] = tables.later
+    writer(harness, events, "first")
+    harness.run_iteration()
+    assert events == ["early", "first"]
+    [(_, call)] = harness.later
     call()
-    assert told == ["early", "first", "late", "second"]
+    assert events == ["early", "first", "late", "second"]
 
 
-def test_a_round_waits_only_until_as_many_have_written_as_the_last_one_answered():
-    tables = Clocked()
-    told: list[Any] = []
+def test_pause_ends_once_the_previous_writers_are_back():
+    harness = ClockedHarness()
+    events: list[Any] = []
 
     def listen() -> None:
-        tables.hub.subscribe(TABLE, 100).listen(lambda: told.append("a reader"))
+        harness.hub.subscribe(TABLE, 100).listen(lambda: events.append("a reader"))
 
     for names in (["one", "two"], ["three", "four"], ["five"]):
-        told.clear()
+        events.clear()
         listen()
         for name in names:
-            assert told == []
-            writer(tables, told, name)
+            assert events == []
+            writer(harness, events, name)
             if name == "three":
-                tables.turn()
-        tables.turn()
+                harness.run_iteration()
+        harness.run_iteration()
         if names == ["five"]:
-            assert told == []
-            tables.later[-1][1]()
-        assert told == ["a reader", *names]
+            assert events == []
+            harness.later[-1][1]()
+        assert events == ["a reader", *names]
 
 
-def test_who_has_written_is_answered_after_readers_whose_news_take_several_turns():
-    tables = Clocked()
-    told: list[Any] = []
-    turns = iter([True, True, True, False])
-    tables.hub.subscribe(TABLE, 100).listen(lambda: lambda: next(turns))
-    writer(tables, told, "first")
-    tables.turn()
-    tables.hub.subscribe(TABLE, 100).listen(lambda: told.append("another reader"))
-    writer(tables, told, "second")
+def test_write_is_acknowledged_after_busy_readers_finish():
+    harness = ClockedHarness()
+    events: list[Any] = []
+    busy_checks = iter([True, True, True, False])
+    harness.hub.subscribe(TABLE, 100).listen(lambda: lambda: next(busy_checks))
+    writer(harness, events, "first")
+    harness.run_iteration()
+    harness.hub.subscribe(TABLE, 100).listen(lambda: events.append("another reader"))
+    writer(harness, events, "second")
     for _ in range(2):
-        tables.turn()
-        assert "first" not in told
-    tables.now_s += 1
-    for _, call in tables.later:
+        harness.run_iteration()
+        assert "first" not in events
+    harness.now_s += 1
+    for _, call in harness.later:
         call()
-    while tables.soon:
-        tables.turn()
-    assert told == ["another reader", "second", "first"]
+    while harness.soon:
+        harness.run_iteration()
+    assert events == ["another reader", "second", "first"]
 
 
-def test_who_has_written_what_nobody_waits_for_is_answered_at_once():
-    tables = Tables()
-    told: list[Any] = []
-    writer(tables, told, "no feed")
-    tables.hub.subscribe(TABLE, 100)
-    writer(tables, told, "a feed that does not ask")
-    tables.hub.subscribe(TABLE + 1, 100).listen(lambda: told.append("another table's"))
-    writer(tables, told, "another table")
-    assert told == ["no feed", "a feed that does not ask", "another table"]
+def test_write_without_waiting_readers_is_acknowledged_immediately():
+    harness = HubHarness()
+    events: list[Any] = []
+    writer(harness, events, "no feed")
+    harness.hub.subscribe(TABLE, 100)
+    writer(harness, events, "a feed without a waiting reader")
+    harness.hub.subscribe(TABLE + 1, 100).listen(lambda: events.append("another table's"))
+    writer(harness, events, "another table")
+    assert events == ["no feed", "a feed without a waiting reader", "another table"]

@@ -1,4 +1,4 @@
-"""A changefeed goes on where it was left, with nothing missed and nothing told twice (rethinkdb#3471)."""
+"""A resumed changefeed misses no change and repeats none (rethinkdb#3471)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.reql.conftest import SmallWorld
 
 
 class Log:
-    """All that was applied, from some entry on."""
+    """The applied entries, readable from `first` on."""
 
     def __init__(self, world: SmallWorld) -> None:
         self.kept: list[Entry] = []
@@ -41,13 +41,13 @@ class Log:
         return [entry for entry in self.kept if max(low, self.first) <= entry.index < high]
 
 
-class Fed(SmallWorld):
+class FeedWorld(SmallWorld):
     """A world with changefeeds and a log."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.kept = Log(self)
-        self.data.past = self.kept
+        self.history = Log(self)
+        self.data.past = self.history
         hub = FeedHub(self.machine.watched.add, self.machine.watched.discard, lambda wake: wake())
         self.feeds = hub
         self.machine.on_changes = hub.on_changes
@@ -57,17 +57,17 @@ class Fed(SmallWorld):
         answer = self.start(query)
         return answer.cursor, [orjson.loads(item) for item in answer.items]
 
-    def news(self, cursor: Any) -> list[Any]:
-        """What a feed has to tell by now."""
+    def read_changes(self, cursor: Any) -> list[Any]:
+        """Returns the changes that are available now."""
         return [orjson.loads(item) for item in cursor.first_batch().items]
 
 
 @pytest.fixture
-def fed() -> Fed:
-    return Fed()
+def world() -> FeedWorld:
+    return FeedWorld()
 
 
-def write(world: Fed, step: Any) -> None:
+def write(world: FeedWorld, step: Any) -> None:
     if step[0] == "entry":
         table_id = world.data.catalog.databases["test"].tables["t"].table_id
         world.apply(
@@ -91,64 +91,64 @@ def write(world: Fed, step: Any) -> None:
 EFFECTS = st.lists(st.tuples(st.integers(0, 2), st.none() | st.integers(0, 2)), min_size=1, max_size=6)
 STEPS = st.lists(
     st.tuples(st.sampled_from(["put", "delete", "many"]), st.integers(0, 4), st.integers(0, 3))
-    | st.tuples(st.just("entry"), EFFECTS),  # which may write a row several times, also as it was
+    | st.tuples(st.just("entry"), EFFECTS),  # may write a row several times, or leave it unchanged
     max_size=25,
 )
 
 
 @settings(max_examples=examples(60))
 @given(steps=STEPS, cut=st.integers(0, 40), known_from=st.integers(0, 40))
-def test_resumed_at_any_change_a_feed_tells_the_rest(steps: list[Any], cut: int, known_from: int) -> None:
-    """Whatever the storage remembers of what was replaced."""
-    fed = Fed()
-    cursor, _ = fed.open(r.table("t").changes(include_positions=True))
+def test_resuming_at_any_position_returns_the_remaining_changes(steps: list[Any], cut: int, known_from: int) -> None:
+    """This holds however many overwritten rows the storage engine still has."""
+    world = FeedWorld()
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
     for step in steps:
-        write(fed, step)
-    told = fed.news(cursor)
-    if not told:
+        write(world, step)
+    changes = world.read_changes(cursor)
+    if not changes:
         return
-    cut %= len(told)
-    replaced = fed.data.replaced
+    cut %= len(changes)
+    replaced = world.data.replaced
 
     def forgetful(table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], bytes]]:
         _, rows = replaced(table_id, log_index)
         return known_from, {key: row for key, row in rows.items() if key[0] >= known_from}
 
-    fed.data.replaced = forgetful  # type: ignore[method-assign]
-    again, first = fed.open(r.table("t").changes(resume_after=told[cut]["position"]))
-    assert first + fed.news(again) == told[cut + 1 :]
+    world.data.replaced = forgetful  # type: ignore[method-assign]
+    again, first = world.open(r.table("t").changes(resume_after=changes[cut]["position"]))
+    assert first + world.read_changes(again) == changes[cut + 1 :]
 
 
-def test_what_comes_after_the_resumption_follows_without_a_seam(fed: Fed) -> None:
-    cursor, _ = fed.open(r.table("t").changes(include_positions=True))
-    write(fed, ("put", 1, 1))
-    [first] = fed.news(cursor)
-    write(fed, ("put", 1, 2))
-    again, missed = fed.open(r.table("t").changes(resume_after=first["position"]))
-    write(fed, ("put", 1, 3))
-    values = [change["new_val"]["v"] for change in missed + fed.news(again)]
+def test_live_changes_follow_replayed_ones_without_a_gap(world: FeedWorld) -> None:
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
+    write(world, ("put", 1, 1))
+    [first] = world.read_changes(cursor)
+    write(world, ("put", 1, 2))
+    again, missed = world.open(r.table("t").changes(resume_after=first["position"]))
+    write(world, ("put", 1, 3))
+    values = [change["new_val"]["v"] for change in missed + world.read_changes(again)]
     assert values == [2, 3]
 
 
-def test_only_the_log_behind_a_position_is_read(fed: Fed) -> None:
-    """Not what lies before it, where earlier versions of the rows are: that may be the whole log."""
-    cursor, _ = fed.open(r.table("t").changes(include_positions=True))
+def test_only_the_log_after_the_position_is_read(world: FeedWorld) -> None:
+    """Searching earlier entries for old values could read the whole log."""
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
     for key in range(300):
-        write(fed, ("put", key, 1))
-    last = fed.news(cursor)[-1]["position"]
-    write(fed, ("put", 5, 2))
-    write(fed, ("put", 500, 1))
-    write(fed, ("delete", 7, 0))
+        write(world, ("put", key, 1))
+    last = world.read_changes(cursor)[-1]["position"]
+    write(world, ("put", 5, 2))
+    write(world, ("put", 500, 1))
+    write(world, ("delete", 7, 0))
     read: list[int] = []
-    entries = fed.kept.entries
+    entries = world.history.entries
 
     def reading(low: int, high: int, max_bytes: int) -> list[Entry]:
         found = entries(low, high, max_bytes)
         read.extend(entry.index for entry in found)
         return found
 
-    fed.kept.entries = reading  # type: ignore[method-assign]
-    _, missed = fed.open(r.table("t").changes(resume_after=last))
+    world.history.entries = reading  # type: ignore[method-assign]
+    _, missed = world.open(r.table("t").changes(resume_after=last))
     assert [(change["old_val"], change["new_val"]) for change in missed] == [
         ({"id": 5, "v": 1}, {"id": 5, "v": 2}),
         (None, {"id": 500, "v": 1}),
@@ -157,35 +157,35 @@ def test_only_the_log_behind_a_position_is_read(fed: Fed) -> None:
     assert len(read) == 4
 
 
-def test_filters_hold_for_what_was_missed(fed: Fed) -> None:
+def test_filters_apply_to_replayed_changes(world: FeedWorld) -> None:
     query = r.table("t").filter(r.row["v"] > 1).pluck("v")
-    cursor, _ = fed.open(query.changes(include_positions=True))
-    write(fed, ("put", 1, 2))
-    [first] = fed.news(cursor)
-    write(fed, ("put", 2, 1))
-    write(fed, ("put", 1, 3))
-    write(fed, ("put", 1, 0))
-    _, missed = fed.open(query.changes(resume_after=first["position"]))
+    cursor, _ = world.open(query.changes(include_positions=True))
+    write(world, ("put", 1, 2))
+    [first] = world.read_changes(cursor)
+    write(world, ("put", 2, 1))
+    write(world, ("put", 1, 3))
+    write(world, ("put", 1, 0))
+    _, missed = world.open(query.changes(resume_after=first["position"]))
     assert [(change["old_val"], change["new_val"]) for change in missed] == [({"v": 2}, {"v": 3}), ({"v": 3}, None)]
 
 
-def test_a_position_older_than_the_log_is_refused(fed: Fed) -> None:
-    cursor, _ = fed.open(r.table("t").changes(include_positions=True))
-    write(fed, ("put", 1, 1))
-    [first] = fed.news(cursor)
+def test_position_older_than_the_log_is_rejected(world: FeedWorld) -> None:
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
+    write(world, ("put", 1, 1))
+    [first] = world.read_changes(cursor)
     for value in range(5):
-        write(fed, ("put", 1, value + 2))
-    fed.kept.first = fed.machine.applied_index - 1
-    with pytest.raises(ReqlOpFailedError, match="keeps the log only from entry"):
-        fed.open(r.table("t").changes(resume_after=first["position"]))
+        write(world, ("put", 1, value + 2))
+    world.history.first = world.machine.applied_index - 1
+    with pytest.raises(ReqlOpFailedError, match=f"entry {world.history.first} "):
+        world.open(r.table("t").changes(resume_after=first["position"]))
 
 
 @pytest.mark.parametrize("text", ["", "x", "00:1", "ff:1-0"])
-def test_what_is_no_position_of_this_history_is_refused(fed: Fed, text: str) -> None:
+def test_malformed_or_foreign_position_is_rejected(world: FeedWorld, text: str) -> None:
     with pytest.raises(ReqlQueryLogicError, match="position"):
-        fed.open(r.table("t").changes(resume_after=text))
+        world.open(r.table("t").changes(resume_after=text))
 
 
-def test_feeds_without_positions_say_so(fed: Fed) -> None:
+def test_limit_feed_rejects_positions(world: FeedWorld) -> None:
     with pytest.raises(ReqlQueryLogicError, match="include_positions"):
-        fed.open(r.table("t").order_by(index="id").limit(2).changes(include_positions=True))
+        world.open(r.table("t").order_by(index="id").limit(2).changes(include_positions=True))

@@ -1,4 +1,4 @@
-"""Geodesics against GeographicLib, which rounds otherwise, and against RethinkDB's last digits."""
+"""Geodesics compared with GeographicLib, which rounds differently, and with RethinkDB's exact results."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_distances(ellipsoid, longitude1, latitude1, longitude2, latitude2):
 
 @given(longitudes, latitudes, st.floats(-0.3, 0.3), st.floats(-0.3, 0.3))
 def test_distances_near_the_antipode(longitude, latitude, east, north):
-    """Where the shortest way is hardest to find."""
+    """The shortest geodesic is hardest to find there."""
     there = (longitude + 180 + east + 180) % 360 - 180, max(-90, min(90, -latitude + north))
     expected = Geodesic.WGS84.Inverse(latitude, longitude, there[1], there[0])["s12"]
     assert close(EARTH.distance(longitude, latitude, *there), expected, 1000)
@@ -38,7 +38,7 @@ def test_distances_near_the_antipode(longitude, latitude, east, north):
 
 @given(ellipsoids, longitudes, latitudes, st.floats(-180, 180), st.floats(0, 1.5))
 @example(WGS84, 0.0, 1e-266, 90.0, 0.0)
-def test_places_at_a_distance(ellipsoid, longitude, latitude, azimuth, share):
+def test_direct_problem(ellipsoid, longitude, latitude, azimuth, share):
     a = ellipsoid[0]
     there = Geodesics(*ellipsoid).at(longitude, latitude, azimuth, share * a)
     back = Geodesic(*ellipsoid).Inverse(latitude, longitude, there[1], there[0])["s12"]
@@ -62,5 +62,5 @@ def test_places_at_a_distance(ellipsoid, longitude, latitude, azimuth, share):
         ((-33.14299117788329, 19.88408213412147, 146.8570088221167, -19.797304230728702), 19994324.944559496),
     ],
 )
-def test_the_last_digit_is_that_of_rethinkdb(places, metres):
+def test_distance_matches_rethinkdb_exactly(places, metres):
     assert EARTH.distance(*places) == metres

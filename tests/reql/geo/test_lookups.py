@@ -1,4 +1,4 @@
-"""get_intersecting and get_nearest, and the law behind them: an index never changes what is found."""
+"""get_intersecting and get_nearest: an index lookup returns the same rows as a scan."""
 
 from __future__ import annotations
 
@@ -96,13 +96,13 @@ def test_nearest(rows, run):
     ],
 )
 def test_errors(rows, failure, query, message, path):
-    kind, said, at = failure(query)
+    kind, actual, at = failure(query)
     assert kind == "ReqlQueryLogicError"
-    assert said.startswith(message)
+    assert actual.startswith(message)
     assert at == path
 
 
-def test_more_than_the_array_limit_is_refused(rows, failure, run):
+def test_result_over_the_array_limit_is_rejected(rows, failure, run):
     run(T.insert([{"g": r.point(i / 100, 0)} for i in range(20)]))
     everywhere = T.get_intersecting(r.polygon([-1, -1], [1, -1], [1, 1], [-1, 1]), index="g")
     for query in (everywhere, everywhere.count(), T.get_nearest([0, 0], index="g", max_dist=100_000)):
@@ -114,7 +114,7 @@ def test_more_than_the_array_limit_is_refused(rows, failure, run):
 
 
 @pytest.mark.parametrize("gap", [1e-150, 1e-199, 1e-300])
-def test_a_line_whose_ends_are_almost_one_place(run, gap):
+def test_line_with_nearly_identical_endpoints(run, gap):
     tiny = r.line([0, 0], [0, gap])
     assert run(tiny.intersects(r.point(0, 0))) is True
     assert run(tiny.intersects(r.point(1, 1))) is False
@@ -123,7 +123,7 @@ def test_a_line_whose_ends_are_almost_one_place(run, gap):
     assert run(tiny.distance(r.point(0, 0))) == 0
 
 
-# ---- the law ---------------------------------------------------------------------------------------------------
+# ---- index against scan ------------------------------------------------------------------------------------------
 
 degrees = st.one_of(st.integers(-4, 4), st.floats(-4, 4))
 places = st.tuples(degrees, degrees).map(list)
@@ -137,22 +137,22 @@ geometries = st.one_of(points, lines, triangles)
 
 @settings(max_examples=examples(40))
 @given(st.lists(geometries, max_size=8), geometries)
-def test_an_index_finds_what_a_look_at_every_row_finds(world_of_module, stored, wanted):
-    """Invalid geometries are in no index, and cannot be looked for."""
+def test_index_lookup_matches_a_scan(world_of_module, stored, query_geometry):
+    """Invalid geometries are not indexed, and cannot be used in a lookup."""
     world = world_of_module
     if "t" not in world.run(r.table_list()):
         world.make_table("t", [])
         world.run(T.index_create("g", geo=True))
-    if not is_valid(world, wanted):
+    if not is_valid(world, query_geometry):
         return
     world.run(T.delete())
     world.run(T.insert([{"id": at, "g": geometry} for at, geometry in enumerate(stored)]))
     by_row = [
         at
         for at, geometry in enumerate(stored)
-        if is_valid(world, geometry) and world.run(r.expr(geometry).intersects(wanted))
+        if is_valid(world, geometry) and world.run(r.expr(geometry).intersects(query_geometry))
     ]
-    assert sorted(world.run(T.get_intersecting(wanted, index="g")["id"])) == by_row
+    assert sorted(world.run(T.get_intersecting(query_geometry, index="g")["id"])) == by_row
 
 
 def is_valid(world, geometry):

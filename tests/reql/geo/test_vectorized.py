@@ -1,4 +1,4 @@
-"""Distances of many places at once are, to the last bit, those that are computed one by one."""
+"""Vectorized distances are bit-identical to the scalar ones."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ places = st.tuples(
 
 
 @given(st.sampled_from(ELLIPSOIDS), st.lists(places, min_size=1, max_size=20), places)
-def test_the_last_bits_are_those_of_single_places(earth: Geodesics, many: Any, other: Any) -> None:
+def test_vectorized_results_equal_scalar_results(earth: Geodesics, many: Any, other: Any) -> None:
     expected = [shapes.Point(list(place)).position for place in many]
     found = vectorized.on_sphere(many)
     assert list(map(tuple, found.T.tolist())) == expected
@@ -31,7 +31,7 @@ def test_the_last_bits_are_those_of_single_places(earth: Geodesics, many: Any, o
         assert metres is None or metres == earth.distance(*place, *other)
 
 
-def test_places_within_a_country_are_all_found() -> None:
+def test_nearby_points_need_no_scalar_fallback() -> None:
     many = [(10 + at / 100, 50 + at % 7 / 10) for at in range(100)]
     assert None not in vectorized.distances(ELLIPSOIDS[0], vectorized.on_sphere(many), (10.055, 49.9))
 
@@ -66,14 +66,14 @@ PLACE = r.point(3, 4)
         (POINTS, lambda row: r.expr([1, 2]).map(lambda n: r.distance(r.point(n, n), row["at"]))),
     ],
 )
-def test_rows_get_the_distances_that_they_get_one_by_one(run: Any, table: Any, places: Any, measure: Any) -> None:
+def test_row_distances_equal_individual_distances(run: Any, table: Any, places: Any, measure: Any) -> None:
     table("t", [])
     run(r.table("t").insert([{"id": at, "at": place} for at, place in enumerate(places)]))
     one_by_one = [run(r.table("t").get(at).do(lambda row: [row["id"], measure(row)])) for at in range(len(places))]
     assert sorted(run(r.table("t").map(lambda row: [row["id"], measure(row)]))) == one_by_one
 
 
-def test_a_place_that_is_none_is_an_error_only_for_rows_that_need_it(run: Any, table: Any, failure: Any) -> None:
+def test_invalid_origin_fails_only_rows_that_use_it(run: Any, table: Any, failure: Any) -> None:
     table("t", [{"id": at} for at in range(3 * MIN_VECTORIZED_POINTS)])
     nowhere = r.distance(r.point(r.row["id"], 1), r.expr("nowhere"))
     assert run(r.table("t").map(r.branch(r.row["id"] >= 0, 1, nowhere)).sum()) == 3 * MIN_VECTORIZED_POINTS
@@ -90,7 +90,7 @@ def test_a_place_that_is_none_is_an_error_only_for_rows_that_need_it(run: Any, t
         {"type": "Polygon", "coordinates": [[[0, 0], [1, 1]]]},
     ],
 )
-def test_a_broken_geometry_is_an_error_of_its_row(table: Any, failure: Any, broken: dict[str, Any]) -> None:
+def test_invalid_geometry_fails_its_row(table: Any, failure: Any, broken: dict[str, Any]) -> None:
     whole = {"$reql_type$": "GEOMETRY", "type": "Point", "coordinates": [1, 2]}
     rows = [{"id": at, "at": whole} for at in range(3 * MIN_VECTORIZED_POINTS)]
     rows[50]["at"] = {"$reql_type$": "GEOMETRY", **broken}

@@ -9,6 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rethinkdb import r
 
+from rewinddb.reql.terms.aggregate import Sum
+
 ROWS = [{"id": i, "n": i * 2, "k": i % 3, **({"opt": i} if i % 2 else {})} for i in range(300)]
 
 
@@ -27,34 +29,34 @@ class TestCount:
         assert run(t.count(lambda row: row["opt"] > 100)) == 100
         assert run(t["k"].count(1)) == 100
 
-    def test_gives_the_size_of_other_data(self, run):
+    def test_returns_the_size_of_strings_objects_and_binaries(self, run):
         assert run(r.expr("añb").count()) == 3
         assert run(r.expr({"a": 1, "b": 2}).count()) == 2
         assert run(r.binary(b"abc").count()) == 3
 
-    def test_refuses_what_has_no_size(self, failure):
+    def test_rejects_a_number(self, failure):
         assert failure(r.expr(1).count()) == ("ReqlQueryLogicError", "Cannot convert NUMBER to SEQUENCE", [])
 
 
 class TestSumAndAverage:
-    def test_leave_out_what_is_absent_or_null(self, run, t):
+    def test_skip_missing_and_null_values(self, run, t):
         assert run(t.sum("opt")) == sum(row["opt"] for row in ROWS if "opt" in row)
         assert run(r.expr([1, None, 2]).sum()) == 3
         assert run(t.avg("opt")) == 150
 
-    def test_round_whole_numbers_as_floating_point_does(self, run, table):
-        most = 2**53
-        table("rows", [{"id": at, "n": [most, 1, -most][at % 3]} for at in range(3)])
-        numbers = [most, 1, -most]
+    def test_round_integers_as_doubles(self, run, table):
+        largest = 2**53
+        table("rows", [{"id": at, "n": [largest, 1, -largest][at % 3]} for at in range(3)])
+        numbers = [largest, 1, -largest]
         in_functions = r.range(100).map(lambda _: r.expr(numbers).sum()).distinct()
         assert run([2, [r.expr(numbers).sum(), r.table("rows").sum("n"), in_functions]]) == [0, 0, [0]]
         assert run(r.expr(numbers).avg()) == 0
 
-    def test_of_nothing(self, run, failure):
+    def test_empty_sequence(self, run, failure):
         assert run(r.expr([]).sum()) == 0
         assert failure(r.expr([]).avg())[0] == "ReqlNonExistenceError"
 
-    def test_of_what_are_no_numbers(self, failure):
+    def test_reject_non_numbers(self, failure):
         assert failure(r.expr([{"a": 1}, {"a": "x"}]).sum("a")) == (
             "ReqlQueryLogicError",
             "Expected type NUMBER but found STRING.",
@@ -62,9 +64,7 @@ class TestSumAndAverage:
         )
 
     @given(st.lists(st.integers(-(2**40), 2**40) | st.floats(-1e12, 1e12)))
-    def test_sum_adds_doubles_one_after_the_other(self, numbers):
-        # The world is not needed: the terminal is.
-        from rewinddb.reql.terms.aggregate import Sum
+    def test_sum_adds_doubles_in_order(self, numbers):
 
         terminal, total = Sum(None), 0.0
         accumulator = terminal.begin(None)
@@ -76,13 +76,13 @@ class TestSumAndAverage:
 
 
 class TestMinAndMax:
-    def test_give_the_first_of_the_extreme_rows(self, run):
+    def test_return_the_first_extreme_row(self, run):
         rows = [{"a": 1, "i": 0}, {"a": 1, "i": 1}, {"a": 0, "i": 2}, {"i": 3}]
         assert run(r.expr(rows).max("a")) == rows[0]
         assert run(r.expr(rows).min("a")) == rows[2]
         assert run(r.expr([3, "a", None, [1]]).min()) == [1]
 
-    def test_give_whole_rows_of_each_group(self, run, table):
+    def test_return_whole_rows_per_group(self, run, table):
         rows = [{"id": i, "a": i % 90, "n": i * 37 % 500, "text": f"row {i}"} for i in range(500)]
         table("many", rows)
         greatest = {a: max((row for row in rows if row["a"] == a), key=lambda row: row["n"]) for a in range(90)}
@@ -90,13 +90,13 @@ class TestMinAndMax:
         assert {one["group"]: one["reduction"] for one in found} == greatest
         assert run(r.table("many").filter(lambda row: row["n"] < 400).min("n")) == rows[0]
 
-    def test_by_an_index_are_selections_found_when_looked_at(self, run, t):
+    def test_by_index_return_a_lazy_selection(self, run, t):
         assert run(t.max(index="n")["id"]) == 299
         assert run(t.min(index="n").type_of()) == "SELECTION<OBJECT>"
         assert run(t.min(index="n").update({"n": 1000})["replaced"]) == 1
         assert run(t.max(index="n")["id"]) == 0
 
-    def test_of_an_empty_index_fail_only_when_looked_at(self, run, failure, t):
+    def test_empty_index_fails_only_when_read(self, run, failure, t):
         empty = r.table("empty")
         assert run(empty.min(index="id").type_of()) == "SELECTION<OBJECT>"
         assert failure(empty.min(index="id")["id"]) == (
@@ -112,35 +112,35 @@ class TestMinAndMax:
 
 
 class TestReduce:
-    def test_goes_from_left_to_right(self, run, t):
+    def test_reduces_from_left_to_right(self, run, t):
         assert run(t["n"].reduce(lambda a, b: a + b)) == sum(row["n"] for row in ROWS)
         assert run(r.expr([[1], [2], [3]]).reduce(lambda a, b: a + b)) == [1, 2, 3]
 
-    def test_of_nothing_blames_the_function(self, run, failure):
+    def test_empty_sequence_blames_the_function(self, run, failure):
         reduction = r.expr([]).reduce(lambda a, b: a + b)
         assert failure(reduction) == ("ReqlNonExistenceError", "Cannot reduce over an empty stream.", [1, 1])
         assert run(reduction.default(0)) == 0
 
-    def test_null_counts(self, run):
+    def test_null_is_not_skipped(self, run):
         assert run(r.expr([None, None]).reduce(lambda a, b: r.expr([a, b]).count())) == 2
 
 
 class TestFold:
-    def test_leads_an_accumulator_through(self, run, t):
+    def test_returns_the_accumulator(self, run, t):
         assert run(t.order_by("id").fold(0, lambda acc, row: acc + row["n"])) == sum(row["n"] for row in ROWS)
         assert run(r.expr([1, 2]).fold(0, lambda a, x: a + x, final_emit=lambda a: [a])) == [3]
 
-    def test_emits_on_its_way(self, run):
+    def test_emits_rows(self, run):
         folded = r.range(4).fold(
             0, lambda a, x: a + x, emit=lambda old, x, new: [old, new], final_emit=lambda a: ["end"]
         )
         assert run(folded) == [0, 0, 0, 1, 1, 3, 3, 6, "end"]
         assert run(folded.type_of()) == "STREAM"
 
-    def test_emits_arrays(self, failure):
+    def test_emit_must_return_an_array(self, failure):
         got = failure(r.expr([1]).fold(0, lambda a, x: a, emit=lambda old, x, new: new))
         assert got == ("ReqlQueryLogicError", "Expected type ARRAY but found NUMBER.", [])
 
-    def test_does_not_work_on_groups(self, failure, t):
+    def test_rejects_grouped_streams(self, failure, t):
         got = failure(t.group("k").fold(0, lambda a, x: a))
         assert got[1:] == ("Cannot treat the output of `group` as a stream (did you mean to `ungroup`?).", [0])

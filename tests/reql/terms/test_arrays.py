@@ -1,4 +1,4 @@
-"""Array terms, against RethinkDB 2.4.4's answers."""
+"""Array terms, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -53,6 +53,6 @@ def test_errors(run, query, message, path):
     assert (caught.value.message, caught.value.path) == (message, path)
 
 
-def test_arrays_may_not_outgrow_the_limit(run):
+def test_array_limit_applies(run):
     with pytest.raises(ReqlError, match=r"^Array over size limit `3`\.  To raise the number of allowed elements"):
         run(A.append(4), array_limit=3)

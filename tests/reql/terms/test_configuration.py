@@ -1,4 +1,4 @@
-"""config, status, reconfigure, rebalance, wait, grant: answers and refusals."""
+"""config, status, reconfigure, rebalance, wait and grant."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _tables(table: Callable[..., None]) -> None:
     table("empty", [])
 
 
-def test_config_is_a_row_that_can_be_written(run: Callable[..., Any]) -> None:
+def test_config_is_writable(run: Callable[..., Any]) -> None:
     assert run(T.config().type_of()) == "SELECTION<OBJECT>"
     assert run(T.config()["shards"].count()) == 1
     assert run(T.config().update({"durability": "soft"}))["replaced"] == 1
@@ -33,7 +33,7 @@ def test_config_is_a_row_that_can_be_written(run: Callable[..., Any]) -> None:
     assert run(r.db("renamed").table("t").count()) == 2
 
 
-def test_reconfigure_tells_what_it_changed(run: Callable[..., Any]) -> None:
+def test_reconfigure_reports_its_changes(run: Callable[..., Any]) -> None:
     planned = run(T.reconfigure(shards=3, replicas=1, dry_run=True))
     assert planned["reconfigured"] == 0
     assert run(T.config()["shards"].count()) == 1
@@ -46,7 +46,7 @@ def test_reconfigure_tells_what_it_changed(run: Callable[..., Any]) -> None:
     assert sum(run(T.info()["doc_count_estimates"])) >= 2
 
 
-def test_all_tables_of_a_database_at_once(run: Callable[..., Any]) -> None:
+def test_terms_on_a_database_apply_to_all_its_tables(run: Callable[..., Any]) -> None:
     done = run(r.db("test").reconfigure(shards=2, replicas=1))
     assert done["reconfigured"] == 2
     assert len(done["config_changes"]) == len(done["status_changes"]) == 2
@@ -119,16 +119,16 @@ def test_all_tables_of_a_database_at_once(run: Callable[..., Any]) -> None:
         (r.grant("nobody", {"read": True}), "ReqlOpFailedError", "User `nobody` not found."),
     ],
 )
-def test_refusals(failure: Callable[..., Any], query: Any, kind: str, message: str) -> None:
+def test_errors(failure: Callable[..., Any], query: Any, kind: str, message: str) -> None:
     assert failure(query)[:2] == (kind, message)
 
 
-def test_nothing_is_waited_for_in_no_time(run: Callable[..., Any]) -> None:
+def test_wait_with_zero_timeout_succeeds_on_an_empty_database(run: Callable[..., Any]) -> None:
     run(r.db_create("none"))
     assert run(r.db("none").wait(timeout=0)) == {"ready": 0}
 
 
-def test_a_system_table_without_rows_has_no_order(world: SmallWorld) -> None:
+def test_order_by_on_an_empty_system_table_returns_a_stream(world: SmallWorld) -> None:
     """RethinkDB knows beforehand that there is nothing to sort."""
     tables = r.db("rethinkdb").table("table_config")
     some = tables.without("id").order_by("name")
@@ -138,7 +138,7 @@ def test_a_system_table_without_rows_has_no_order(world: SmallWorld) -> None:
     assert world.start(tables.order_by("name")).kind is ARRAY
 
 
-def test_grants_are_told_as_they_were_and_are(run: Callable[..., Any]) -> None:
+def test_grant_reports_old_and_new_permissions(run: Callable[..., Any]) -> None:
     run(USERS.insert({"id": "ann", "password": False}))
     assert run(r.grant("ann", {"read": True})) == {
         "granted": 1,

@@ -1,4 +1,4 @@
-"""A fold decodes only the fields that its functions read; its answers and errors are those of whole rows."""
+"""`fold` decodes only the fields that it reads, with the same results and errors as on whole rows."""
 
 from __future__ import annotations
 
@@ -32,6 +32,6 @@ def outcome(run: Any, query: Any) -> Any:
         lambda rows: rows.fold(0, lambda total, row: total + 1, emit=lambda old, row, new: [row]),
     ],
 )
-def test_a_table_is_folded_as_the_array_of_its_rows(run: Any, table: Any, folded: Any) -> None:
+def test_fold_of_a_table_matches_fold_of_an_array(run: Any, table: Any, folded: Any) -> None:
     table("t", ROWS)
     assert outcome(run, folded(r.table("t").order_by(index="id"))) == outcome(run, folded(r.expr(ROWS)))

@@ -1,4 +1,4 @@
-"""`for_each`: the results of writes are added up, and what is no result is refused (writes.cc, foreach_term_t)."""
+"""`for_each` merges the results of writes and rejects other values (writes.cc, foreach_term_t)."""
 
 import pytest
 from rethinkdb import r
@@ -20,7 +20,7 @@ def _rows(table):
         (lambda id: T.get(id).delete(), {"deleted": 1, "skipped": 2}),
     ],
 )
-def test_results_are_added_up(run, writes, total):
+def test_results_are_merged(run, writes, total):
     answer = run(r.expr([1, 2, 3]).for_each(writes))
     assert {name: answer[name] for name in total} == total
 
@@ -28,7 +28,7 @@ def test_results_are_added_up(run, writes, total):
 @pytest.mark.parametrize(
     ("body", "more", "frames"),
     [
-        (lambda row: T, "", [1, 1]),  # no datum: nothing more is said
+        (lambda row: T, "", [1, 1]),  # not a datum, so there are no details
         (lambda row: T.filter({}), "", [1, 1]),
         (lambda row: r.db("test"), "", [1, 1]),
         (lambda row: row, "  Expected type ARRAY but found NUMBER.", [1, 1]),
@@ -36,5 +36,5 @@ def test_results_are_added_up(run, writes, total):
         (1, "  Expected type ARRAY but found NUMBER.", [1]),
     ],
 )
-def test_what_is_no_result_of_a_write_is_refused(failure, body, more, frames):
+def test_non_write_result_is_rejected(failure, body, more, frames):
     assert failure(r.expr([1]).for_each(body)) == ("ReqlQueryLogicError", EXPECTS + more, frames)

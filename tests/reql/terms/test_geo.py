@@ -1,4 +1,4 @@
-"""Geometry terms, against RethinkDB 2.4.4's answers."""
+"""Geometry terms, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rewinddb.reql.row_code import MIN_ROWS
 
 SQUARE = r.polygon([0, 0], [4, 0], [4, 4], [0, 4])
 INNER = r.polygon([1, 1], [2, 1], [2, 2])
-BRITTLE = "Invalid LinearRing.  Are there antipodal or duplicate vertices? Is it self-intersecting?"
+INVALID_RING = "Invalid LinearRing.  Are there antipodal or duplicate vertices? Is it self-intersecting?"
 
 
 def shape(type_name, coordinates):
@@ -17,7 +17,7 @@ def shape(type_name, coordinates):
 
 
 def raw(type_name, coordinates):
-    """A geometry that no term looked at."""
+    """A geometry that no term has validated."""
     return r.expr(shape(type_name, coordinates))
 
 
@@ -52,7 +52,7 @@ def raw(type_name, coordinates):
         ),
     ],
 )
-def test_making(run, query, value):
+def test_constructors(run, query, value):
     assert run(query) == value
 
 
@@ -70,7 +70,7 @@ def test_making(run, query, value):
         (r.circle([0, 0], 1000, fill=False).to_geojson()["coordinates"].count(), 33),
     ],
 )
-def test_measures(run, query, value):
+def test_distances(run, query, value):
     assert run(query) == value
 
 
@@ -86,7 +86,7 @@ def test_measures(run, query, value):
         (SQUARE.intersects(r.line([4, 2], [6, 2])), False),  # it only touches the edge
         (r.line([0, 0], [2, 2]).intersects(r.line([0, 2], [2, 0])), True),
         (r.line([0, 0], [2, 0]).intersects(r.point(1, 0)), True),
-        (r.line([0, 4], [2, 3]).intersects(r.point(2, 3)), False),  # for want of the last bit
+        (r.line([0, 4], [2, 3]).intersects(r.point(2, 3)), False),  # off by the last bit
         (r.point(1, 1).intersects(r.point(1, 1)), True),
         (r.point(180, 0).intersects(r.point(-180, 0)), True),
         (SQUARE.includes(r.point(1, 1)), True),
@@ -100,7 +100,7 @@ def test_measures(run, query, value):
         (r.expr([SQUARE, r.polygon([5, 5], [6, 5], [6, 6])]).includes(r.point(5.8, 5.2)).count(), 1),
     ],
 )
-def test_relations(run, query, value):
+def test_predicates(run, query, value):
     assert run(query) == value
 
 
@@ -130,7 +130,7 @@ def test_polygons_of_several_rings(run, rings, inside, outside):
             "Expected point coordinate pair.  Got 1 element array instead of a 2 element one.",
             [],
         ),
-        (r.polygon([0, 0], [1, 1], [1, 0], [0, 1]), BRITTLE, []),
+        (r.polygon([0, 0], [1, 1], [1, 0], [0, 1]), INVALID_RING, []),
         (r.polygon([0, 0], [0, 0], [0, 0]), "GeoJSON LinearRing must have at least four positions.", []),
         (r.circle([0, 0], 0), "Radius must be positive", []),
         (r.circle([0, 0], 1, num_vertices=0), "num_vertices must be positive.", ["num_vertices"]),
@@ -210,37 +210,37 @@ def test_polygons_of_several_rings(run, rings, inside, outside):
     ],
 )
 def test_errors(failure, query, message, path):
-    kind, said, at = failure(query)
-    assert (said, at) == (message, path)
+    kind, actual, at = failure(query)
+    assert (actual, at) == (message, path)
     assert kind == "ReqlQueryLogicError"
 
 
-def test_what_lacks_a_field_does_not_exist(failure):
+def test_missing_field_is_a_non_existence_error(failure):
     assert failure(r.geojson({"coordinates": [1, 2]}))[:2] == (
         "ReqlNonExistenceError",
         "No attribute `type` in object:",
     )
 
 
-def test_a_circle_too_long_for_an_array_is_refused(failure):
+def test_circle_over_the_array_limit_is_rejected(failure):
     kind, message, _ = failure(r.circle([0, 0], 1, num_vertices=1000), array_limit=100)
     assert kind == "ReqlResourceLimitError"
     assert message.startswith("Array over size limit `100`.")
 
 
-def test_only_points_are_the_same_on_every_server(failure, run, table):
+def test_only_points_are_deterministic_across_servers(failure, run, table):
     table("t", [])
     run(r.table("t").index_create("p", lambda row: r.point(row["x"], row["y"]), geo=True))
     message = failure(r.table("t").index_create("l", lambda row: r.line(row["a"], row["b"]), geo=True))[1]
     assert message == "Could not prove function deterministic.  Index functions must be deterministic."
 
 
-def test_a_circle_of_many_vertices_lets_others_work_in_between(world, monkeypatch):
-    breaths = []
-    monkeypatch.setattr(world.fibers, "maybe_yield", lambda: breaths.append(1), raising=False)
+def test_large_circle_yields(world, monkeypatch):
+    yields = []
+    monkeypatch.setattr(world.fibers, "maybe_yield", lambda: yields.append(1), raising=False)
     points = world.run(r.circle([5, 5], 1000, num_vertices=3200).to_geojson()["coordinates"][0])
     assert (len(points), points[0]) == (3201, points[-1])
-    assert len(breaths) >= 100
+    assert len(yields) >= 100
     assert points[0] == world.run(r.circle([5, 5], 1000, num_vertices=32).to_geojson()["coordinates"][0][0])
 
 
@@ -255,7 +255,7 @@ def test_a_circle_of_many_vertices_lets_others_work_in_between(world, monkeypatc
         lambda row: r.expr([SQUARE, INNER]).includes(row["at"]).count(),
     ],
 )
-def test_many_rows_lie_as_each_of_them_does(run, table, relate):
+def test_generated_predicates_match_individual_results(run, table, relate):
     table("t", [])
     places = [r.point(at % 7, at % 5) for at in range(2 * MIN_ROWS)] + [r.line([0, 0], [1, 3]), INNER]
     run(r.table("t").insert([{"id": at, "at": place} for at, place in enumerate(places)]))

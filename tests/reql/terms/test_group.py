@@ -1,4 +1,4 @@
-"""group and ungroup, and what terms do with groups."""
+"""`group` and `ungroup`, and terms applied to grouped data."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def t(table, run):
 
 def groups(result):
     assert result["$reql_type$"] == "GROUPED_DATA"
-    return [(group, held) for group, held in result["data"]]
+    return [(group, value) for group, value in result["data"]]
 
 
 class TestGroup:
@@ -36,7 +36,7 @@ class TestGroup:
             (["y", True], 5),
         ]
 
-    def test_what_is_absent_is_the_group_null(self, run, t):
+    def test_missing_field_groups_under_null(self, run, t):
         assert groups(run(t.group("opt").count())) == [(None, 27), (0, 1), (1, 1), (2, 1)]
 
     def test_multi_takes_every_combination_of_elements(self, run, t):
@@ -52,10 +52,10 @@ class TestGroup:
         assert groups(run(t.group(index="tags").sum("a")))[2] == ("t", 30)
         assert groups(run(t.group("b", index="a").count()))[0] == (["x", 0], 5)
 
-    def test_by_an_index_of_times_keeps_their_zone(self, run, t):
+    def test_by_time_index_keeps_the_time_zone(self, run, t):
         assert [group["timezone"] for group, _ in groups(run(t.group(index="when").count()))] == ["+02:00"] * 3
 
-    def test_needs_something_to_group_by(self, failure, t):
+    def test_needs_a_key(self, failure, t):
         assert failure(t.group()) == ("ReqlQueryLogicError", "Cannot group by nothing.", [])
 
     def test_cannot_be_grouped_again(self, failure, t):
@@ -63,7 +63,7 @@ class TestGroup:
         assert failure(t.group("a").group("b")) == ("ReqlQueryLogicError", message, [0])
 
     def test_too_many_groups(self, failure, t):
-        """RethinkDB's shards group their rows each for themselves: all groups together are an array."""
+        """RethinkDB groups rows per shard, and then applies the array limit to all groups together."""
         kind, message, path = failure(t.group("id").count(), array_limit=10)
         assert (kind, path) == ("ReqlResourceLimitError", [])
         assert message.startswith("Array over size limit `10`.")
@@ -75,11 +75,11 @@ class TestGroup:
         assert len(groups(run(rows.group("a", multi=True).count(), array_limit=5))) == 4
         assert failure(rows.group("a", multi=True).count(), array_limit=4)[1] == "Too many groups (> 4)."
 
-    def test_a_row_that_is_in_a_group_many_times_is_in_one_group(self, run, table):
+    def test_duplicate_keys_of_a_row_count_as_one_group(self, run, table):
         table("rows", [{"id": n, "a": [7] * n} for n in range(1, 6)])
         assert groups(run(r.table("rows").group("a", multi=True).count(), array_limit=2)) == [(7, 15)]
 
-    def test_no_more_groups_of_a_row_are_made_than_there_may_be(self, failure):
+    def test_group_limit_stops_combinations_early(self, failure):
         many = r.range(1000).coerce_to("array")
         grouped = r.expr([1]).group(*[lambda _: many] * 5, multi=True).count()
         assert failure(grouped, array_limit=2000)[1] == "Too many groups (> 2000)."
@@ -92,11 +92,11 @@ class TestGrouped:
         ]
         assert groups(run(t.group("a")["opt"].count())) == [(0, 1), (1, 1), (2, 1)]
 
-    def test_groups_without_rows_are_left_out(self, run, t):
+    def test_empty_groups_are_omitted(self, run, t):
         assert groups(run(t.group("a").filter({"id": 4}).count())) == [(1, 1)]
         assert groups(run(t.group("id").sum("opt"))) == [(0, 0), (1, 1), (2, 2)]
 
-    def test_other_terms_work_on_each_result(self, run, t):
+    def test_other_terms_apply_to_each_group(self, run, t):
         assert groups(run(t.group("a").count() + 1)) == [(0, 11), (1, 11), (2, 11)]
         assert groups(run(t.group("a").order_by(r.desc("id")).limit(1)["id"])) == [(0, [27]), (1, [28]), (2, [29])]
         assert groups(run(t.group("a").nth(0)["id"])) == [(0, 0), (1, 1), (2, 2)]
@@ -106,10 +106,10 @@ class TestGrouped:
         assert run(t.group("a").type_of()) == "GROUPED_STREAM"
         assert run(t.group("a").count().type_of()) == "GROUPED_DATA"
 
-    def test_an_answer_has_arrays(self, run, t):
+    def test_grouped_stream_is_returned_as_arrays(self, run, t):
         assert groups(run(t.group("b").pluck("a")))[0][1][:2] == [{"a": 0}, {"a": 2}]
 
-    def test_an_answer_stays_within_the_array_limit(self, failure, t):
+    def test_grouped_result_respects_the_array_limit(self, failure, t):
         got = failure(t.group("a"), array_limit=20)
         assert got[:2] == (
             "ReqlResourceLimitError",
@@ -118,12 +118,12 @@ class TestGrouped:
 
 
 class TestUngroup:
-    def test_gives_groups_in_order(self, run, t):
+    def test_returns_groups_in_order(self, run, t):
         assert run(t.group("b").count().ungroup()) == [
             {"group": "x", "reduction": 15},
             {"group": "y", "reduction": 15},
         ]
 
-    def test_of_what_is_not_grouped(self, failure):
+    def test_rejects_ungrouped_data(self, failure):
         got = failure(r.expr([1]).ungroup())
         assert got == ("ReqlQueryLogicError", "Expected type GROUPED_DATA but found DATUM:", [0])

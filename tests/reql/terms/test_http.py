@@ -1,4 +1,4 @@
-"""`r.http` up to its port: what is asked for, what comes of responses, pages, errors."""
+"""`r.http` with a fake HTTP client: requests, response parsing, paging and errors."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ URL = "http://example.org/x"
 JSON = "application/json"
 
 
-class Web:
-    """The port: answers from a table of URLs, and what was asked for."""
+class FakeHttpClient:
+    """Responds from a table of URLs, and records the requests."""
 
     def __init__(self):
-        self.asked = []
+        self.requests = []
         self.pages = {}
         self.failure = None
 
@@ -23,7 +23,7 @@ class Web:
         self.pages[url] = HttpResponse(status, [("Content-Type", kind), *header], body, kind, cookies)
 
     def fetch(self, env, request):
-        self.asked.append(request)
+        self.requests.append(request)
         if self.failure is not None:
             raise self.failure
         return self.pages[request.url]
@@ -31,7 +31,7 @@ class Web:
 
 @pytest.fixture
 def web(world):
-    world.http = Web()
+    world.http = FakeHttpClient()
     world.http.put(URL, b"text")
     return world.http
 
@@ -56,11 +56,11 @@ def web(world):
 )
 def test_requests(web, run, optargs, expected):
     assert run(r.http(URL, **optargs)) == "text"
-    assert {name: getattr(web.asked[0], name) for name in expected} == expected
+    assert {name: getattr(web.requests[0], name) for name in expected} == expected
 
 
 @pytest.mark.parametrize(
-    ("url", "asked"),
+    ("url", "expected_url"),
     [
         ("example.org", "example.org/?a=1&b=x%20y"),
         ("http://example.org/page", "http://example.org/page?a=1&b=x%20y"),
@@ -68,15 +68,15 @@ def test_requests(web, run, optargs, expected):
         ("http://example.org/page?id=0/page", "http://example.org/page?id=0/page?a=1&b=x%20y"),
     ],
 )
-def test_parameters_go_behind_those_of_the_url(web, run, url, asked):
-    web.put(asked, b"found")
+def test_params_are_appended_to_the_url(web, run, url, expected_url):
+    web.put(expected_url, b"found")
     assert run(r.http(url, params={"a": 1, "b": "x y"})) == "found"
 
 
 MALFORMED = ("Link", '<http://example.org/a&gt; rel="latest"')
 
 
-def test_a_malformed_link_matters_only_to_who_wants_pages(web, run, failure):
+def test_malformed_link_fails_only_paging(web, run, failure):
     web.put(URL, b"[1]", JSON, header=[MALFORMED, ("Link", f'<{URL}>; rel="next"')])
     assert run(r.http(URL)) == [1]
     kind, message, _ = failure(r.http(URL, page="link-next", page_limit=2))
@@ -109,7 +109,7 @@ def test_bodies(web, run, kind, body, form, value):
     assert run(r.http(URL, result_format=form).default(None)) == value
 
 
-def test_nothing_comes_of_head(web, run):
+def test_head_returns_null(web, run):
     assert run(r.http(URL, method="HEAD")) is None
 
 
@@ -147,7 +147,7 @@ def test_nothing_comes_of_head(web, run):
         ),
     ],
 )
-def test_bad_responses_do_not_exist(web, world, failure, status, kind, body, form, message):
+def test_bad_response_is_a_non_existence_error(web, world, failure, status, kind, body, form, message):
     web.put(URL, body, kind, status)
     query = r.http(URL, result_format=form)
     assert failure(query)[0] == "ReqlNonExistenceError"
@@ -157,7 +157,7 @@ def test_bad_responses_do_not_exist(web, world, failure, status, kind, body, for
     assert world.run(query.default("gone")) == "gone"
 
 
-def test_failures_do_not_exist(web, world):
+def test_network_failure_is_a_non_existence_error(web, world):
     for failure, message in (
         (HttpFailure("could not connect to server"), "could not connect to server.\nheader:\nnull\nbody:\nnull"),
         (HttpFailure("timed out after 1.000 seconds", in_time=False), "timed out after 1.000 seconds."),
@@ -179,14 +179,14 @@ class TestPages:
     def test_links(self, run, web, limit, pages):
         found = run(r.http(f"{URL}/1", page="link-next", page_limit=limit))
         assert [row["page"] for row in found] == pages
-        assert [request.cookies for request in web.asked] == [[], ["c1"], ["c2"]][: len(pages)]
+        assert [request.cookies for request in web.requests] == [[], ["c1"], ["c2"]][: len(pages)]
 
     def test_functions(self, run, web):
-        def turn(info):
+        def next_page(info):
             return r.branch(info["params"].has_fields("n"), None, {"url": URL, "params": {"n": 7}})
 
         web.put(f"{URL}?n=7", b"last")
-        assert run(r.http(f"{URL}/1", page=turn, page_limit=-1)) == [{"page": 1}, "last"]
+        assert run(r.http(f"{URL}/1", page=next_page, page_limit=-1)) == [{"page": 1}, "last"]
 
     @pytest.mark.parametrize(
         ("optargs", "message", "path"),
@@ -267,10 +267,10 @@ class TestPages:
         ),
     ],
 )
-def test_wrong_optargs(web, failure, optargs, message, path):
+def test_invalid_optargs(web, failure, optargs, message, path):
     assert failure(r.http(URL, **optargs)) == ("ReqlQueryLogicError", message, path)
-    assert not web.asked
+    assert not web.requests
 
 
-def test_it_is_switched_off_unless_allowed(failure):
+def test_disabled_by_default(failure):
     assert failure(r.http(URL))[0] == "ReqlOpFailedError"

@@ -1,10 +1,10 @@
-"""Secondary indexes as queries see them, where RewindDB's answers are not RethinkDB's (docs/differences.md)."""
+"""Secondary index behavior that differs from RethinkDB's (docs/differences.md)."""
 
 import pytest
 from rethinkdb import r
 
 
-def test_a_renamed_index_is_found_at_once(run, table):
+def test_renamed_index_is_usable_immediately(run, table):
     table("t", [{"id": 1, "a": 5}, {"id": 2, "a": 6}])
     run(r.table("t").index_create("a"))
     run(r.table("t").index_wait())
@@ -14,7 +14,7 @@ def test_a_renamed_index_is_found_at_once(run, table):
 
 
 @pytest.mark.parametrize("takes_s", [0.01, 0.5, 30.0])
-def test_who_waits_for_an_index_hears_of_it_soon_and_asks_seldom(world, table, monkeypatch, takes_s):
+def test_index_wait_polls_with_backoff(world, table, monkeypatch, takes_s):
     table("t", [{"id": 1, "a": 5}])
     world.run(r.table("t").index_create("a"))
     monkeypatch.setattr(world.machine.store, "index_ready", lambda index_id: sum(pauses) >= takes_s)

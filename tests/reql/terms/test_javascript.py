@@ -1,4 +1,4 @@
-"""`r.js` with the real engine, in this process: values both ways, functions, errors."""
+"""`r.js` with the real engine in this process: value conversion, functions and errors."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DOUBLE = r.js("(function (x) { return x * 2; })")
 
 
 class Session:
-    """The port without processes."""
+    """A JavaScript session that runs in this process."""
 
     def __init__(self):
         self.engine = JavascriptEngine()
@@ -21,12 +21,12 @@ class Session:
         return self.engine.run(source, None, limit_ms, array_limit)
 
     def call(self, env, source, calls, limit_ms, array_limit):
-        answers = []
+        results = []
         for arguments in calls:
-            answers.append(self.engine.run(source, arguments, limit_ms, array_limit))
-            if answers[-1][0] != "value":
+            results.append(self.engine.run(source, arguments, limit_ms, array_limit))
+            if results[-1][0] != "value":
                 break
-        return answers
+        return results
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def world():
         (r.expr([1, 2]).reduce(r.js("(function (a, b) { return a + b; })")), 3),
         (r.expr([{"a": 1}]).map(r.js("(function (d) { d.b = 2; return d; })")), [{"a": 1, "b": 2}]),
         (r.do(r.epoch_time(2), r.js("(function (t) { return t.getTime(); })")), 2000),
-        (r.js("x = 5").do(lambda _: r.js("x")), 5),  # the scripts of one query share a world
+        (r.js("x = 5").do(lambda _: r.js("x")), 5),  # the scripts of one query share their globals
         (DOUBLE.info()["source_code"], "javascript timeout=5000ms, source=(function (x) { return x * 2; })"),
     ],
 )
@@ -100,22 +100,22 @@ def test_values(world, query, value):
     ],
 )
 def test_errors(world, failure, query, message, path):
-    kind, said, at = failure(query)
-    assert (kind, said, at) == ("ReqlQueryLogicError", message, path)
+    kind, actual, at = failure(query)
+    assert (kind, actual, at) == ("ReqlQueryLogicError", message, path)
 
 
-def test_an_array_over_the_limit_is_refused(world, failure):
+def test_array_over_the_limit_is_rejected(world, failure):
     kind, message, _ = failure(r.js("Array.from({length: 11}, () => 1)"), array_limit=10)
     assert kind == "ReqlResourceLimitError"
     assert message.startswith("Array over size limit `10`.")
 
 
-def test_no_function_in_javascript_becomes_an_index(world, failure):
+def test_javascript_index_function_is_rejected(world, failure):
     world.make_table("t", [])
     message = failure(r.table("t").index_create("x", lambda row: r.js("1")))[1]
     assert message == "Could not prove function deterministic.  Index functions must be deterministic."
 
 
-def test_it_can_be_switched_off(world, failure):
+def test_can_be_disabled(world, failure):
     world.javascript = None
     assert failure(r.js("1"))[0] == "ReqlOpFailedError"

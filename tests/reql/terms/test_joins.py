@@ -22,14 +22,14 @@ def tables(table, run):
 
 
 class TestInnerAndOuterJoin:
-    def test_pair_rows_for_which_the_condition_holds(self, run, tables):
+    def test_pair_matching_rows(self, run, tables):
         a, b = tables
         same = lambda left, right: left["id"] == right["n"]  # noqa: E731
         pairs = [{"left": x, "right": y} for x in LEFT for y in RIGHT if x["id"] == y["n"]]
         assert run(a.inner_join(b, same)) == pairs
         assert run(a.outer_join(b, same)) == [*pairs, {"left": LEFT[2]}, {"left": LEFT[3]}]
 
-    def test_of_many_rows_come_to_the_same_as_of_few(self, run, failure, table):
+    def test_large_inputs_match_the_nested_loop(self, run, failure, table):
         rows = [{"id": i, "n": i % 11, **({"odd": i} if i % 2 else {})} for i in range(150)]
         table("many", rows)
         many = r.table("many")
@@ -51,11 +51,11 @@ class TestInnerAndOuterJoin:
             [2, 1, 0, 1],
         )
 
-    def test_of_arrays_are_arrays(self, run):
+    def test_arrays_join_to_an_array(self, run):
         assert run(r.expr([1, 2]).inner_join([2, 3], lambda x, y: x == y).type_of()) == "ARRAY"
         assert run(r.expr([1, 2]).outer_join([], lambda x, y: True)) == [{"left": 1}, {"left": 2}]
 
-    def test_read_the_right_side_anew_where_it_may_differ(self, run):
+    def test_nondeterministic_right_side_is_reevaluated(self, run):
         right = r.expr([1]).map(lambda x: r.random())
         pairs = run(r.expr([1, 2, 3]).inner_join(right, lambda x, y: True)["right"])
         assert len(set(pairs)) == 3
@@ -73,7 +73,7 @@ class TestInnerAndOuterJoin:
 
 
 class TestEqJoin:
-    def test_by_primary_key_in_the_order_of_the_left_side(self, run, tables):
+    def test_by_primary_key_keeps_left_order(self, run, tables):
         a, b = tables
         expected = [
             {"left": row, "right": next(other for other in RIGHT if other["id"] == row["k"])}
@@ -87,7 +87,7 @@ class TestEqJoin:
         a, b = tables
         assert run(a.eq_join("id", b, index="n").count()) == 3
 
-    def test_zip_lays_the_right_side_over_the_left(self, run, table):
+    def test_zip_merges_right_over_left(self, run, table):
         rows = [{"id": at, "k": at % 3, "both": {"left": at}, "list": [1]} for at in range(300)]
         table("many", rows)
         table("few", [{"id": at, "both": {"right": at}, "list": [2]} for at in range(3)])
@@ -98,13 +98,13 @@ class TestEqJoin:
         pairs = run(r.table("many").eq_join("k", r.table("few")).coerce_to("array").zip().order_by("k", "both"))
         assert pairs == joined
 
-    def test_zip_of_a_row_with_a_literal_replaces(self, run, table):
+    def test_zip_applies_literals(self, run, table):
         table("few", [{"id": 0, "a": {"$reql_type$": "LITERAL", "value": {"x": 1}}}])
         assert run(r.expr([{"k": 0, "a": {"y": 1}}]).eq_join("k", r.table("few")).zip()) == [
             {"id": 0, "k": 0, "a": {"x": 1}}
         ]
 
-    def test_by_index_gives_each_row_as_often_as_it_is_found(self, run, tables):
+    def test_by_index_returns_every_match(self, run, tables):
         a, b = tables
         assert run(a.order_by(index="id").eq_join("id", b, index="n")) == [
             {"left": LEFT[0], "right": RIGHT[0]},
@@ -114,15 +114,15 @@ class TestEqJoin:
             {**LEFT[0], **RIGHT[0]}, {**LEFT[1], **RIGHT[1]}, {**LEFT[1], **RIGHT[2]}
         ]  # fmt: skip
 
-    def test_blames_the_whole_row(self, failure, tables):
+    def test_error_in_the_key_function(self, failure, tables):
         a, b = tables
         kind, message, _ = failure(a.order_by(index="id").eq_join(lambda row: row["id"] + row["k"], b))
         assert (kind, message) == ("ReqlQueryLogicError", "Expected type NUMBER but found STRING.")
 
-    def test_null_finds_nothing(self, run, tables):
+    def test_null_matches_nothing(self, run, tables):
         assert run(r.expr([{"r": None}, {}]).eq_join("r", tables[1])) == []
 
-    def test_joins_tables(self, failure, tables):
+    def test_argument_types_are_checked(self, failure, tables):
         a, b = tables
         assert failure(a.eq_join("k", b.filter({})))[1:] == ("Expected type TABLE but found SELECTION:", [2])
         assert failure(a.eq_join(5, b))[1:] == ("Expected type STRING but found NUMBER.", [1])
@@ -141,17 +141,17 @@ ROWS = st.lists(st.dictionaries(NAMES, st.one_of(VALUES, VALUES, ODD_VALUES), ma
 
 
 @given(ROWS, ROWS, st.lists(st.one_of(st.none(), st.integers(0, 6)), min_size=6, max_size=6))
-def test_a_join_of_texts_is_the_join_of_the_data(world_of_module, lefts, rights, refs):
+def test_join_of_texts_matches_join_of_decoded_rows(world_of_module, left_rows, right_rows, refs):
     world = world_of_module
-    for name, rows in (("left", lefts), ("right", rights)):
+    for name, rows in (("left", left_rows), ("right", right_rows)):
         if name in world.machine.catalog.databases["test"].tables:
             world.run(r.table_drop(name))
         world.make_table(name, [{**row, "id": at} for at, row in enumerate(rows)])
-    for at, ref in zip(range(len(lefts)), refs, strict=False):
+    for at, ref in zip(range(len(left_rows)), refs, strict=False):
         if ref is not None:
             world.run(r.table("left").get(at).update({"ref": ref}))
     texts = r.table("left").order_by(index="id")
-    data = texts.map(lambda row: row)  # of which nobody knows the texts
+    data = texts.map(lambda row: row)  # hides the stored texts
     for by in ("ref", lambda row: row["ref"]):
         joined = [rows.eq_join(by, r.table("right")) for rows in (texts, data)]
         for of_texts, of_data in (joined, [pairs.zip() for pairs in joined]):
@@ -171,16 +171,16 @@ class TestUnion:
         assert run(r.expr([1]).union([2]).type_of()) == "ARRAY"
         assert run(r.union()) == []
 
-    def test_takes_from_all_streams_in_turn(self, run, tables):
+    def test_interleaves_streams(self, run, tables):
         a, b = tables
         assert len(run(a.union(b))) == 7
         assert "x" in run(r.range().union(b["id"]).limit(400))
 
-    def test_one_after_the_other(self, run, tables):
+    def test_concatenates_without_interleave(self, run, tables):
         a, b = tables
         assert run(a["id"].union(b["n"], interleave=False)) == [1, 2, 3, 4, 1, 2, 2]
 
-    def test_merged(self, run, failure):
+    def test_merges_sorted_streams(self, run, failure):
         assert run(r.expr([1, 4]).union([2, 3, 9], [0], interleave=lambda x: x)) == [0, 1, 2, 3, 4, 9]
         rows = [{"a": 2, "b": 1}, {"a": 1, "b": 5}]
         merged = r.expr(rows).union([{"a": 2, "b": 2}], interleave=[r.desc("a"), "b"])
@@ -194,10 +194,10 @@ class TestUnion:
         ("streams", "expected"),
         [(["ab", "cd"], "acbd"), (["ab", "cd", "e"], "acebd"), (["ab", "cd", "e", "f"], "aefcbd")],
     )
-    def test_equal_rows_are_merged_in_the_order_of_rethinkdb(self, run, streams, expected):
+    def test_ties_are_merged_in_rethinkdb_order(self, run, streams, expected):
         first, *others = [[{"n": 1, "from": letter} for letter in stream] for stream in streams]
         assert "".join(run(r.expr(first).union(*others, interleave="n")["from"])) == expected
 
-    def test_of_groups_is_for_each_group(self, run):
+    def test_applies_to_each_group(self, run):
         rows = r.expr([{"a": 1}, {"a": 2}]).group("a").union([0]).count()
         assert run(rows)["data"] == [[1, 2], [2, 2]]

@@ -1,4 +1,4 @@
-"""Numbers: arithmetic of doubles, bits, comparison, against RethinkDB 2.4.4's answers."""
+"""Arithmetic, bitwise and comparison terms, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_errors(run, query, message, path):
     assert (caught.value.message, caught.value.path) == (message, path)
 
 
-def test_comparing_stops_at_the_first_that_does_not_hold(run):
+def test_comparison_short_circuits(run):
     assert run(r.lt(2, 1, r.error("not reached"))) is False
     assert run(r.ne(1, 2, r.error("not reached"))) is True
 
@@ -88,7 +88,7 @@ def test_large_products_respect_the_array_limit(run):
         run(r.expr([1]) * 11, array_limit=10)
 
 
-def test_many_texts_and_arrays_are_added_in_one(run):
+def test_add_concatenates_many_strings_and_arrays(run):
     numbers = r.range(40_000).coerce_to("array")
     assert run(r.add(r.args(numbers.map(lambda number: [number, number]))).count()) == 80_000
     assert run(r.add(r.args(numbers.map(lambda number: number.coerce_to("string")))))[:7] == "0123456"
@@ -97,14 +97,14 @@ def test_many_texts_and_arrays_are_added_in_one(run):
 
 
 @pytest.mark.parametrize("first", ["a", [1]])
-def test_what_cannot_be_added_is_told_as_of_two(run, first):
-    for wrong, words in (
+def test_variadic_add_reports_the_same_type_error(run, first):
+    for wrong, message in (
         (1, "Expected type "),
         (None, "Expected type "),
         (r.epoch_time(1), "Expected type NUMBER but"),
     ):
-        with pytest.raises(ReqlError, match=words) as of_two:
+        with pytest.raises(ReqlError, match=message) as of_two:
             run(r.add(first, wrong))
-        with pytest.raises(ReqlError, match=words) as of_many:
+        with pytest.raises(ReqlError, match=message) as of_many:
             run(r.add(first, first, wrong))
         assert of_many.value.message == of_two.value.message

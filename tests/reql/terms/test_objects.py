@@ -1,4 +1,4 @@
-"""Object terms, on objects and on sequences of them, against RethinkDB 2.4.4's answers."""
+"""Object terms on objects and sequences, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -71,13 +71,13 @@ def test_errors(run, query, message, path):
 
 
 @pytest.mark.parametrize("query", [r.expr(None)["a"], r.expr(None).pluck("a"), r.expr({})["a"], r.expr([])[0]])
-def test_what_is_absent_can_be_replaced(run, query):
+def test_default_catches_missing_values(run, query):
     with pytest.raises(ReqlNonExistenceError):
         run(query)
     assert run(query.default("none")) == "none"
 
 
-def test_rows_stay_rows(run, table):
+def test_object_terms_on_tables(run, table):
     table("t", [{"id": 1, "a": 1}, {"id": 2}])
     rows = r.table("t")
     assert run(rows.get(1)["a"]) == 1

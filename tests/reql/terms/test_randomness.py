@@ -8,12 +8,12 @@ from rethinkdb import r
 from rewinddb.model.errors import ReqlError
 
 
-def test_whole_numbers_stay_in_their_bounds(run):
+def test_random_integers_stay_within_bounds(run):
     assert {run(r.random(3)) for _ in range(60)} == {0, 1, 2}
     assert {run(r.random(-1, 1)) for _ in range(40)} == {-1, 0}
 
 
-def test_numbers_without_bounds_are_between_0_and_1(run):
+def test_random_floats_stay_within_bounds(run):
     assert all(0 <= run(r.random()) < 1 for _ in range(20))
     assert all(-2 <= run(r.random(-2, 3, float=True)) < 3 for _ in range(20))
     assert all(abs(run(r.random(-1e308, 1.7e308, float=True))) <= 1.7e308 for _ in range(20))
@@ -35,7 +35,7 @@ def test_errors(run, query, message):
     assert caught.value.message == message
 
 
-def test_a_sample_is_part_of_the_sequence_in_random_order(run):
+def test_sample_is_a_random_subset(run):
     numbers = list(range(10))
     samples = [run(r.expr(numbers).sample(4)) for _ in range(30)]
     assert all(len(set(sample)) == 4 and set(sample) <= set(numbers) for sample in samples)
@@ -43,6 +43,6 @@ def test_a_sample_is_part_of_the_sequence_in_random_order(run):
     assert sorted(run(r.expr(numbers).sample(99))) == numbers
 
 
-def test_uuids_are_new_unless_they_have_a_name(run):
+def test_uuid_is_random_unless_named(run):
     assert run(r.uuid()) != run(r.uuid())
     assert run(r.uuid("magic")) == run(r.uuid("magic")) == "97dd10a5-4fc4-554f-86c5-0d2c2e3d5330"

@@ -28,30 +28,30 @@ class TestMap:
         assert run(r.map(r.range(), ["a", "b"], lambda n, s: [n, s])) == [[0, "a"], [1, "b"]]
         assert len(run(r.map(t, r.range(500), lambda row, n: n))) == 500
 
-    def test_arity_must_fit_the_number_of_sequences(self, failure):
+    def test_arity_must_match_the_number_of_sequences(self, failure):
         message = "The function passed to `map` expects 1 argument, but 2 sequences were found."
         assert failure(r.map([1], [2], lambda x: x)) == ("ReqlQueryLogicError", message, [])
 
-    def test_names_the_function_that_fails(self, failure):
+    def test_error_blames_the_function(self, failure):
         got = failure(r.expr([1, 0]).map(lambda x: 1 / x).count())
         assert got == ("ReqlQueryLogicError", "Cannot divide by zero.", [0, 1, 1])
 
-    def test_of_what_is_no_sequence(self, failure):
+    def test_rejects_a_non_sequence(self, failure):
         assert failure(r.expr(1).map(lambda x: x)) == ("ReqlQueryLogicError", "Cannot convert NUMBER to SEQUENCE", [])
         assert failure(r.expr(None).map(lambda x: x))[0] == "ReqlNonExistenceError"
 
 
 class TestConcatMap:
-    def test_joins_arrays_and_streams(self, run, t):
+    def test_concatenates_arrays_and_streams(self, run, t):
         assert run(r.expr([1, 2]).concat_map(lambda x: [x, x * 10])) == [1, 10, 2, 20]
         assert run(r.range(3).concat_map(lambda x: r.range(x))) == [0, 0, 1]
         assert run(r.expr([1, 2]).concat_map(lambda x: t.filter({"id": x})["id"])) == [1, 2]
 
-    def test_takes_from_a_stream_without_end_what_is_needed(self, run):
+    def test_reads_an_infinite_stream_lazily(self, run):
         query = r.range().concat_map(lambda x: r.range(x).concat_map(lambda y: [x, y])).limit(5)
         assert run(query) == [1, 0, 2, 0, 2]
 
-    def test_refuses_results_that_are_no_sequences(self, failure):
+    def test_rejects_non_sequence_results(self, failure):
         got = failure(r.expr([1]).concat_map(lambda x: x))
         assert got == ("ReqlQueryLogicError", "Cannot convert NUMBER to SEQUENCE", [1])
 
@@ -61,15 +61,15 @@ class TestConcatMap:
 
 
 class TestFilter:
-    def test_leaves_out_rows(self, run, t):
+    def test_drops_non_matching_rows(self, run, t):
         assert run(t.filter(lambda row: row["a"] == 1)) == [row for row in ROWS if row["a"] == 1]
 
-    def test_absent_fields_do_not_match_unless_said_so(self, run, t):
+    def test_missing_field_uses_the_default(self, run, t):
         condition = lambda row: row["opt"] > 590  # noqa: E731
         assert run(t.filter(condition)["id"]) == [591, 593, 595, 597, 599]
         assert len(run(t.filter(condition, default=True))) == 305
 
-    def test_default_error_without_message_shows_what_is_absent(self, failure, t):
+    def test_empty_error_as_default_reraises(self, failure, t):
         got = failure(t.filter(lambda row: row["opt"] > 1, default=r.error()))
         assert got == ("ReqlNonExistenceError", "No attribute `opt` in object:", [1, 1, 0])
         assert failure(t.filter(lambda row: row["opt"] > 1, default=r.error("mine"))) == (
@@ -78,7 +78,7 @@ class TestFilter:
             ["default"],
         )
 
-    def test_objects_match_by_their_fields_at_every_depth(self, run):
+    def test_patterns_match_at_every_depth(self, run):
         rows = [{"a": {"b": 1, "c": 2}}, {"a": {"b": 2}}, {"a": 1}, {}]
         assert run(r.expr(rows).filter({"a": {"b": 1}})) == rows[:1]
         assert run(r.expr(rows).filter({"a": r.literal({"b": 2})})) == rows[1:2]
@@ -88,7 +88,7 @@ class TestFilter:
         assert run(r.expr([{"a": 1}, {"a": True}, {"a": 1.0}]).filter({"a": 1})) == [{"a": 1}, {"a": 1.0}]
         assert run(r.expr([{"a": "x"}, {"b": 0}, {"a": "x", "b": False}]).filter({"a": "x", "b": 0})) == []
 
-    def test_an_object_is_no_match_for_null_and_an_error_for_other_data(self, run, failure):
+    def test_pattern_skips_null_and_rejects_other_non_objects(self, run, failure):
         for pattern, found in (({"a": 1}, [{"a": 1}]), ({"a": {"b": 1}}, [])):
             assert run(r.expr([{"a": 1}, None]).filter(pattern)) == found
             assert failure(r.expr([{"a": 1}, 3]).filter(pattern)) == (
@@ -97,14 +97,14 @@ class TestFilter:
                 [],
             )
 
-    def test_null_and_false_are_false_and_all_else_is_true(self, run):
+    def test_only_null_and_false_are_falsy(self, run):
         assert run(r.expr([1, None, False, 0, ""]).filter(lambda x: x)) == [1, 0, ""]
 
-    def test_of_a_selection_can_still_be_written_to(self, run, t):
+    def test_preserves_a_selection(self, run, t):
         assert run(t.filter({"a": 1}).type_of()) == "SELECTION<STREAM>"
         assert run(t.filter({"a": 1}).update({"z": 1})["replaced"]) == 200
 
-    def test_rows_that_are_no_objects_do_not_match_objects(self, failure):
+    def test_pattern_rejects_a_number(self, failure):
         got = failure(r.expr([1]).filter({"a": 1}))
         assert got == ("ReqlQueryLogicError", "Expected type OBJECT but found NUMBER.", [])
 
@@ -125,7 +125,7 @@ class TestRange:
     def test_counts_up(self, run, bounds):
         assert run(r.range(*bounds)) == list(range(*bounds))
 
-    def test_without_end_can_be_cut_but_not_counted(self, run, failure):
+    def test_infinite_range_can_be_limited_but_not_counted(self, run, failure):
         assert run(r.range().limit(3)) == [0, 1, 2]
         assert failure(r.range().map(lambda x: x).count()) == (
             "ReqlQueryLogicError",
@@ -134,5 +134,5 @@ class TestRange:
             [0],
         )
 
-    def test_bounds_are_whole_numbers(self, failure):
+    def test_bounds_must_be_integers(self, failure):
         assert failure(r.range(1.5)) == ("ReqlQueryLogicError", "Number not an integer: 1.5", [0])

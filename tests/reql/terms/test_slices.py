@@ -1,4 +1,4 @@
-"""nth, slice, limit, skip, and looking for rows: is_empty, contains, offsets_of."""
+"""nth, slice, limit, skip, is_empty, contains and offsets_of."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def world(world_of_module):
 class TestSlices:
     @settings(max_examples=examples(60))
     @given(st.integers(0, 320), st.integers(-1, 320), st.booleans(), st.booleans())
-    def test_of_streams_are_those_of_lists(self, run, t, left, right, left_open, right_open):
+    def test_stream_slices_match_list_slices(self, run, t, left, right, left_open, right_open):
         if right == -1 and right_open:
             return  # refused, as the end of a stream is not known
         query = t.order_by(index="id").slice(
@@ -47,7 +47,7 @@ class TestSlices:
 
     @settings(max_examples=examples(100))
     @given(st.lists(st.integers(0, 9), max_size=6), st.integers(-8, 8), st.integers(-8, 8))
-    def test_of_arrays_and_strings_count_from_the_end_where_negative(self, run, items, left, right):
+    def test_negative_bounds_count_from_the_end(self, run, items, left, right):
         size = len(items)
         low = left if left >= 0 else max(size + left, 0)
         high = right if right >= 0 else max(size + right, 0)
@@ -61,7 +61,7 @@ class TestSlices:
         assert run(t.order_by(index="id").skip(290)["id"]) == list(range(290, 300))
         assert run(t.limit(1).type_of()) == "SELECTION<STREAM>"
 
-    def test_refuse_negative_bounds_of_streams(self, failure, t):
+    def test_negative_stream_bounds_are_rejected(self, failure, t):
         assert failure(t.slice(-2, -1))[1:] == ("Cannot use a negative left index on a stream.", [])
         assert failure(t.slice(2, -2))[1:] == ("Cannot use a right index < -1 on a stream.", [])
         assert failure(t.limit(-1))[1:] == ("LIMIT takes a non-negative argument (got -1)", [])
@@ -75,13 +75,13 @@ class TestNth:
         assert run(t.order_by(index="id").nth(-1)) == ROWS[-1]
         assert run(t.nth(0).type_of()) == "SELECTION<OBJECT>"
 
-    def test_beyond_the_end(self, failure, t):
+    def test_out_of_bounds(self, failure, t):
         assert failure(t.nth(300)) == ("ReqlNonExistenceError", "Index out of bounds: 300", [])
         assert failure(t.nth(-2))[1:] == ("Cannot use an index < -1 (-2) on a stream.", [])
 
 
 class TestSearches:
-    def test_is_empty_looks_no_further_than_needed(self, run, t):
+    def test_is_empty_stops_at_the_first_row(self, run, t):
         assert run(r.range().is_empty()) is False
         assert run(t.filter({"a": 9}).is_empty()) is True
         assert run(r.table("empty").is_empty()) is True
@@ -94,7 +94,7 @@ class TestSearches:
         assert run(r.expr([1]).contains(True)) is False
         assert run(r.expr([]).contains()) is False
 
-    def test_contains_does_not_look_behind_the_row_that_it_finds(self, run, failure, t):
+    def test_contains_stops_at_the_first_match(self, run, failure, t):
         def row_before(last):
             return lambda row: r.branch(row["id"] > 210, r.error("too far"), row["id"] == last)
 
@@ -104,7 +104,7 @@ class TestSearches:
         with pytest.raises(ReqlError, match='"a":'):
             run(t.contains(lambda row: row["missing"] == 1))
 
-    def test_contains_lets_absence_through(self, failure):
+    def test_contains_propagates_non_existence_errors(self, failure):
         got = failure(r.expr([{}]).contains(lambda row: row["a"] == 1))
         assert got == ("ReqlNonExistenceError", "No attribute `a` in object:", [1, 1, 0])
 

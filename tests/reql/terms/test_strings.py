@@ -1,4 +1,4 @@
-"""String terms and JSON, against RethinkDB 2.4.4's answers."""
+"""String and JSON terms, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_errors(run, query, message, path):
     assert (caught.value.message, caught.value.path) == (message, path)
 
 
-def test_a_field_that_a_template_lacks_is_absent(run):
+def test_missing_template_field_is_a_non_existence_error(run):
     with pytest.raises(ReqlNonExistenceError, match="No attribute `b` in object"):
         run(format_query("{b}", {"a": 1}))
 
@@ -82,7 +82,7 @@ def test_a_field_that_a_template_lacks_is_absent(run):
         lambda row: r.table("t").get(row["id"]).to_json_string(),
     ],
 )
-def test_the_text_of_a_row_in_a_table_is_that_of_the_datum(run, table, text_of):
+def test_json_of_a_stored_row_matches_json_of_the_datum(run, table, text_of):
     table("t", [])
     run(r.table("t").insert([{"z": '".5,"', "id": at, "c": {"y": at / 7, "x": "\x01" * (at % 2)}} for at in range(99)]))
     one_by_one = [run(text_of(r.expr(row))) for row in run(r.table("t").order_by("id"))]

@@ -1,4 +1,4 @@
-"""Time terms, against RethinkDB 2.4.4's answers; the calendar itself is tested in tests/model."""
+"""Time terms, compared with RethinkDB 2.4.4. Calendar arithmetic is tested in tests/model."""
 
 from __future__ import annotations
 

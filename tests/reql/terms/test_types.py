@@ -1,4 +1,4 @@
-"""type_of, coerce_to, info and binary, against RethinkDB 2.4.4's answers."""
+"""type_of, coerce_to, info and binary, compared with RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_errors(run, query, message, path):
     assert (caught.value.message, caught.value.path) == (message, path)
 
 
-def test_null_is_not_coerced_but_absent(run):
+def test_coercing_null_is_a_non_existence_error(run):
     with pytest.raises(ReqlNonExistenceError, match=r"^Cannot coerce NULL to NUMBER\.$"):
         run(r.expr(None).coerce_to("number"))
 
@@ -78,7 +78,7 @@ def test_functions_show_their_source(run):
     assert source == f"function (captures = [(no implicit)]) (args = [{variable}]) {variable}"
 
 
-def test_tables_and_what_comes_out_of_them(run, table):
+def test_types_of_tables_and_selections(run, table):
     table("t", [{"id": 1, "a": "x"}])
     rows = r.table("t")
     kinds = [
@@ -99,8 +99,8 @@ def test_tables_and_what_comes_out_of_them(run, table):
         run(rows.get(1).coerce_to("stream"))
 
 
-class TestArrayAsTheWholeAnswer:
-    """`coerce_to("array")` at the end of a query does not look at the rows."""
+class TestCoerceToArrayAtRoot:
+    """`coerce_to("array")` at the root of a query does not decode the rows."""
 
     @pytest.mark.parametrize(
         "rows",
@@ -123,12 +123,12 @@ class TestArrayAsTheWholeAnswer:
         ids=str,
     )
     @pytest.mark.parametrize("name", ["array", "ARRAY"])
-    def test_is_what_it_is_anywhere(self, world, run, rows, name):
+    def test_matches_nested_coercion(self, world, run, rows, name):
         world.make_table("t", [{"id": at, "k": at % 3, "b": {"y": 1, "x": [at]}} for at in range(40)])
         run(r.table("t").index_create("k"))
         assert run(rows.coerce_to(name)) == run(r.branch(True, rows.coerce_to(name), None))
 
-    def test_does_not_exceed_the_array_limit(self, world, failure):
+    def test_respects_the_array_limit(self, world, failure):
         world.make_table("t", [{"id": at} for at in range(40)])
         kind, message, path = failure(r.table("t").coerce_to("array"), array_limit=39)
         assert (kind, path) == ("ReqlResourceLimitError", [])
@@ -137,7 +137,7 @@ class TestArrayAsTheWholeAnswer:
         assert (kind, path) == ("ReqlQueryLogicError", [0])
         assert failure(r.branch(True, r.range().coerce_to("array"), 1))[2] == [1, 0]
 
-    def test_comes_as_the_texts_that_are_stored(self, world, monkeypatch):
+    def test_returns_stored_texts_without_decoding(self, world, monkeypatch):
         world.make_table("t", [{"id": at} for at in range(3)])
         monkeypatch.setattr("rewinddb.model.datum.loads", None)
         answer = world.start(r.table("t").coerce_to("array"))
