@@ -40,6 +40,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.consensus.ports import StateMachine, Transport
 from rewinddb.migration.cutover.wiring import CutoverComponents
 from rewinddb.migration.replication.issues import share_replication_issues
+from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.wiring import wire_replication
@@ -289,6 +290,7 @@ class Assembly:
             lambda: catalog,
             NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
             self.memory_plan.process,
+            auth_servers=SourceLogins(lambda: self.machine.catalog),
         )
         self.clients: Clients = self.drivers.clients
         self.recent_log = RecentLog(started_s=self.system_tables.site.started)

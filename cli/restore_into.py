@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.target_tables import TableAtTarget, tables_at
 from rewinddb.backup.service.restore.request import rename_tables
 from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
@@ -28,6 +27,7 @@ from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSes
 from rewinddb.dump.progress import ProgressBar, plural
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
+from rewinddb.migration.restore_into.target_tables import TableAtTarget, tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.keys import primary_key_bytes

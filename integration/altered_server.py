@@ -128,7 +128,7 @@ if __name__ == "__main__":
     how = sys.argv.pop(1)
     if how == READER:
         make_blind()
-        from rewinddb.server.readers.process import main as read
+        from rewinddb.app.reader import main as read
 
         read()
     else:

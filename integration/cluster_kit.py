@@ -27,7 +27,7 @@ from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
-READER = "rewinddb.server.readers.process"
+READER = "rewinddb.app.reader"
 
 
 def wait_until(condition, what, deadline_s=DEADLINE_S):

@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol
 
 import orjson
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.handshake import (
     MAGIC_V1_0,
@@ -65,6 +66,9 @@ class _NoAuthServers:
 
 
 NO_AUTH_SERVERS: Final[AuthServers] = _NoAuthServers()
+
+AuthServersFactory = Callable[[Callable[[], Catalog]], AuthServers]
+"""Creates the `AuthServers` of a process, given a function that returns its newest catalog."""
 
 
 class AuthLink(asyncio.StreamReaderProtocol):

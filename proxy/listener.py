@@ -19,7 +19,6 @@ from OpenSSL import SSL
 from twisted.internet import defer, endpoints, protocol, ssl
 from twisted.protocols.tls import TLSMemoryBIOFactory
 
-from rewinddb.migration.upstream.relayed_connection import RelayedConnection
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.acceptor import BACKLOG, Acceptor
 from rewinddb.proxy.connection import Connection
@@ -29,8 +28,6 @@ log = logging.getLogger("rewinddb.proxy")
 
 HandOffSocket = Callable[[socket.socket], bool]
 """Sends a new connection to another process; False if it is to be served here."""
-
-DriverConnection = Connection | RelayedConnection
 
 
 async def open_sockets(loop: asyncio.AbstractEventLoop, address: str, port: int) -> list[socket.socket]:
@@ -57,7 +54,7 @@ class DriverListener:
 
     def __init__(
         self,
-        make: Callable[[], DriverConnection],
+        make: Callable[[], Connection],
         reactor: Any,
         address: str,
         port: int,
@@ -192,8 +189,8 @@ class TwistedAdapter(protocol.Protocol):
     It is also the push producer of Twisted's transport, since that is how Twisted reports a full buffer.
     """
 
-    def __init__(self, connection: DriverConnection) -> None:
-        self._connection: DriverConnection | Tunnel = connection
+    def __init__(self, connection: Connection) -> None:
+        self._connection: Connection | Tunnel = connection
         self._unsent_bytes = 0  # written since the transport reported a full buffer
         self._is_full = False
 

@@ -26,7 +26,6 @@ from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.listener import DriverConnection
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.loop_timers import LoopTimers
@@ -89,7 +88,7 @@ class CutoverComponents:
             servers, is_local_query, lambda: relayed_connections(self._clients), is_local=False, rewrite=rewrite
         )
 
-    def connection(self) -> DriverConnection:
+    def connection(self) -> Connection:
         """A connection for a client that comes now."""
         return Connection(self._clients) if self._switch is None else RelayedConnection(self._clients, self._switch)
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from rewinddb.backup.recovery.target_tables import TableAtTarget
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
@@ -20,6 +19,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_hooks, restore_indexes
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
+from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName

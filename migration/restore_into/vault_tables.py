@@ -18,9 +18,9 @@ from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
-from rewinddb.backup.recovery.target_tables import TableAtTarget
 from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.dump.archive_format import parse_info
+from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.row_digests import KeyDigests, row_digest
 from rewinddb.model.selection import TableName
 from rewinddb.server.host.event_loop import RECURSION_LIMIT

@@ -14,12 +14,12 @@ from typing import Any
 
 from rewinddb import open_files
 from rewinddb.conf.settings import Settings
-from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.proxy.auth import CredentialCache, UserDirectory
 from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
 from rewinddb.proxy.connection import SendConnection
+from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
@@ -88,6 +88,8 @@ class DriverService:
         others: PeerProcessClients,
         memory: ProcessMemory,
         feed_target: Callable[[], SendConnection | None] | None = None,
+        *,
+        auth_servers: AuthServers = NO_AUTH_SERVERS,
     ) -> None:
         self._site = site
         self._feeds = feeds
@@ -106,7 +108,7 @@ class DriverService:
             waited_s=cpu_wait_s,
             query_log=query_log_of(settings),
             limits_of=lambda user: catalog.documents(USERS).get(user, {}),
-            other_servers=SourceLogins(latest_catalog),
+            other_servers=auth_servers,
             others=others,
             feed_target=feed_target,
         )

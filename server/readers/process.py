@@ -1,10 +1,10 @@
-"""The entry point of a reader process.
+"""The main function of a reader process.
 
 Invariant: a reader never outlives its server. On Linux the kernel kills it with the server, and it also exits when the
 channel closes. It holds the data directory's lock while it lives, so no other server can start writing while it may
 still answer queries.
 
-Usage: `python -m rewinddb.server.readers.process PARENT CHANNEL CONNECTIONS PAGE`. PARENT is the server's process ID;
+Usage: `python -m rewinddb.app.reader PARENT CHANNEL CONNECTIONS PAGE`. PARENT is the server's process ID;
 the others are inherited file descriptors.
 """
 
@@ -32,6 +32,7 @@ from rewinddb.server.readers.shared_page import SharedPage
 from rewinddb.server.readers.socket_passing import SocketPassing
 
 if TYPE_CHECKING:
+    from rewinddb.proxy.delegated_login import AuthServersFactory
     from rewinddb.server.readers.reader import Reader
 
 log = logging.getLogger("rewinddb.readers")
@@ -51,7 +52,15 @@ def exit_with_parent(parent: int) -> None:
 class ReaderProcess:
     """Waits for the SETUP message, creates the `Reader`, and dispatches later messages to it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, reactor: Any, passing: SocketPassing, page: SharedPage) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        reactor: Any,
+        passing: SocketPassing,
+        page: SharedPage,
+        auth_servers: AuthServersFactory,
+    ) -> None:
+        self._auth_servers = auth_servers
         self._loop = loop
         self._reactor = reactor
         self._passing = passing
@@ -82,7 +91,9 @@ class ReaderProcess:
         log_output.set_up(options.level, options.format, options.file, options.config_file)
         log_output.capture_python_errors()
         LogForwarder(self._loop, self.channel).attach()
-        self._reader = Reader(setup, settings, self.channel, self._passing, self._page, self._reactor, self._loop)
+        self._reader = Reader(
+            setup, settings, self.channel, self._passing, self._page, self._reactor, self._loop, self._auth_servers
+        )
         gc.freeze()
         gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
@@ -100,7 +111,7 @@ class ReaderProcess:
             self._reader.take(*received)
 
 
-def main() -> None:
+def main(auth_servers: AuthServersFactory) -> None:
     """Runs a reader until the server kills it or the channel closes."""
     parent, channel, connections, page = map(int, sys.argv[1:])
     exit_with_parent(parent)
@@ -114,12 +125,8 @@ def main() -> None:
     from twisted.internet import reactor
 
     passing = SocketPassing(socket.socket(fileno=connections))
-    process = ReaderProcess(loop, reactor, passing, SharedPage(page))
+    process = ReaderProcess(loop, reactor, passing, SharedPage(page), auth_servers)
     connecting = loop.create_unix_connection(lambda: process.channel, sock=socket.socket(fileno=channel))
     running: Any = reactor
     running.callWhenRunning(lambda: asyncio.ensure_future(connecting, loop=loop))
     running.run(installSignalHandlers=False)
-
-
-if __name__ == "__main__":
-    main()

@@ -28,7 +28,7 @@ from rewinddb.server.readers.socket_passing import SocketPassing, SocketState
 
 log = logging.getLogger("rewinddb.readers")
 
-COMMAND: Final = [sys.executable, "-m", "rewinddb.server.readers.process"]
+COMMAND: Final = [sys.executable, "-m", "rewinddb.app.reader"]
 UNRESPONSIVE_TICKS: Final = 3  # a reader silent for this many seconds gets no new work
 ForwarderFactory = Callable[[QueryChannel], Forwarder]
 AdoptConnection = Callable[[socket.socket, HandoffState | None], None]

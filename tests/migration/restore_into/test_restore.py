@@ -6,17 +6,16 @@ from functools import partial
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery import target_tables
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.target_tables import tables_at
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.migration.restore_into import restore
+from rewinddb.migration.restore_into import restore, target_tables
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.restore import RemoteRestore
 from rewinddb.migration.restore_into.table_diff import diff_ranges
+from rewinddb.migration.restore_into.target_tables import tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
